@@ -5,8 +5,7 @@
 #   /usr/share/headgate/{alerts.yaml,grafana.json}  for Prometheus and Grafana; here, because minimal systems leave /usr/share/doc out
 #   /usr/share/headgate/plugins                   examples with their tests, to be copied to /etc/headgate/plugins
 #   /etc/{logrotate.d,needrestart/conf.d}         conffiles. Their bytes never change: dpkg would ask about one that was edited
-#   /usr/lib/systemd/system                       four units, and drop-ins that keep nginx.service and openresty.service from our ports;
-#                                                 with the rpm, two more in place of the deb's triggers, which nfpm cannot write for it
+#   /usr/lib/systemd/system                       four units, and drop-ins that keep nginx.service and openresty.service from our ports
 #   /usr/lib/{sysusers,tmpfiles,sysctl}.d         users; folders and their modes; kernel settings
 #   /usr/lib/systemd/networkd.conf.d              networkd leaves our routes alone
 #   /usr/share/polkit-1/rules.d                   the daemon may reload the proxy's unit
@@ -51,9 +50,6 @@ contents:
   - {src: systemd/headgate-vip.service, dst: /usr/lib/systemd/system/headgate-vip.service, file_info: *file}
   - {src: systemd/rival.conf, dst: /usr/lib/systemd/system/nginx.service.d/50-headgate.conf, file_info: *file}
   - {src: systemd/rival.conf, dst: /usr/lib/systemd/system/openresty.service.d/50-headgate.conf, file_info: *file}
-  - {src: systemd/headgate-proxy-upgrade.path, dst: /usr/lib/systemd/system/headgate-proxy-upgrade.path, packager: rpm, file_info: *file}
-  - {src: systemd/headgate-proxy-upgrade.service, dst: /usr/lib/systemd/system/headgate-proxy-upgrade.service, packager: rpm, file_info: *file}
-  - {src: ../headgate-proxy-upgrade.path, dst: /usr/lib/systemd/system/headgate-proxy.service.wants/headgate-proxy-upgrade.path, type: symlink, packager: rpm}
   - {src: systemd/headgate.sysusers, dst: /usr/lib/sysusers.d/headgate.conf, file_info: *file}
   - {src: systemd/headgate.tmpfiles, dst: /usr/lib/tmpfiles.d/headgate.conf, file_info: *file}
   - {src: systemd/headgate.sysctl, dst: /usr/lib/sysctl.d/50-headgate.conf, file_info: *file}
@@ -94,6 +90,7 @@ overrides:
       - lua-cjson | openresty
       - systemd (>= 247)
       - dbus
+      - logrotate
       - polkitd (>= 0.106) | policykit-1 (>= 0.106)
     scripts:
       preinstall: packaging/deb/preinst
@@ -104,6 +101,7 @@ overrides:
     depends:
       - (openresty or (nginx and nginx-mod-http-lua and lua-resty-core and lua-resty-lrucache and lua-cjson))
       - systemd >= 247
+      - logrotate
       - polkit
       - util-linux
     scripts:
@@ -115,11 +113,6 @@ deb:
   compression: gzip # a second to build, and dpkg of any age reads it
   signature:
     key_file: ${SIGNING_KEY}
-  triggers:
-    interest_noawait:
-      - /usr/sbin/nginx
-      - /usr/lib/nginx/modules
-      - /usr/local/openresty
 rpm:
   compression: zstd
   buildhost: headgate

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"headgate/sync/assemble"
+	"headgate/sync/component/proxyupdate"
 	"headgate/sync/config"
 	"headgate/sync/config/compat"
 	"headgate/sync/nginx/includes"
@@ -31,7 +31,7 @@ reload' and 'systemctl restart' of the unit refuse no connection either.
 If root runs them, each becomes the user of the unit first, with the unit's capabilities. nginx's files belong to that user, and
 root must not execute anything in them.
 
-The commands are for proxy.mode external. The daemon runs a managed proxy itself.`,
+Except for upgrade, the commands are for proxy.mode external. The daemon runs a managed proxy itself.`,
 		Args: cobra.NoArgs,
 		RunE: needSubcommand,
 	}
@@ -204,7 +204,7 @@ func newProxyReload() *cobra.Command {
 		Use:   "reload",
 		Short: "Check the configuration of nginx and load it (for ExecReload)",
 		Long: `reload checks the nginx.conf on disk, and then makes nginx load it. The daemon does this itself whenever
-there is a new one.`,
+there is a new one. If the daemon has asked for an upgrade of nginx, reload does the work of 'headgate proxy upgrade' instead.`,
 		Example: `  systemctl reload headgate-proxy`,
 	}, func(cmd *cobra.Command, u *unitProxy) error {
 		if err := u.ownFolders(); err != nil {
@@ -212,6 +212,10 @@ there is a new one.`,
 		}
 		if err := assemble.PlaceCache(u.paths); err != nil {
 			u.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", u.paths.Bodies, "err", err)
+		}
+		if proxyupdate.TakeRequest(u.paths) {
+			result, err := proxyupdate.Upgrade{Config: u.config, Proxy: u.proxy, Control: u.control}.Run(cmd.Context())
+			return reportUpgrade(cmd, result, err)
 		}
 		return u.proxy.HangUp(cmd.Context())
 	})
@@ -261,56 +265,4 @@ because the master has died, the workers keep serving, and 'headgate proxy start
 		}
 		return u.proxy.Abandon(cmd.Context())
 	})
-}
-
-func newProxyUpgrade() *cobra.Command {
-	cmd := proxyCommand(&cobra.Command{
-		Use:   "upgrade",
-		Short: "Replace the running nginx with the one on disk, without losing a request",
-		Long: `upgrade starts a new nginx on the listeners of the running one, from the binary and the modules that are on
-disk. Once the new one serves, the old one accepts no more requests, and ends with its last connection. The package runs this command when
-nginx or one of its modules was upgraded. Run it as root.
-
-Exit codes:
-  0  done, or nginx does not run
-  1  not done, and the old one keeps serving; the reason is printed
-  3  invalid usage or configuration`,
-		Example: `  headgate proxy upgrade`,
-	}, upgrade)
-	asUser := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		before, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
-		if err := asUser(cmd, args); err != nil {
-			return err
-		}
-		// While the old master still has connections, systemd only learns the new main PID from a reload of the unit.
-		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
-		known := beforeErr == nil && afterErr == nil && before != 0
-		if !known || before != after || !runs(before) {
-			return nil // there is no unit, or systemd knows the new PID
-		}
-		if err := nginxproc.ReloadUnit(cmd.Context(), assemble.ProxyUnit); err != nil {
-			_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "systemd follows the new nginx only when the old one has ended: %v\n", err) // the upgrade is done
-		}
-		return nil
-	}
-	return cmd
-}
-
-func runs(pid int) bool { return unix.Kill(pid, 0) == nil }
-
-func upgrade(cmd *cobra.Command, u *unitProxy) error {
-	if err := u.ownFolders(); err != nil {
-		return err
-	}
-	_, err := u.proxy.Upgrade(cmd.Context())
-	if errors.Is(err, nginxproc.ErrNotRunning) {
-		_, err := fmt.Fprintln(cmd.OutOrStdout(), "nginx does not run: nothing to upgrade")
-		return err
-	}
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "nginx was replaced: PID %d serves\n", u.proxy.Condition().MasterPID)
-	return err
 }

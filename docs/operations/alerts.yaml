@@ -69,6 +69,16 @@ groups:
         expr: increase(headgate_nginx_worker_crashes_total[10m]) > 0
         labels: {severity: warning}
         annotations: {summary: "nginx workers have crashed or were killed. Run headgate status."}
+      - alert: HeadgateProxyUpdateFailed
+        expr: headgate_nginx_update_pending{reason="failed"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "An update of nginx has failed, and a restart or reboot would start the bad nginx. Run headgate status."}
+      - alert: HeadgateProxyUpdatePending
+        expr: sum without (reason) (headgate_nginx_update_pending{reason!="failed"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "nginx or a library was updated, but the old code still serves. Run headgate status."}
       - alert: HeadgateMostBackendsLost
         expr: headgate_host_conditions{code=~"MostRoutesLost|MostEndpointsLost|NoEndpoints"} > 0
         for: 2m

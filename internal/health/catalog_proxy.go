@@ -9,6 +9,9 @@ const (
 	WorkerCrashed    Code = "WorkerCrashed"
 	RivalDaemon      Code = "RivalDaemon"
 	ObjectsTooLarge  Code = "ObjectsTooLarge"
+
+	ProxyUpdatePending Code = "ProxyUpdatePending"
+	ProxyUpdateFailed  Code = "ProxyUpdateFailed"
 )
 
 func proxyKinds() []Kind {
@@ -37,6 +40,16 @@ func proxyKinds() []Kind {
 			Code: WorkerCrashed, Severity: Warning, Topic: TopicHost,
 			Meaning: "A worker has crashed or was killed in the last 10 minutes. No address moves, because a client may be the cause.",
 			Remedy:  "journalctl -u headgate-proxy -g 'exited (on|with)'",
+		},
+		{
+			Code: ProxyUpdatePending, Severity: Warning, Topic: TopicHost,
+			Meaning: "nginx or one of its libraries was updated on disk, but the old code still serves. The message says why.",
+			Remedy:  "headgate proxy upgrade",
+		},
+		{
+			Code: ProxyUpdateFailed, Severity: Warning, Topic: TopicHost,
+			Meaning: "The nginx on disk cannot serve, or lacks a feature in use. The old one serves until the next restart or reboot.",
+			Remedy:  "headgate check",
 		},
 		{
 			Code: RivalDaemon, Severity: Warning, Degrades: true, Topic: TopicHost,

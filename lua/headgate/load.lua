@@ -8,6 +8,7 @@ local compiler = require "headgate.init.compiler"
 local config = require "headgate.init.config"
 local group_sender = require "headgate.group.sender"
 local load_number = require "headgate.init.load_number"
+local loaded_files = require "headgate.control.loaded_files"
 local metrics = require "headgate.telemetry.metrics"
 local outbox = require "headgate.telemetry.outbox"
 local random = require "headgate.ffi.random"
@@ -57,4 +58,5 @@ return function(o)
     -- LuaJIT compiles the read of a global, but not the require that each phase would begin with
     -- (require alone was 2 % of a request).
     _G.headgate = require "headgate.init.worker"
+    loaded_files.record(ngx.crc32_long)
 end

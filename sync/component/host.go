@@ -20,6 +20,7 @@ import (
 	"headgate/sync/gossip"
 	"headgate/sync/group"
 	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/manifeststore"
 	"headgate/sync/telemetry/traffic"
@@ -65,6 +66,8 @@ type Host struct {
 
 	// Proxy is the client of nginx's control socket.
 	Proxy *luapush.Client
+	// ProxyProcess returns what starts and reloads nginx.
+	ProxyProcess func() *nginxproc.Proxy
 	// Forwarded asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
 	Forwarded func(context.Context) (map[forward.Key]forward.Figures, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.

@@ -48,6 +48,10 @@ type Proxy struct {
 	// one is kept until the next boot. A change also needs a restart of headgate-proxy.
 	Binary string `mapstructure:"binary" values:"absolute path" example:"/usr/sbin/nginx" change:"restart" show:"plain" path:"installed"`
 
+	// Replace the running proxy after an update of nginx, OpenSSL, LuaJIT or a Lua library. If this is off, headgate status reports the
+	// update until you run headgate proxy upgrade.
+	AutoUpgrade bool `mapstructure:"autoUpgrade" default:"true" perHost:"true"`
+
 	// Dynamic modules to load, ndk before lua; empty: detected.
 	Modules []string `mapstructure:"modules" values:"list of absolute paths" example:"[/usr/lib/nginx/modules/ndk_http_module.so, /usr/lib/nginx/modules/ngx_http_lua_module.so]" change:"restart" show:"plain" path:"installed"`
 

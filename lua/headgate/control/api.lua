@@ -4,6 +4,7 @@ local acme = require "headgate.listener.acme"
 local echo = require "headgate.control.echo"
 local group = require "headgate.control.group"
 local json = require "headgate.control.json"
+local loaded_files = require "headgate.control.loaded_files"
 local outbox = require "headgate.telemetry.outbox"
 local plugin_code = require "headgate.filter.plugins.code"
 local push = require "headgate.control.push"
@@ -117,6 +118,7 @@ function _M.new(o)
         ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(o, reply),
         ["GET /v1/resources"] = function() return answer(200, o.resources()) end,
+        ["GET /v1/files"] = function() return answer(200, loaded_files.report()) end,
         ["GET /v1/cluster"] = get_cluster,
         ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
         ["POST /v1/failures"] = outbox.handler(ngx, o.failures),

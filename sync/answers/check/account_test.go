@@ -188,29 +188,6 @@ func TestFoldersOfTheDaemon(t *testing.T) {
 	says(t, r, "fail the daemon (user headgate) may not enter "+dir+"/site -> chmod o+rx "+dir+"/site", "ok "+dir+"/site: 0 Ingresses")
 }
 
-func TestFilesThatWereReplaced(t *testing.T) {
-	const maps = `55d0e0a00000-55d0e0b00000 r--p 00000000 fe:00 131 /usr/sbin/nginx (deleted)
-55d0e0b00000-55d0e0c00000 r-xp 00100000 fe:00 131                        /usr/sbin/nginx (deleted)
-7f0000000000-7f0000100000 r-xp 00000000 fe:00 132                        /usr/lib/x86_64-linux-gnu/libssl.so.3 (deleted)
-7f0000100000-7f0000200000 r-xp 00000000 fe:00 132                        /usr/lib/x86_64-linux-gnu/libssl.so.3 (deleted)
-7f0000200000-7f0000300000 r-xp 00000000 fe:00 133                        /usr/lib/x86_64-linux-gnu/libc.so.6
-7f0000300000-7f0000400000 rw-s 00000000 00:01 9                          /dev/zero (deleted)
-7ffd00000000-7ffd00100000 rw-p 00000000 00:00 0                          [stack]
-`
-	r := subject(t, host(t, map[string]string{"proc/700/maps": maps}))
-	r.replacedFiles()
-	says(t, r) // no nginx runs
-	pid := filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid")
-	if err := os.MkdirAll(filepath.Dir(pid), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(pid, []byte("700\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	r.replacedFiles()
-	says(t, r, "warn the running nginx (PID 700) uses files that were replaced on disk since it was started: /usr/sbin/nginx, /usr/lib/x86_64-linux-gnu/libssl.so.3 -> headgate proxy upgrade")
-}
-
 // An nginx -t that root has typed gives nginx's folders of temporary files to nobody.
 func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
 	r := packaged(t)

@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
+	"headgate/sync/component/proxyupdate"
 	"headgate/sync/config"
 	"headgate/sync/host/account"
 	"headgate/sync/nginx/nginxproc"
@@ -49,7 +50,6 @@ func (r *run) proxy(ctx context.Context) {
 	r.lacking(found)
 	r.choice(found)
 	r.stockServices()
-	r.replacedFiles()
 	r.temporaryFolders()
 
 	err = r.try(ctx, found)
@@ -58,6 +58,7 @@ func (r *run) proxy(ctx context.Context) {
 	case err == nil:
 		r.installed = &found
 		r.ok("nginx accepts the configuration that it would start with")
+		r.startWorker(ctx, found)
 	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") && strings.Contains(refused.Message, "bind()"):
 		// Whether that is bad depends on who starts nginx: see listeners.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
@@ -127,18 +128,11 @@ func (r *run) adviceOn(complaint string) string {
 
 // try renders what the daemon would render without any object, into a temporary folder, and asks nginx -t.
 func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error) {
-	parent := os.TempDir()
-	if len(parent) > 40 {
-		parent = "/tmp" // sockets are made in it, and their paths have a limit
-	}
-	dir, err := os.MkdirTemp(parent, "headgate-check-")
+	dir, err := assemble.TemporaryFolder("headgate-check-")
 	if err != nil {
-		return fmt.Errorf("make a temporary folder: %w", err)
+		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the workers' user passes through
-		return fmt.Errorf("open the temporary folder: %w", err)
-	}
 	c := r.Config
 	c.StateDir = dir + "/state"
 	c.RuntimeDir = dir + "/run"
@@ -176,23 +170,20 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	return nginxproc.New(cfg).Test(ctx, nginxproc.Conf{Text: conf.Text})
 }
 
-// replacedFiles reports programs and libraries of the running nginx that an upgrade has replaced on disk. Their fixes are not in force yet,
-// and modules that nginx loads at a reload may no longer fit.
-func (r *run) replacedFiles() {
-	if r.Config.Proxy.Mode != config.External {
-		return // a managed nginx is the daemon's
+// startWorker finds what nginx -t cannot, because that runs no Lua.
+func (r *run) startWorker(ctx context.Context, found nginxproc.Installation) {
+	trial := proxyupdate.Trial{Installation: found, User: r.Config.Proxy.User}
+	if a, other := r.nginxUser(); other {
+		trial.As = &a
 	}
-	pid := r.proxyPID()
-	if pid == 0 {
-		return // none runs
-	}
-	id := strconv.Itoa(pid)
-	maps, err := os.ReadFile(r.path("/proc/" + id + "/maps"))
+	lacking, err := trial.Run(ctx)
 	if err != nil {
-		return // another user's
+		r.fail("install versions of nginx, its Lua module and lua-resty-core that belong together, before you restart or reboot", "%v", err)
+		return
 	}
-	if old := deleted(string(maps)); len(old) > 0 {
-		r.warn("headgate proxy upgrade", "the running nginx (PID %s) uses files that were replaced on disk since it was started: %s", id, strings.Join(old, ", "))
+	r.ok("a trial worker of this nginx responds to HTTP and HTTPS")
+	for _, feature := range slices.Sorted(maps.Keys(lacking)) {
+		r.warn("install a proxy that docs/start/install.md lists", "%s", lacking[feature])
 	}
 }
 
@@ -209,23 +200,6 @@ func (r *run) temporaryFolders() {
 				firstFew(foreign), dir, proxy.Name)
 		}
 	}
-}
-
-// deleted reads /proc/PID/maps (proc(5)): what is executed and is not on disk any more, each once.
-func deleted(maps string) []string {
-	const mode = 1
-	var all []string
-	for line := range strings.Lines(maps) {
-		fields := strings.Fields(line)
-		at := strings.IndexByte(line, '/')
-		if len(fields) <= mode || at < 0 || !strings.Contains(fields[mode], "x") {
-			continue
-		}
-		if name, gone := strings.CutSuffix(strings.TrimSpace(line[at:]), " (deleted)"); gone && !slices.Contains(all, name) {
-			all = append(all, name)
-		}
-	}
-	return all
 }
 
 // stockServices reports on the services that the packages of nginx and OpenResty start and enable. Our package has drop-ins that keep

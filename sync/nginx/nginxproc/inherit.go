@@ -20,8 +20,9 @@ import (
 // the old workers and the new ones; without this the gap measured 20–60 ms. As in a binary upgrade, the variable NGINX lists the descriptors
 // (https://nginx.org/en/docs/control.html#upgrade).
 type listeners struct {
-	files []*os.File
-	from  []process // the workers that they were copied from
+	files  []*os.File
+	from   []process // the workers that they were copied from
+	master process   // the master of those workers if it still runs, as in replaceManaged
 }
 
 // firstExtra is the number of the first descriptor of os/exec.Cmd.ExtraFiles in the child.
@@ -162,7 +163,7 @@ func (l *listeners) close() {
 
 // replaceOrphans ends the orphans once the new master has a worker that accepts connections. If it gets none, they go on serving. So do its own
 // workers if it dies now.
-func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, orphans []process) error {
+func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, inherited listeners) error {
 	var failed error
 	err := p.pollMaster(ctx, m, 5*time.Millisecond, func() bool {
 		switch {
@@ -177,6 +178,13 @@ func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, o
 	})
 	if err := errors.Join(failed, err); err != nil {
 		return err
+	}
+	orphans := inherited.from
+	if old := inherited.master; old.pid != 0 {
+		orphans = append(orphans, children(old.pid)...) // it may have replaced a worker meanwhile
+		if err := old.kill(ctx, lastRestart); err != nil {
+			return err
+		}
 	}
 	return p.endOrphansIf(ctx, func(o process) bool { return among(orphans, o) })
 }

@@ -117,6 +117,10 @@ func reported(s luapush.State, generation string) bool {
 func (p *Proxy) start(ctx context.Context, generation string) error {
 	inherited := p.inherit()
 	defer inherited.close()
+	return p.startWith(ctx, generation, inherited)
+}
+
+func (p *Proxy) startWith(ctx context.Context, generation string, inherited listeners) error {
 	if inherited.none() {
 		if err := p.clear(ctx); err != nil {
 			return err
@@ -144,7 +148,7 @@ func (p *Proxy) start(ctx context.Context, generation string) error {
 		m = process{pid: pid}
 	}
 	if !inherited.none() {
-		if err := p.replaceOrphans(ctx, logs, m, inherited.from); err != nil {
+		if err := p.replaceOrphans(ctx, logs, m, inherited); err != nil {
 			return errors.Join(p.failed("start", logs, err), p.discard(ctx, cmd.Process, m))
 		}
 	}

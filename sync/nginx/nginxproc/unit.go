@@ -228,9 +228,15 @@ func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.cfg.Mode == Managed {
+		return false, p.replaceManaged(ctx)
+	}
 	before, ok := p.masterByPIDFile()
 	if !ok {
 		return false, ErrNotRunning
+	}
+	if err := p.endPreviousMaster(ctx, before); err != nil {
+		return false, err
 	}
 	if err := before.signal(unix.SIGUSR2); err != nil {
 		return false, err

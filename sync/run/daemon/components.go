@@ -20,10 +20,12 @@ import (
 	"headgate/sync/component/clusters/home"
 	"headgate/sync/component/groupsync"
 	"headgate/sync/component/pluginfolder"
+	"headgate/sync/component/proxyupdate"
 	"headgate/sync/component/remotemetrics"
 	"headgate/sync/component/resources"
 	"headgate/sync/component/webhook"
 	"headgate/sync/config"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/lossguard"
 )
@@ -44,6 +46,7 @@ func newComponents(h *component.Host, access home.Daemon) *component.Set {
 		clusters.Companions(h, severalClusters),
 		groupsync.Component(h),
 		resources.Component(h),
+		proxyupdate.Component(h),
 	)
 }
 
@@ -76,6 +79,7 @@ func (d *daemon) componentHost() *component.Host {
 		Manifests:       d.apply.Manifests,
 		Cluster:         d.source.cluster,
 		Proxy:           d.control,
+		ProxyProcess:    func() *nginxproc.Proxy { return d.proxy },
 		Forwarded:       func(ctx context.Context) (map[forward.Key]forward.Figures, error) { return d.kernel.Figures(ctx) },
 		Validator:       askedProxy{d.control, d},
 		Traffic:         &d.traffic,

@@ -105,6 +105,12 @@ func hostCauses() []cause {
 		{health.WorkerHung, statusAndDoctorFail, func(h *host) { h.Proxy.Workers[0].SeenMs = 16_000 }},
 		{health.WorkerErrors, statusFails, func(h *host) { h.Proxy.Workers[0].Errors = []string{"host/a: invalid"} }},
 		{health.WorkerCrashed, noFailure, func(h *host) { h.Proxy.WorkerCrashes = 5 }},
+		{health.ProxyUpdatePending, noFailure, func(h *host) { // test/integration/proxies causes it with a real nginx
+			h.Conditions = health.List{health.New(health.ProxyUpdatePending, "nginx still runs the old libssl")}
+		}},
+		{health.ProxyUpdateFailed, noFailure, func(h *host) { // test/integration/proxies causes it with a real nginx
+			h.Conditions = health.List{health.New(health.ProxyUpdateFailed, "the update of libssl has failed")}
+		}},
 		{health.RivalDaemon, statusFails, func(h *host) { h.Rival = "other" }},
 		{health.ObjectsTooLarge, statusFails, func(h *host) { h.TooLarge = []string{"host/a"} }},
 		{health.DaemonOutdated, statusFails, func(h *host) { h.BinaryVersion = "v2" }},

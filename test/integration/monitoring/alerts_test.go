@@ -80,6 +80,8 @@ var situations = map[string][]sign{
 		{"FlowTableFull", `headgate_vip_unrecorded_packets_total 0+1`},
 		{"BGPSessionDown", `headgate_bgp_session_up 0; headgate_bgp_bfd_up 0`},
 		{"WorkersCrash", `headgate_nginx_worker_crashes_total 0+1`},
+		{"ProxyUpdateFailed", `headgate_nginx_update_pending{reason="failed"} 1`},
+		{"ProxyUpdatePending", `headgate_nginx_update_pending{reason="group"} 1; headgate_nginx_update_pending{reason="disabled"} 0`},
 		{"WorkerHung", `headgate_host_conditions{code="WorkerHung"} 1`},
 		{"MostBackendsLost", `headgate_host_conditions{code="MostRoutesLost"} 1`},
 		{"MostBackendsLost", `headgate_host_conditions{code="MostEndpointsLost"} 1`},

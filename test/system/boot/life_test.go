@@ -315,14 +315,7 @@ func (a *life) nginxUpgraded(t *testing.T) {
 		a.lab.later(t, name)
 	}
 	a.lab.index(t)
-	proxy := a.mainPID(t, "headgate-proxy")
-	during(t, a.address, "upgrade of nginx", func() {
-		out := a.apt(t, "install --only-upgrade nginx libnginx-mod-http-lua")
-		if !strings.Contains(out, "nginx was replaced") {
-			t.Errorf("nothing replaced the running nginx:\n%s", out)
-		}
-	})
-	a.another(t, "headgate-proxy", proxy)
+	a.replacesProxy(t, "an update of nginx", func() { a.apt(t, "install --only-upgrade nginx libnginx-mod-http-lua") })
 	a.ready(t)
 	uploads(t, a.address)
 	if s := a.state(t, "nginx"); s != "inactive" {

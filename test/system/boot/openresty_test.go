@@ -98,11 +98,7 @@ func (h *host) openRestyBeside(t *testing.T, l lab) {
 
 	l.later(t, "openresty")
 	l.index(t)
-	during(t, h.address, "upgrade of OpenResty", func() {
-		if out := h.apt(t, "install --only-upgrade openresty"); !strings.Contains(out, "nginx was replaced") {
-			t.Errorf("nothing replaced the running proxy:\n%s", out)
-		}
-	})
+	h.replacesProxy(t, "an update of OpenResty", func() { h.apt(t, "install --only-upgrade openresty") })
 	runs(openResty)
 
 	// The administrator's word goes before all.

@@ -85,11 +85,6 @@ func (h *host) rootsCommands(t *testing.T) {
 	}
 	h.must(t, "systemctl stop headgate-proxy; rm /run/headgate/proxy && mv /run/headgate/aside /run/headgate/proxy && systemctl start headgate-proxy")
 	serves(t, h.address, bootLimit)
-
-	// The package's trigger: another nginx is on disk.
-	if out := h.apt(t, "install --reinstall nginx"); !strings.Contains(out, "nginx was replaced") {
-		t.Errorf("nothing replaced the running nginx:\n%s", out)
-	}
 	uploads(t, h.address)
 	h.ready(t)
 }

@@ -60,5 +60,6 @@ func TestAnNginxThatRanBefore(t *testing.T) {
 	}
 	h.ready(t)
 	t.Run("root's commands", h.rootsCommands)
+	t.Run("updates of the proxy", h.proxyUpdates)
 	t.Run("OpenResty beside nginx", func(t *testing.T) { h.openRestyBeside(t, l) })
 }

@@ -17,6 +17,7 @@ var standIns = [][3]string{
 	{"lua-cjson", "2.1.0"},
 	{"openresty", "1.27.1"},
 	{"systemd", "252"},
+	{"logrotate", "3.18.0"},
 	{"polkit", "0.117"},
 	{"util-linux", "2.37.4"},
 	{"bash", "5.1.8", "/bin/sh"},
@@ -70,6 +71,7 @@ func newRed(t *testing.T, l lab, name string, number int) *red {
 	// As on EL, keys have a folder, and scripts run in the host's network. The rpm of Debian 13 gives them one of their own.
 	r.must(t, "mkdir -p /etc/pki/rpm-gpg")
 	r.write(t, "/etc/rpm/macros.transaction_unshare", "%__transaction_unshare %{nil}\n")
+	r.write(t, "/etc/rpm/macros.dbpath", "%_dbpath /var/lib/rpm\n") // Debian keeps the database and its lock in the home folder
 	return r
 }
 
@@ -111,6 +113,9 @@ func (r *red) install(t *testing.T) {
 		if r.installed(t, name) != wanted {
 			t.Errorf("%s installed: %t, want %t", name, !wanted, wanted)
 		}
+	}
+	if !r.installed(t, "logrotate") {
+		t.Error("the package has not pulled in logrotate")
 	}
 	r.nothingFailed(t)
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
@@ -162,16 +167,14 @@ func (r *red) change(t *testing.T, command, version string) {
 	r.nothingFailed(t)
 }
 
-// nginxUpgraded: another nginx lies on disk, as after its own upgrade, and the running one is replaced.
+// nginxUpgraded replaces nginx in the middle of a transaction of dnf. The daemon must switch, but only after that transaction.
 func (r *red) nginxUpgraded(t *testing.T) {
-	during(t, r.address, "upgrade of nginx", func() {
-		pid := r.mainPID(t, "headgate-proxy")
-		r.must(t, "cp -a /usr/sbin/nginx /usr/sbin/nginx.new && mv /usr/sbin/nginx.new /usr/sbin/nginx")
-		eventually(t, bootLimit, "another nginx", func() bool {
-			now := r.mainPID(t, "headgate-proxy")
-			return now != pid && now != "0" && r.state(t, "headgate-proxy") == "active"
-		})
-	})
+	r.write(t, "/root/update.sh", "cp -a /usr/sbin/nginx /usr/sbin/nginx.new && mv /usr/sbin/nginx.new /usr/sbin/nginx && "+stillPending)
+	r.write(t, "/root/update.yaml", "{name: update, version: 1.0.0, arch: noarch, scripts: {preinstall: update.sh}}")
+	if err := shell(t.Context(), r.path("/root"), `"$1" package -f update.yaml -p rpm -t update.rpm`, theLab().nfpm()); err != nil {
+		t.Fatal(err)
+	}
+	r.replacesProxy(t, "an update of nginx", func() { r.dnf(t, "install /root/update.rpm") })
 	r.nothingFailed(t)
 }
 

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/assemble"
+	"headgate/sync/component/proxyupdate"
+	"headgate/sync/config"
+	"headgate/sync/nginx/nginxproc"
+)
+
+func newProxyUpgrade() *cobra.Command {
+	var force bool
+	cmd := proxyCommand(&cobra.Command{
+		Use:   "upgrade",
+		Short: "Replace the running nginx with the one on disk, without losing a request",
+		Long: `upgrade first tries the nginx on disk in private. If it can serve, and has all features that are in use, it is started on
+the listeners of the running one. The old nginx then accepts no more requests, and ends with its last connection.
+
+The daemon does the same by itself after an update of nginx or of a library, unless proxy.autoUpgrade is off. Unlike
+the daemon, this command waits neither for the package manager nor for the other hosts. Run it as root.
+
+Exit codes:
+  0  done, or nginx does not run
+  1  not done, and the old one keeps serving; the reason is printed
+  3  invalid usage or configuration`,
+		Example: `  headgate proxy upgrade
+  headgate proxy upgrade --force`,
+	}, func(cmd *cobra.Command, u *unitProxy) error {
+		if err := u.ownFolders(); err != nil {
+			return err
+		}
+		result, err := proxyupdate.Upgrade{Config: u.config, Proxy: u.proxy, Control: u.control, Force: force}.Run(cmd.Context())
+		return reportUpgrade(cmd, result, err)
+	})
+	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
+	upgradeUnit := updatingMainPID(cmd.RunE)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if c, err := loadConfig(cmd, config.NoSource); err == nil && c.Proxy.Mode == config.Managed {
+			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
+			return failed(reportUpgrade(cmd, result, err))
+		}
+		return upgradeUnit(cmd, args)
+	}
+	return cmd
+}
+
+// updatingMainPID makes systemd follow the new master after an upgrade. While the old master still has connections, systemd learns the
+// new PID only from a reload of the unit.
+func updatingMainPID(upgrade runFunc) runFunc {
+	return func(cmd *cobra.Command, args []string) error {
+		if os.Geteuid() != 0 {
+			return upgrade(cmd, args) // nginx's user may not reload the unit; root's parent process does that
+		}
+		before, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
+		if err := upgrade(cmd, args); err != nil {
+			return err
+		}
+		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
+		known := beforeErr == nil && afterErr == nil && before != 0
+		if !known || before != after || !runs(before) {
+			return nil // there is no unit, or systemd knows the new PID
+		}
+		if err := nginxproc.ReloadUnit(cmd.Context(), assemble.ProxyUnit); err != nil {
+			cmd.PrintErrf("systemd follows the new nginx only when the old one has ended: %v\n", err)
+		}
+		return nil
+	}
+}
+
+func runs(pid int) bool { return unix.Kill(pid, 0) == nil }
+
+func reportUpgrade(cmd *cobra.Command, result proxyupdate.Result, err error) error {
+	switch {
+	case errors.Is(err, nginxproc.ErrNotRunning):
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), "nginx does not run: nothing to upgrade")
+		return err
+	case errors.As(err, new(*proxyupdate.RejectedError)):
+		return fmt.Errorf("%w\nThe old nginx keeps serving; %s", err, proxyupdate.RestartWarning)
+	case err != nil:
+		return err
+	}
+	if result.Overridden != "" {
+		cmd.PrintErrln("Warning:", result.Overridden)
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "nginx was replaced: PID %d serves\n", result.MasterPID)
+	return err
+}

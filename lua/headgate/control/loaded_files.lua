@@ -1,0 +1,48 @@
+--- GET /v1/files: the programs and libraries that this proxy has loaded. The daemon compares them
+-- with the files on disk, and so notices an update of nginx, OpenSSL, LuaJIT or a Lua library.
+local _M = {}
+
+local lua_libraries = {}
+
+local function read(path)
+    local file = io.open(path, "rb")
+    if not file then
+        return nil
+    end
+    local text = file:read("*a")
+    file:close()
+    return text
+end
+
+--- Record the checksums of the Lua libraries. The master calls this when it has loaded all modules.
+-- headgate's own modules are left out, because the daemon replaces those with a reload.
+-- @tparam function crc32 ngx.crc32_long
+function _M.record(crc32)
+    for name in pairs(package.loaded) do
+        local path = not name:find("^headgate%.") and package.searchpath(name, package.path)
+        local text = path and read(path)
+        if text then
+            lua_libraries[path] = crc32(text)
+        end
+    end
+end
+
+--- List the files with machine code. The daemon runs as another user, and may not read this list.
+-- @treturn table for each path, true if the file was deleted or replaced after nginx had loaded it
+local function binaries()
+    local replaced = {}
+    for name in (read("/proc/self/maps") or ""):gmatch(" r%-xp [^/\n]+(/[^\n]+)") do
+        local path, marks = name:gsub(" %(deleted%)$", "")
+        if not path:find("^/memfd:") and not path:find("^/dev/zero") then
+            replaced[path] = replaced[path] or marks > 0
+        end
+    end
+    return replaced
+end
+
+--- @treturn table the body of the response
+function _M.report()
+    return { binaries = binaries(), luaLibraries = lua_libraries }
+end
+
+return _M

@@ -1,0 +1,23 @@
+package assemble
+
+import (
+	"errors"
+	"fmt"
+	"os"
+)
+
+// TemporaryFolder creates a folder for an nginx that runs only for a moment. The caller removes it.
+func TemporaryFolder(prefix string) (string, error) {
+	parent := os.TempDir()
+	if len(parent) > 40 {
+		parent = "/tmp" // nginx creates sockets in the folder, and their paths have a limit
+	}
+	dir, err := os.MkdirTemp(parent, prefix)
+	if err != nil {
+		return "", fmt.Errorf("make a temporary folder: %w", err)
+	}
+	if err := os.Chmod(dir, 0o755); err != nil { // the workers may run as another user
+		return "", errors.Join(fmt.Errorf("open the temporary folder: %w", err), os.Remove(dir))
+	}
+	return dir, nil
+}

@@ -1,0 +1,53 @@
+// Package proxyupdate makes an update of nginx, OpenSSL, LuaJIT or a Lua library take effect. The daemon compares the files that the proxy
+// has loaded with those on disk. If they differ, it waits for the package manager and for the other hosts, tries the new nginx in private,
+// and then switches to it. `headgate proxy upgrade` runs the last two steps. See docs/design/0063-proxy-updates.md.
+package proxyupdate
+
+import (
+	"context"
+	"net/http"
+
+	"headgate/internal/tick"
+	"headgate/sync/api/admin"
+	"headgate/sync/component"
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+)
+
+// Component returns the watcher of the proxy's files.
+func Component(h *component.Host) component.Component {
+	c := component.Component{
+		Name:       "proxy-update",
+		MetricDocs: []admin.MetricDoc{{Name: metricName, Kind: "gauge", Label: "reason", Help: metricHelp}},
+	}
+	if h.Private {
+		return c
+	}
+	files := &fileComparer{askProxy: h.Proxy.LoadedFiles}
+	w := &watcher{
+		compare:    func(ctx context.Context) (comparison, error) { return files.compare(ctx, h.Loop().Proxy) },
+		enabled:    func() bool { return h.CurrentConfig().Proxy.AutoUpgrade },
+		installing: func() bool { return anyLocked(packageManagerLocks()) },
+		upgrade:    func(ctx context.Context) error { return upgradeFromDaemon(ctx, h) },
+		turns:      &turns{channel: h.Channel(turnTopic)},
+		failures:   failureFileOf(h.Paths),
+		log:        h.Log.With("component", c.Name),
+	}
+	c.Tasks = []component.Task{{Run: func(ctx context.Context) error {
+		for {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-tick.After(checkInterval):
+				w.check(ctx)
+			}
+		}
+	}}}
+	c.Conditions = w.status.conditions
+	c.Metrics = &w.status
+	c.Topics = map[gossip.Topic]http.Handler{turnTopic: w.turns.handler()}
+	if h.Config.Proxy.Mode == config.Managed {
+		c.Routes = map[string]http.Handler{"POST " + upgradePath: upgradeHandler(h)}
+	}
+	return c
+}

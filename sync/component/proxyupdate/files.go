@@ -1,0 +1,98 @@
+package proxyupdate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/nginx/luapush"
+)
+
+// comparison says how the running proxy differs from the files on disk.
+type comparison struct {
+	masterPID int
+	// replaced are the paths that have other content on disk than in the proxy, sorted.
+	replaced []string
+	// diskStamp changes whenever one of the proxy's files does.
+	diskStamp string
+}
+
+// fileComparer makes comparisons. While nothing changes, a comparison costs one stat(2) for each file, and no request to the proxy.
+type fileComparer struct {
+	askProxy func(context.Context) (luapush.LoadedFiles, error)
+	paths    []string
+	workers  string // identifies the workers that have reported paths; a reload can add a module
+	last     comparison
+}
+
+func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (comparison, error) {
+	// The stamp is taken before the request, so that the next call notices a file that changes in between.
+	found := comparison{masterPID: proxy.MasterPID, diskStamp: stampOf(c.paths)}
+	workers := proxy.Generation + "/" + proxy.Boot
+	if c.paths != nil && workers == c.workers && found.diskStamp == c.last.diskStamp && len(c.last.replaced) == 0 {
+		return found, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	loaded, err := c.askProxy(ctx)
+	if err != nil {
+		return comparison{}, err
+	}
+	found.replaced = replacedFiles(loaded)
+	c.paths = slices.Concat(slices.Sorted(maps.Keys(loaded.Binaries)), slices.Sorted(maps.Keys(loaded.LuaLibraries)))
+	c.workers = workers
+	c.last = found
+	return found, nil
+}
+
+func replacedFiles(loaded luapush.LoadedFiles) []string {
+	var paths []string
+	for path, replaced := range loaded.Binaries {
+		if replaced {
+			paths = append(paths, path)
+		}
+	}
+	for path, checksum := range loaded.LuaLibraries {
+		text, err := readSmallFile(path)
+		if errors.Is(err, fs.ErrNotExist) || err == nil && crc32.ChecksumIEEE(text) != checksum {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	return paths
+}
+
+// readSmallFile reads a file that nginx's user has named or written. It refuses a pipe or a device, which could block the daemon.
+func readSmallFile(path string) ([]byte, error) {
+	const maxBytes = 4 << 20
+	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() > maxBytes {
+		return nil, fmt.Errorf("%s is not a regular file of up to %d bytes", path, maxBytes)
+	}
+	return io.ReadAll(io.LimitReader(file, maxBytes))
+}
+
+func stampOf(paths []string) string {
+	var stamp strings.Builder
+	for _, path := range paths {
+		var info unix.Stat_t
+		_ = unix.Stat(path, &info) // a missing file is stamped with zeros
+		stamp.WriteString(strconv.FormatUint(info.Ino, 16) + "@" + strconv.FormatInt(info.Ctim.Nano(), 16) + " ")
+	}
+	return stamp.String()
+}

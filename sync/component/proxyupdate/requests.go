@@ -1,0 +1,106 @@
+package proxyupdate
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"headgate/internal/statefile"
+	"headgate/sync/api/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/component"
+	"headgate/sync/config"
+	"headgate/sync/host/socket"
+	"headgate/sync/nginx/nginxproc"
+)
+
+// An Upgrade must run in a process that controls nginx. This file passes the request to that process: from the daemon to the proxy's unit
+// in external mode, and from `headgate proxy upgrade` to the daemon in managed mode.
+
+func managedUpgrade(h *component.Host) Upgrade {
+	return Upgrade{Config: h.Config, Proxy: h.ProxyProcess(), Control: h.Proxy}
+}
+
+func upgradeFromDaemon(ctx context.Context, h *component.Host) error {
+	if h.Config.Proxy.Mode == config.Managed {
+		_, err := managedUpgrade(h).Run(ctx)
+		return err
+	}
+	failures := failureFileOf(h.Paths)
+	failures.clear()
+	// The unit's command would fail on a missing module too, but could give the reason only in its journal.
+	if _, err := nginxproc.Detect(ctx, assemble.Search(h.Config)); err != nil {
+		return err
+	}
+	// systemd merges two reloads that overlap, so the daemon's own reloads have to wait.
+	err := h.ProxyProcess().WithoutReloads(func() error { return askUnit(ctx, h.Paths) })
+	if recorded := failures.read(); err != nil && recorded.Error != "" {
+		return errors.New(recorded.Error)
+	}
+	return err
+}
+
+// askUnit leaves a request for `headgate proxy reload`, and reloads the unit. That is all that systemd lets the daemon do.
+func askUnit(ctx context.Context, paths assemble.Paths) error {
+	if err := statefile.Write(requestFile(paths), nil, 0o640); err != nil {
+		return err
+	}
+	err := nginxproc.ReloadUnit(ctx, assemble.ProxyUnit)
+	if ignored := TakeRequest(paths); ignored && err == nil {
+		return fmt.Errorf("%s was reloaded, but has not upgraded nginx: run headgate proxy upgrade", assemble.ProxyUnit)
+	}
+	return err
+}
+
+func requestFile(paths assemble.Paths) string {
+	return filepath.Join(paths.ProxyDir, "upgrade-request")
+}
+
+// TakeRequest reports whether the daemon has asked the proxy's unit for an Upgrade, and removes the request.
+func TakeRequest(paths assemble.Paths) bool { return os.Remove(requestFile(paths)) == nil }
+
+const upgradePath = "/v1/proxy-upgrade"
+
+type upgradeResponse struct {
+	Result   Result `json:"result"`
+	Error    string `json:"error,omitempty"`
+	Rejected bool   `json:"rejected,omitempty"`
+}
+
+func upgradeHandler(h *component.Host) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		upgrade := managedUpgrade(h)
+		upgrade.Force = r.URL.Query().Get("force") == "true"
+		result, err := upgrade.Run(context.WithoutCancel(r.Context())) // Ctrl-C must not stop the switch halfway
+		response := upgradeResponse{Result: result, Rejected: errors.As(err, new(*RejectedError))}
+		if err != nil {
+			response.Error = err.Error()
+		}
+		socket.WriteJSON(w, http.StatusOK, response)
+	})
+}
+
+// RunInDaemon is Run for a managed proxy. It uses only Config and Force.
+func (u Upgrade) RunInDaemon(ctx context.Context) (Result, error) {
+	request := admin.Request{Method: http.MethodPost, Path: upgradePath + "?force=" + strconv.FormatBool(u.Force)}
+	body, err := admin.Send(ctx, u.Config.RuntimeDir, request)
+	if err != nil {
+		return Result{}, err
+	}
+	var response upgradeResponse
+	if err := json.Unmarshal(body, &response); err != nil {
+		return Result{}, fmt.Errorf("read the daemon's response: %w", err)
+	}
+	switch {
+	case response.Rejected:
+		return Result{}, &RejectedError{Cause: errors.New(response.Error)}
+	case response.Error != "":
+		return Result{}, errors.New(response.Error)
+	}
+	return response.Result, nil
+}

@@ -1,0 +1,74 @@
+package proxyupdate
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"headgate/internal/health"
+)
+
+const (
+	metricName = "headgate_nginx_update_pending"
+	metricHelp = "1 while nginx runs older code than is on disk. The reason is installing, group, switching, disabled or failed."
+)
+
+// RestartWarning accompanies every report of a failed update.
+const RestartWarning = "a restart of the proxy or a reboot would start the new nginx, so fix or downgrade the packages first"
+
+// reason says why an update is not in effect yet. It is the label of the metric.
+type reason string
+
+const (
+	reasonInstalling reason = "installing"
+	reasonGroup      reason = "group"
+	reasonSwitching  reason = "switching"
+	reasonDisabled   reason = "disabled"
+	reasonFailed     reason = "failed"
+)
+
+type pendingUpdate struct {
+	files  []string
+	reason reason
+	detail string
+}
+
+// status presents the pending update as a condition and as a metric. It holds nil while the proxy is up to date.
+type status struct{ atomic.Pointer[pendingUpdate] }
+
+func (s *status) conditions() health.List {
+	update := s.Load()
+	if update == nil {
+		return nil
+	}
+	const shown = 3
+	files := strings.Join(update.files[:min(shown, len(update.files))], ", ")
+	if len(update.files) > shown {
+		files += fmt.Sprintf(" and %d more", len(update.files)-shown)
+	}
+	if update.reason == reasonFailed {
+		const format = "the update of %s has failed, and the old nginx keeps serving; %s. The cause: %s"
+		return health.List{health.New(health.ProxyUpdateFailed, format, files, RestartWarning, update.detail)}
+	}
+	return health.List{health.New(health.ProxyUpdatePending, "nginx still runs the old version of %s: %s", files, update.detail)}
+}
+
+func metricDescription() *prometheus.Desc {
+	return prometheus.NewDesc(metricName, metricHelp, []string{"reason"}, nil)
+}
+
+func (s *status) Describe(out chan<- *prometheus.Desc) { out <- metricDescription() }
+
+func (s *status) Collect(out chan<- prometheus.Metric) {
+	update := s.Load()
+	description := metricDescription()
+	for _, why := range []reason{reasonInstalling, reasonGroup, reasonSwitching, reasonDisabled, reasonFailed} {
+		value := 0.0
+		if update != nil && update.reason == why {
+			value = 1
+		}
+		out <- prometheus.MustNewConstMetric(description, prometheus.GaugeValue, value, string(why))
+	}
+}

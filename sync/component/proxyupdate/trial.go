@@ -1,0 +1,149 @@
+package proxyupdate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/host/account"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
+)
+
+// Trial starts a real worker of an nginx, and sends it one HTTP and one HTTPS request. That finds faults which nginx -t misses because it
+// runs no Lua, such as a lua-resty-core that does not fit the Lua module.
+//
+// The worker has the default settings and no objects, so it runs no plugin. It listens only on unix sockets in a temporary folder.
+type Trial struct {
+	Installation nginxproc.Installation
+	// User is the setting proxy.user.
+	User string
+	// As is the account that a root process runs nginx as. With nil, nginx runs as this process's user.
+	As *account.Account
+}
+
+// Lacking has the features that a worker has turned off, such as "overload", each with an explanation. They are the groups of
+// lua/headgate/ffi/layout.lua.
+type Lacking map[string]string
+
+func lackingFeatures(state luapush.State) Lacking {
+	lacking := Lacking{}
+	for _, worker := range state.Workers {
+		for _, entry := range worker.Errors {
+			pointer, explanation, _ := strings.Cut(entry, ": ")
+			if feature, ok := strings.CutPrefix(pointer, "nginx/"); ok {
+				lacking[feature] = explanation
+			}
+		}
+	}
+	return lacking
+}
+
+// Run returns an error if the worker cannot serve. It leaves no process and no file behind.
+func (t Trial) Run(ctx context.Context) (_ Lacking, err error) {
+	dir, err := assemble.TemporaryFolder("headgate-trial-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	layout, conf, err := t.prepare(dir)
+	if err != nil {
+		return nil, fmt.Errorf("prepare the trial of nginx: %w", err)
+	}
+	control := luapush.New(luapush.Config{Socket: layout.ControlSocket})
+	defer control.Close()
+	process := nginxproc.Config{
+		Mode: nginxproc.Managed, Binary: t.Installation.Binary, Prefix: dir, Conf: conf, Output: filepath.Join(dir, "nginx.out"),
+		Sockets: layout.Sockets(), Observer: control,
+	}
+	if t.As != nil {
+		process.As = t.As.Credential()
+	}
+	proxy := nginxproc.New(process)
+	defer func() { err = errors.Join(err, proxy.Quit(context.WithoutCancel(ctx))) }()
+
+	if _, err = proxy.Resume(ctx); err == nil {
+		err = sendRequests(ctx, layout)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("a trial worker of %s cannot serve: %w", t.Installation.Binary, firstError(process.Output, err))
+	}
+	state, err := control.State(ctx)
+	return lackingFeatures(state), err
+}
+
+// prepare writes all that nginx needs into dir, and returns the path of nginx.conf.
+func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, err error) {
+	c := config.Default()
+	c.StateDir = filepath.Join(dir, "state")
+	c.RuntimeDir = filepath.Join(dir, "run")
+	c.AccessLog.Path = ""
+	c.Proxy.Mode = config.Managed
+	c.Proxy.WorkerProcesses = 1
+	c.Proxy.WorkerConnections = 256
+	c.Proxy.User = t.User
+	if t.As != nil {
+		stopSharing, err := t.As.Share()
+		if err != nil {
+			return layout, "", err
+		}
+		defer stopSharing()
+		c.Proxy.User = t.As.Name
+	}
+	paths := assemble.PathsOf(c)
+	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
+	paths.ErrorLog = "stderr"
+	machine, err := assemble.Prepare(c, paths, t.Installation, time.Now())
+	if err != nil {
+		return layout, "", err
+	}
+	layout = assemble.Layout(c, paths, machine)
+	layout.Private = true
+	layout.ErrorQueue = "" // errors of requests must be in the log at once
+	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
+	if err != nil {
+		return layout, "", err
+	}
+	return layout, paths.Conf, os.WriteFile(paths.Conf, conf.Text, 0o640)
+}
+
+// sendRequests uses the sockets of `headgate explain`, which run the same handshake and router as a listener.
+func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
+	explainer := luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)}
+	address := netip.MustParseAddrPort("127.0.0.1:1") // it appears only in the header of the PROXY protocol
+	for _, scheme := range []model.Scheme{model.HTTP, model.HTTPS} {
+		response, err := explainer.Explain(ctx, luapush.Probe{
+			TLS: scheme == model.HTTPS, ServerName: "trial.invalid", Client: address, Listener: address,
+			Method: http.MethodGet, Target: "/", Header: []string{"Host: trial.invalid"},
+		})
+		if err != nil {
+			return fmt.Errorf("%s request: %w", scheme, err)
+		}
+		if response.Router == nil || response.Status == http.StatusInternalServerError {
+			return fmt.Errorf("%s request: the router has failed with status %d", scheme, response.Status)
+		}
+	}
+	return nil
+}
+
+var errorLine = regexp.MustCompile(`\[(?:emerg|alert|crit|error)\] (?:\d+#\d+: )?(?:\*\d+ )?(.{1,600})`)
+
+// firstError returns the first error in nginx's log, which is the cause of the later ones. If there is none, it returns fallback.
+func firstError(logPath string, fallback error) error {
+	log, _ := os.ReadFile(logPath) // without a log, the fallback is used
+	if match := errorLine.FindSubmatch(log); match != nil {
+		return errors.New(string(match[1]))
+	}
+	return fallback
+}

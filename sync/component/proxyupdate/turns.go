@@ -1,0 +1,122 @@
+package proxyupdate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/sync/gossip"
+	"headgate/sync/group"
+)
+
+// Hosts of other releases use the same topic, so the name must not change.
+const turnTopic gossip.Topic = "proxy-update"
+
+const (
+	// maxTurn ends the turn of a host whose switch hangs.
+	maxTurn = 3 * time.Minute
+	// settleTime extends a turn after the switch, so that the new proxy serves for a while before the next host follows.
+	settleTime = 10 * time.Second
+	// maxSilence is how long a host that does not respond can delay the switch.
+	maxSilence = 2 * time.Minute
+	askTimeout = 5 * time.Second
+	// maxJitter separates hosts whose timers fire together, and which would otherwise give way to each other again and again.
+	maxJitter = time.Second
+)
+
+// turns keeps the hosts of a group from switching at the same moment. A host first claims the turn, and then asks the others whether they
+// have claimed it too. If two hosts claim it at once, at least one of them sees the other's claim and withdraws.
+type turns struct {
+	channel      group.Channel
+	claimedUntil atomic.Pointer[time.Time]
+	silentSince  time.Time // zero while all hosts respond
+}
+
+type turnResponse struct {
+	Claimed bool `json:"claimed"`
+}
+
+func (t *turns) handler() http.Handler {
+	return group.Handler(func(context.Context, group.Message[struct{}]) group.Message[turnResponse] {
+		until := t.claimedUntil.Load()
+		return group.Message[turnResponse]{Head: turnResponse{Claimed: until != nil && time.Now().Before(*until)}}
+	})
+}
+
+// take returns "" if this host may switch now, and the caller must then call release. Otherwise it returns what the host waits for.
+func (t *turns) take(ctx context.Context) (obstacle string) {
+	listing, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	members, err := t.channel.Members(listing)
+	if len(members) > 0 {
+		select {
+		case <-ctx.Done():
+		case <-time.After(rand.N(maxJitter)):
+		}
+	}
+	// The first round is made without a claim, because it is slow if a host is silent, and a claim would block the others meanwhile.
+	first := t.ask(ctx, members)
+	if err != nil {
+		first.silence = err.Error()
+	}
+	if first.silence == "" {
+		t.stopWaiting()
+	} else if t.silentSince.IsZero() {
+		t.silentSince = time.Now()
+	}
+	if first.claim != "" {
+		return first.claim
+	}
+	if first.silence != "" && time.Since(t.silentSince) < maxSilence {
+		return "waiting for up to two minutes, because " + first.silence
+	}
+	previous := t.claimedUntil.Swap(new(time.Now().Add(maxTurn)))
+	second := t.ask(ctx, first.responsive)
+	if obstacle = cmp.Or(second.claim, second.silence); obstacle != "" {
+		t.claimedUntil.Store(previous)
+	}
+	return obstacle
+}
+
+func (t *turns) release() { t.claimedUntil.Store(new(time.Now().Add(settleTime))) }
+
+// stopWaiting resets the time for which silent hosts have been waited for.
+func (t *turns) stopWaiting() { t.silentSince = time.Time{} }
+
+// round is the result of asking some hosts. claim and silence each describe one such host, and are "" if there is none.
+type round struct {
+	responsive     []string
+	claim, silence string
+}
+
+func (t *turns) ask(ctx context.Context, hosts []string) round {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	responses := make([]group.Message[turnResponse], len(hosts))
+	errs := make([]error, len(hosts))
+	var requests sync.WaitGroup
+	for i, host := range hosts {
+		requests.Go(func() {
+			responses[i], errs[i] = group.Ask[turnResponse](ctx, t.channel, host, group.Message[struct{}]{})
+		})
+	}
+	requests.Wait()
+	var r round
+	for i, host := range hosts {
+		switch {
+		case errors.Is(errs[i], gossip.ErrOlderRelease): // such a host takes no turns
+		case errs[i] != nil:
+			r.silence = host + " does not respond"
+		case responses[i].Head.Claimed:
+			r.claim = "waiting until " + host + " has replaced its nginx"
+		default:
+			r.responsive = append(r.responsive, host)
+		}
+	}
+	return r
+}

@@ -1,0 +1,139 @@
+package proxyupdate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
+)
+
+// Upgrade replaces the running nginx with the one on disk, if that one passes a trial. It needs a process that may signal nginx.
+type Upgrade struct {
+	Config  config.Config
+	Proxy   *nginxproc.Proxy
+	Control nginxproc.Observer
+	// Force switches even if the trial fails. The old nginx still stays if the new one does not start.
+	Force bool
+}
+
+// Result describes an upgrade that has succeeded.
+type Result struct {
+	MasterPID int `json:"masterPid"`
+	// Overridden is the objection of the trial that Force has overridden, or "".
+	Overridden string `json:"overridden,omitempty"`
+}
+
+// Run upgrades the proxy, and records a failure for `headgate status`. It returns nginxproc.ErrNotRunning if there is nothing to upgrade.
+func (u Upgrade) Run(ctx context.Context) (Result, error) {
+	paths := assemble.PathsOf(u.Config)
+	lock, err := lockFolder(ctx, paths.ProxyDir)
+	if errors.Is(err, os.ErrNotExist) {
+		return Result{}, nginxproc.ErrNotRunning
+	}
+	if err != nil {
+		return Result{}, err
+	}
+	defer lock.Close()
+	if err := u.Proxy.CheckUpgradable(); err != nil {
+		return Result{}, err
+	}
+	asking, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	running, _ := u.Control.State(asking) // a proxy that does not respond is assumed to lack nothing
+
+	var result Result
+	err = u.tryNewProxy(ctx, paths, running)
+	if err != nil && u.Force {
+		result.Overridden = err.Error()
+		err = nil
+	}
+	if err == nil {
+		_, err = u.Proxy.Upgrade(ctx)
+	}
+	if err != nil {
+		err = &RejectedError{Cause: err}
+		if ctx.Err() == nil {
+			err = errors.Join(err, failureFileOf(paths).write(failure{MasterPID: running.MasterPID, Error: err.Error()}))
+		}
+		return Result{}, err
+	}
+	failureFileOf(paths).clear()
+	result.MasterPID = u.Proxy.Condition().MasterPID
+	return result, nil
+}
+
+// RejectedError reports that the nginx on disk has failed the trial, or did not start.
+type RejectedError struct{ Cause error }
+
+func (e *RejectedError) Error() string { return e.Cause.Error() }
+func (e *RejectedError) Unwrap() error { return e.Cause }
+
+// tryNewProxy returns an error if the nginx on disk cannot serve, or would serve worse than the running one.
+func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, running luapush.State) error {
+	found, err := nginxproc.Detect(ctx, assemble.Search(u.Config))
+	if err != nil {
+		return err
+	}
+	lacking, err := Trial{Installation: found, User: u.Config.Proxy.User}.Run(ctx)
+	if err != nil {
+		return err
+	}
+	if found.Features.HTTP2Directive {
+		lacking["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
+	}
+	conf, err := os.ReadFile(paths.Conf)
+	if err != nil {
+		return err
+	}
+	if lost := losses(lackingFeatures(running), lacking, conf); len(lost) > 0 {
+		return fmt.Errorf("the new nginx lacks features that are in use: %s", strings.Join(lost, "; "))
+	}
+	return nil
+}
+
+// losses describes the features that only the new proxy lacks, and that the running nginx.conf uses.
+func losses(before, after Lacking, conf []byte) []string {
+	// nginx.conf contains these words only while it uses the feature. All other features, such as overload protection, are always in use.
+	markers := map[string]string{"cache": "cache_folder = ", "h2c": "headgate.switch_to_h2c(", "challenges": "headgate.end_steps()"}
+	var lost []string
+	for _, feature := range slices.Sorted(maps.Keys(after)) {
+		marker, optional := markers[feature]
+		if before[feature] == "" && (!optional || bytes.Contains(conf, []byte(marker))) {
+			lost = append(lost, feature+" ("+after[feature]+")")
+		}
+	}
+	return lost
+}
+
+// lockFolder waits until no other process upgrades this proxy. Closing the result releases the lock.
+func lockFolder(ctx context.Context, path string) (*os.File, error) {
+	folder, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		err := unix.Flock(int(folder.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if err == nil {
+			return folder, nil
+		}
+		if !errors.Is(err, unix.EWOULDBLOCK) || ctx.Err() != nil {
+			return nil, errors.Join(fmt.Errorf("wait for another upgrade of nginx: %w", err), folder.Close())
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}

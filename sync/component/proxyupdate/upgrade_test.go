@@ -1,0 +1,42 @@
+package proxyupdate
+
+import (
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+)
+
+func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
+	// render returns a real nginx.conf, so that this test fails if the words that losses looks for change.
+	render := func(inUse string) []byte {
+		c := config.Default()
+		listener := model.Listener{Scheme: model.HTTP, Address: netip.MustParseAddrPort("127.0.0.1:80"), HTTP2: inUse == "h2c"}
+		m := &model.Model{Settings: assemble.Settings(c), Listeners: []model.Listener{listener}}
+		layout := assemble.Layout(c, assemble.PathsOf(c), assemble.Machine{LuaDir: "/lua", LuaBuild: "0"})
+		profile := m.Settings.DefaultProfile
+		profile.Cache = inUse == "cache"
+		profile.Steps = inUse == "cache" || inUse == "challenges"
+		layout.KeepProfiles = []model.Profile{profile}
+		conf, err := nginxconf.Render(m, layout)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return conf.Text
+	}
+	for feature, lossesIfUnused := range map[string]int{"cache": 0, "h2c": 0, "challenges": 0, "overload": 1, "unknown": 1} {
+		lacking := Lacking{feature: "it is off"}
+		if lost := losses(nil, lacking, render("")); len(lost) != lossesIfUnused {
+			t.Errorf("%s with the default configuration: got the losses %q", feature, lost)
+		}
+		if lost := losses(nil, lacking, render(feature)); len(lost) != 1 {
+			t.Errorf("%s is in use: got the losses %q", feature, lost)
+		}
+		if lost := losses(lacking, lacking, render(feature)); len(lost) != 0 {
+			t.Errorf("the old proxy lacks %s too: got the losses %q", feature, lost)
+		}
+	}
+}

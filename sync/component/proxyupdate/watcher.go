@@ -1,0 +1,94 @@
+package proxyupdate
+
+import (
+	"context"
+	"log/slog"
+	"time"
+)
+
+const (
+	checkInterval = 3 * time.Second
+	// The pause between two attempts with the same files doubles from firstRetry to lastRetry.
+	firstRetry = 30 * time.Second
+	lastRetry  = 30 * time.Minute
+)
+
+// watcher decides when the proxy is upgraded. Only one goroutine calls check.
+type watcher struct {
+	compare    func(context.Context) (comparison, error)
+	enabled    func() bool
+	installing func() bool
+	upgrade    func(context.Context) error
+	turns      *turns
+	failures   failureFile
+	log        *slog.Logger
+	status     status
+
+	diskStamp   string
+	retryPause  time.Duration
+	nextAttempt time.Time
+	// lastFailure is that of the daemon's own last attempt. It is reported even if a full disk keeps it out of the failureFile.
+	lastFailure failure
+}
+
+// check compares the files once, and upgrades the proxy if nothing stands in the way.
+func (w *watcher) check(ctx context.Context) {
+	found, err := w.compare(ctx)
+	if err != nil {
+		w.log.Debug("cannot ask the proxy for its files", "err", err) // ProxyUnreachable reports a proxy that stays silent
+		return
+	}
+	stillChanging := found.diskStamp != w.diskStamp
+	w.diskStamp = found.diskStamp
+	if len(found.replaced) == 0 {
+		w.status.Store(nil)
+		w.lastFailure = failure{}
+		w.failures.clear()
+		w.turns.stopWaiting()
+		return
+	}
+	switch {
+	case !w.enabled():
+		w.report(found, reasonDisabled, "proxy.autoUpgrade is off")
+	case stillChanging || w.installing():
+		w.retryPause = 0 // the new files may fix what has failed
+		w.nextAttempt = time.Time{}
+		w.report(found, reasonInstalling, "waiting until the package manager has finished")
+	case time.Now().Before(w.nextAttempt):
+		w.report(found, reasonSwitching, "waiting for the next attempt")
+	default:
+		w.attempt(ctx, found)
+	}
+}
+
+func (w *watcher) attempt(ctx context.Context, found comparison) {
+	if obstacle := w.turns.take(ctx); obstacle != "" {
+		w.report(found, reasonGroup, obstacle)
+		return
+	}
+	defer w.turns.release()
+	w.report(found, reasonSwitching, "the new nginx is being started")
+	err := w.upgrade(ctx)
+	w.retryPause = min(max(firstRetry, 2*w.retryPause), lastRetry)
+	w.nextAttempt = time.Now().Add(w.retryPause)
+	switch {
+	case err == nil:
+		w.log.Info("nginx was replaced, because its files were updated", "files", found.replaced)
+		w.status.Store(nil)
+	case ctx.Err() == nil:
+		w.log.Error("the update of nginx has failed", "files", found.replaced, "err", err, "retryIn", w.retryPause)
+		w.lastFailure = failure{MasterPID: found.masterPID, Error: err.Error()}
+		w.report(found, reasonFailed, err.Error())
+	}
+}
+
+// report publishes why the update is not in effect. A failure takes precedence, so that its alert keeps firing during the retries.
+func (w *watcher) report(found comparison, why reason, detail string) {
+	for _, f := range []failure{w.lastFailure, w.failures.read()} {
+		if f.Error != "" && f.MasterPID == found.masterPID {
+			why = reasonFailed
+			detail = f.Error
+		}
+	}
+	w.status.Store(&pendingUpdate{files: found.replaced, reason: why, detail: detail})
+}

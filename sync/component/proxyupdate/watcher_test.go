@@ -1,0 +1,176 @@
+package proxyupdate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/internal/health"
+	"headgate/sync/gossip"
+)
+
+// fakeGroup delivers questions to the handlers of the other hosts. The host "old" runs release 0.4, and the host "hung" never responds.
+type fakeGroup struct {
+	others   []string
+	handlers map[string]http.Handler
+	err      error
+}
+
+func (g *fakeGroup) Members(context.Context) ([]string, error) { return g.others, g.err }
+
+func (g *fakeGroup) Ask(ctx context.Context, host string, question []byte) ([]byte, error) {
+	<-time.After(300 * time.Millisecond) // a slow network makes claims overlap
+	switch host {
+	case "old":
+		return nil, gossip.ErrOlderRelease
+	case "hung":
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	response := httptest.NewRecorder()
+	g.handlers[host].ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(question)))
+	return response.Body.Bytes(), nil
+}
+
+// fakeHost is a host on which OpenSSL has just been updated.
+type fakeHost struct {
+	*watcher
+	disk     comparison
+	attempts int
+	onSwitch func() error
+}
+
+func newFakeHost(t *testing.T, group *fakeGroup) *fakeHost {
+	h := &fakeHost{disk: comparison{masterPID: 7, replaced: []string{"libssl.so.3"}, diskStamp: "new"}, onSwitch: func() error { return nil }}
+	h.watcher = &watcher{
+		compare:    func(context.Context) (comparison, error) { return h.disk, nil },
+		enabled:    func() bool { return true },
+		installing: func() bool { return false },
+		upgrade: func(context.Context) error {
+			h.attempts++
+			err := h.onSwitch()
+			if err == nil {
+				h.disk.replaced = nil
+			}
+			return err
+		},
+		turns:    &turns{channel: group},
+		failures: failureFile(filepath.Join(t.TempDir(), "failure.json")),
+		log:      slog.New(slog.DiscardHandler),
+	}
+	return h
+}
+
+func (h *fakeHost) runFor(t *testing.T, duration time.Duration) {
+	for end := time.Now().Add(duration); time.Now().Before(end); <-time.After(checkInterval) {
+		h.check(t.Context())
+	}
+}
+
+// expect checks the number of attempts and the condition. An empty code means that there must be no condition.
+func (h *fakeHost) expect(t *testing.T, attempts int, code health.Code, words string) {
+	t.Helper()
+	got := append(h.status.conditions(), health.Condition{})[0]
+	if h.attempts != attempts || got.Code != code || !strings.Contains(got.Message, words) {
+		t.Errorf("got %d attempts and %+v, want %d and %q with %q", h.attempts, got, attempts, code, words)
+	}
+}
+
+func TestTheSwitchWaitsForThePackageManager(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakeHost(t, &fakeGroup{})
+		h.check(t.Context()) // the files have just changed
+		h.installing = func() bool { return true }
+		h.runFor(t, time.Hour)
+		h.expect(t, 0, health.ProxyUpdatePending, "package manager")
+		h.installing = func() bool { return false }
+		h.runFor(t, time.Minute)
+		h.expect(t, 1, "", "")
+	})
+}
+
+func TestAFailedUpdateIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakeHost(t, &fakeGroup{})
+		h.onSwitch = func() error { return errors.New("no such symbol") }
+		h.runFor(t, 10*time.Minute) // the pauses are 30 s, 1, 2, 4 and 8 minutes
+		h.expect(t, 5, health.ProxyUpdateFailed, RestartWarning+". The cause: no such symbol")
+
+		h.disk.diskStamp = "repaired"
+		h.onSwitch = func() error { return nil }
+		h.runFor(t, 2*checkInterval)
+		h.expect(t, 6, "", "")
+	})
+}
+
+func TestHostsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 8
+		var hosts []*fakeHost
+		var switching atomic.Int32
+		handlers := map[string]http.Handler{}
+		for i := range size {
+			group := &fakeGroup{others: []string{"old", "hung"}, handlers: handlers}
+			for offset := 1; offset < size; offset++ {
+				group.others = append(group.others, fmt.Sprint("edge", (i+offset)%size))
+			}
+			h := newFakeHost(t, group)
+			h.onSwitch = func() error {
+				if switching.Add(1) > 1 {
+					t.Error("two hosts switch at the same time")
+				}
+				<-time.After(20 * time.Second)
+				switching.Add(-1)
+				return nil
+			}
+			handlers[fmt.Sprint("edge", i)] = h.turns.handler()
+			hosts = append(hosts, h)
+		}
+		var all sync.WaitGroup
+		for _, h := range hosts {
+			all.Go(func() {
+				h.runFor(t, time.Hour)
+				h.expect(t, 1, "", "")
+			})
+		}
+		all.Wait()
+	})
+}
+
+func TestNoHostBlocksTheOthersForEver(t *testing.T) {
+	for _, c := range []struct {
+		name, reason string
+		group        fakeGroup
+	}{
+		{"release 0.4", "", fakeGroup{others: []string{"old"}}},
+		{"no response", "hung does not respond", fakeGroup{others: []string{"hung"}}},
+		{"a switch that hangs", "until stuck has replaced", fakeGroup{others: []string{"stuck"}}},
+		{"no VIP process", "no VIP process", fakeGroup{err: errors.New("no VIP process")}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				stuck := &turns{channel: &fakeGroup{}}
+				stuck.take(t.Context())
+				c.group.handlers = map[string]http.Handler{"stuck": stuck.handler()}
+				h := newFakeHost(t, &c.group)
+				h.runFor(t, time.Minute)
+				if c.reason != "" {
+					h.expect(t, 0, health.ProxyUpdatePending, c.reason)
+					h.runFor(t, maxTurn)
+				}
+				h.expect(t, 1, "", "")
+			})
+		})
+	}
+}

@@ -1,0 +1,24 @@
+package luapush
+
+import (
+	"context"
+	"net/http"
+)
+
+// LoadedFiles are the programs and libraries of the running proxy, by path.
+type LoadedFiles struct {
+	// Binaries are nginx, its modules and its shared libraries. The value is true if the file has since been replaced or deleted.
+	Binaries map[string]bool `json:"binaries"`
+	// LuaLibraries has the CRC-32 that each file had when nginx loaded it.
+	LuaLibraries map[string]uint32 `json:"luaLibraries"`
+}
+
+// LoadedFiles asks a worker what it has loaded. The call fails while the proxy still runs the Lua code of release 0.4 or older.
+func (c *Client) LoadedFiles(ctx context.Context) (LoadedFiles, error) {
+	var files LoadedFiles
+	response, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/files"})
+	if err == nil {
+		err = decode(response, "GET /v1/files", &files)
+	}
+	return files, err
+}

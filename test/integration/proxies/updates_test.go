@@ -1,0 +1,167 @@
+package proxies_test
+
+import (
+	"bufio"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/internal/health"
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/backend"
+	"headgate/test/kit/product"
+)
+
+// updatable is a gateway with its own copies of nginx, a shared library and a Lua library, which a test can replace.
+type updatable struct {
+	edge
+	originals map[string]string // the content of each copy
+}
+
+const luaLibrary = "resty/lrucache.lua"
+
+func newUpdatable(t *testing.T, autoUpgrade bool) updatable {
+	t.Helper()
+	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	product.Must(t, err)
+	u := updatable{edge: newEdge(t, 2), originals: map[string]string{
+		"nginx":    product.Read(t, found.Binary),
+		"cjson.so": product.Read(t, strings.Replace(found.LuaCPath, "?", "cjson", 1)),
+	}}
+	for pattern := range strings.SplitSeq(found.LuaPath, ";") {
+		if text, err := os.ReadFile(strings.Replace(pattern, "?", "resty/lrucache", 1)); err == nil {
+			u.originals[luaLibrary] = string(text)
+		}
+	}
+	for name := range u.originals {
+		u.install(t, name, "")
+	}
+	u.Env = append(u.Env, "HEADGATE_PROXY_BINARY="+u.Path("nginx"))
+	u.Configure(fmt.Sprintf(`proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 256, autoUpgrade: %t,
+  modules: [%s], luaPath: %q, luaCPath: %q}`,
+		autoUpgrade, strings.Join(found.Modules, ", "), u.Path("?.lua")+";"+found.LuaPath, u.Path("?.so")))
+	u.serve(t, product.Service{Name: "web"}.At(backend.Start(t, "web").Address),
+		`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web},
+ spec: {ingressClassName: headgate, defaultBackend: {service: {name: web, port: {number: 80}}}}}`)
+	return u
+}
+
+// install replaces a file as a package manager does. The new file is the original with a prefix.
+func (u updatable) install(t *testing.T, name, prefix string) {
+	t.Helper()
+	path := u.Path(name)
+	product.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	product.Must(t, os.WriteFile(path+".new", []byte(prefix+u.originals[name]), 0o755))
+	product.Must(t, os.Rename(path+".new", path))
+}
+
+// without returns Lua code that makes a worker report a feature as missing, as it does on an nginx with unknown structures.
+func without(feature string) string {
+	return fmt.Sprintf(`package.preload["headgate.ffi.layout"] = function(name)
+    local layout = dofile(package.searchpath(name, package.path))
+    local check = layout.check
+    function layout.check(...) check(...) return { %s = "it is off" } end
+    return layout
+end
+`, feature)
+}
+
+// brokenTLS is Lua code with which a worker starts, but fails in every TLS handshake.
+const brokenTLS = `package.preload["ngx.ssl"] = function()
+    return setmetatable({}, { __index = function() return error end })
+end
+`
+
+func (u updatable) awaitCondition(t *testing.T, code health.Code, metricReason, words string) {
+	t.Helper()
+	u.Await(t, string(code)+" with "+words, func(s admin.Status) bool {
+		return s.AllConditions().Has(code) && strings.Contains(strings.Join(s.AllConditions().Messages(), "\n"), words)
+	})
+	if sample := `headgate_nginx_update_pending{reason="` + metricReason + `"} 1`; !strings.Contains(u.Scrape(t.Context()).Body, sample) {
+		t.Errorf("the metrics lack %s", sample)
+	}
+}
+
+// awaitSwitch sends requests until another master serves and no update is reported. It returns the PID of that master.
+func (u updatable) awaitSwitch(t *testing.T, oldMaster int) int {
+	t.Helper()
+	return u.Await(t, "another master", func(s admin.Status) bool {
+		product.Must(t, u.client.Get(t.Context(), "http://web.test/").Expect(http.StatusOK))
+		all := s.AllConditions()
+		return s.Proxy.Reachable && s.Proxy.MasterPID != oldMaster && !all.Has(health.ProxyUpdatePending) && !all.Has(health.ProxyUpdateFailed)
+	}).Proxy.MasterPID
+}
+
+func (u updatable) expectCommand(t *testing.T, command string, exitCode int, words string) {
+	t.Helper()
+	cmd := u.Command(strings.Fields(command)...)
+	output, _ := cmd.CombinedOutput() // the exit code is checked below
+	if cmd.ProcessState.ExitCode() != exitCode || !strings.Contains(string(output), words) {
+		t.Errorf("headgate %s: want exit code %d and %q, got %s:\n%s", command, exitCode, words, cmd.ProcessState, output)
+	}
+}
+
+func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
+	t.Parallel()
+	u := newUpdatable(t, true)
+	conn := u.sendRaw(t, "GET / HTTP/1.1\r\nHost: web.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+	reader := bufio.NewReader(conn)
+	if response, err := http.ReadResponse(reader, nil); err != nil || response.StatusCode != http.StatusSwitchingProtocols {
+		t.Fatalf("got no WebSocket: %v, %v", response, err)
+	}
+	master := u.Status(t).Proxy.MasterPID
+	for _, name := range []string{"nginx", "cjson.so"} {
+		if strings.HasPrefix(u.originals[name], "#!") {
+			name = "cjson.so" // this proxy is started by a script, which it does not load
+		}
+		u.install(t, name, "")
+		master = u.awaitSwitch(t, master)
+	}
+	product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
+	_, err := fmt.Fprintln(conn, "still open")
+	product.Must(t, err)
+	if line, err := reader.ReadString('\n'); !strings.Contains(line, "still open") {
+		t.Errorf("the WebSocket has returned %q, %v", line, err)
+	}
+}
+
+func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
+	t.Parallel()
+	u := newUpdatable(t, true)
+	master := u.Status(t).Proxy.MasterPID
+	u.install(t, luaLibrary, `error("needs another module")`)
+	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "needs another module")
+	u.expectCommand(t, "status", 0, "reboot")
+	u.expectCommand(t, "check", 1, "a trial worker")
+
+	u.ProxyIsKilled = true // the forced start leaves an alert in the log
+	u.expectCommand(t, "proxy upgrade --force", 1, "The old nginx keeps serving")
+	if now := u.Settle(t).Proxy.MasterPID; now != master {
+		t.Errorf("the master has changed from %d to %d", master, now)
+	}
+	u.install(t, luaLibrary, "-- repaired\n")
+	u.awaitSwitch(t, master)
+}
+
+func TestUpgradesByHand(t *testing.T) {
+	t.Parallel()
+	u := newUpdatable(t, false)
+	u.install(t, luaLibrary, without("cache"))
+	u.awaitCondition(t, health.ProxyUpdatePending, "disabled", "proxy.autoUpgrade is off")
+	u.expectCommand(t, "proxy upgrade", 0, "nginx was replaced") // no route uses the cache
+
+	u.install(t, luaLibrary, brokenTLS)
+	u.expectCommand(t, "proxy upgrade", 1, "cannot serve: lua entry thread aborted")
+
+	u.install(t, luaLibrary, without("overload"))
+	u.expectCommand(t, "proxy upgrade", 1, "lacks features that are in use: overload")
+	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "overload")
+	master := u.Status(t).Proxy.MasterPID
+	u.expectCommand(t, "proxy upgrade --force", 0, "Warning: the new nginx lacks features that are in use: overload")
+	u.awaitSwitch(t, master)
+}
