@@ -22,6 +22,13 @@ local MAX_EVENTS = 256
 -- A back-off grows by up to this share, so that peers that fell together do not return together.
 local JITTER = 0.2
 local MAX_DOUBLINGS = 20
+-- How long it is remembered that a peer has been silent.
+local SILENCE_SECONDS = 600
+
+--- The two stages of a peer that does not respond to probes (hang_detector.lua). A paused peer
+-- keeps its sticky sessions, and a hung one does not. An ejection after failures has no stage.
+_M.PAUSED = 1
+_M.HUNG = 2
 
 --- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
 --   seconds; random: as math.random
@@ -133,11 +140,31 @@ function _M:eject(key, policy, now)
     return until_when, times
 end
 
---- Keep an ejected peer out for longer. This does not count as another ejection.
-function _M:extend(key, until_when)
-    if self.dict:safe_set("ejected/" .. key, until_when, until_when - self.now() + CLOCK_JUMP) then
+--- Note that a peer has stopped responding to probes. This does not raise its back-off.
+function _M:begin_silence(key)
+    self.dict:safe_set("silent since/" .. key, self.now(), SILENCE_SECONDS + CLOCK_JUMP)
+    tally(self.dict, "silences/" .. key, SILENCE_SECONDS)
+end
+
+--- @treturn number seconds since begin_silence(); infinite if the dict had no room for the time
+function _M:silent_for(key)
+    return self.now() - (self.dict:get("silent since/" .. key) or -math.huge)
+end
+
+--- Set when the ejection of a silent peer ends. The current time ends it at once.
+-- @tparam number stage PAUSED or HUNG
+function _M:set_silence(key, until_when, stage)
+    local lifetime = math.max(0, until_when - self.now()) + CLOCK_JUMP
+    if self.dict:safe_set("ejected/" .. key, until_when, lifetime, stage) then
         self:publish(key)
     end
+end
+
+--- @treturn number|nil the end of the peer's latest ejection, which may be in the past
+-- @treturn number|nil its stage, if the peer was silent
+function _M:latest(key)
+    local until_when, stage = self.dict:get("ejected/" .. key)
+    return until_when, stage ~= 0 and stage or nil
 end
 
 --- Until when a peer is out, if it is.
@@ -159,7 +186,8 @@ end
 -- @treturn number failures in a row
 function _M:history(key)
     local failures, old = failures_of(self, key)
-    return times_of(self, key), old and 0 or failures
+    local silences = self.dict:get("silences/" .. key) or 0
+    return times_of(self, key) + silences, old and 0 or failures
 end
 
 --- Read what happened since the last call.

@@ -4,6 +4,11 @@
 -- on purpose. So it only makes its peer a suspect, and the suspect gets a probe (probe.lua). The
 -- peer is hung if it responds neither to the probe nor to any client in the meantime. A hung peer
 -- is ejected if another peer of the upstream responds to the same probe.
+--
+-- The peer may only be pausing, as for a garbage collection. So it keeps its sticky sessions at
+-- first, and it returns as soon as it responds to a probe.
+local HUNG = require("headgate.upstream.ejections").HUNG
+local PAUSED = require("headgate.upstream.ejections").PAUSED
 local base = require "headgate.upstream.runtime"
 local probe = require "headgate.upstream.probe"
 
@@ -18,9 +23,12 @@ local INTERVAL_SECONDS = 2
 -- then the suspect gets extra time. So it must be at least twice as slow as another peer.
 local ALONE_SECONDS, COMPARE_SECONDS, EXTRA_SECONDS = 0.5, 1, 0.5
 local COMPARED_PEERS = 3
--- A hung peer is checked again this long before its ejection ends. If it still hangs, it stays out
--- for EXTEND_SECONDS from then, so that no client is needed to find that out.
-local RECHECK_SECONDS, EXTEND_SECONDS = 5, 6
+-- A peer that was ejected after failures is checked only this long before its ejection ends.
+local RECHECK_SECONDS = 5
+-- Each failed check keeps the peer out for this long. The next check follows in about 3 s.
+local EJECT_SECONDS = 10
+-- A peer loses its sticky sessions when it has failed all checks for this long.
+local KEEP_SESSIONS_SECONDS = 30
 -- How long the circuit breaker may rely on the result of a check.
 local VERDICT_SECONDS = 5
 -- Checks that run at the same time in one worker. Each takes a timer and a few connections.
@@ -126,58 +134,77 @@ local function probe_others(self, runtime, suspect, target)
     return outcome
 end
 
---- @treturn boolean the peer hangs
+--- @treturn string "responded", "timeout" if the peer hangs, or "failed" or "skipped" if the probe
+--   has not reached it
 -- @treturn boolean|nil another peer has responded to the same probe
 local function examine(self, runtime, peer, target)
     local cleared = self.semaphore.new(0)
+    local result
     self.ngx.thread.spawn(function()
-        if send_within_limits(self, runtime, peer, target) ~= "timeout" then
+        result = send_within_limits(self, runtime, peer, target)
+        if result ~= "timeout" then
             cleared:post(1)
         end
     end)
     if cleared:wait(ALONE_SECONDS) then
-        return false
+        return result
     end
     local ejections = self.peers.ejections
     local watched_since = self.peers.now()
     ejections:watch(key_of(runtime, peer))
     local others = may_eject(runtime) and probe_others(self, runtime, peer, target)
     if cleared:wait(COMPARE_SECONDS) then
-        return false
+        return result
     end
     local other_responded = others and others.responded
     if cleared:wait(EXTRA_SECONDS) then
-        return false
+        return result
     end
-    return not ejections:responded_since(key_of(runtime, peer), watched_since), other_responded
+    local served_a_client = ejections:responded_since(key_of(runtime, peer), watched_since)
+    return served_a_client and "responded" or "timeout", other_responded
+end
+
+--- Eject a peer that has failed a check, or keep it out for longer.
+local function keep_out(peers, runtime, peer)
+    local key = key_of(runtime, peer)
+    local stage = PAUSED
+    if not peer.until_when then
+        peers.ejections:begin_silence(key)
+        runtime:note("ejections")
+        peers.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
+            "while other endpoints do: it gets only the requests of its sticky sessions")
+    elseif peer.silence ~= PAUSED or peers.ejections:silent_for(key) >= KEEP_SESSIONS_SECONDS then
+        stage = HUNG
+    end
+    runtime:set_silence(peer, math.max(peer.until_when or 0, peers.now() + EJECT_SECONDS), stage)
 end
 
 local function check(self, runtime, work, peer, target)
     local peers = self.peers
     local key = key_of(runtime, peer)
     local period = math.floor(peers.now() / INTERVAL_SECONDS)
-    if peer.gone or peer.until_when and peer.until_when - peers.now() > RECHECK_SECONDS
+    local backs_off = peer.until_when and not peer.silence
+        and peer.until_when - peers.now() > RECHECK_SECONDS
+    if peer.gone or backs_off
         or not peers.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS) then
         return
     end
-    local hangs, other_responded = examine(self, runtime, peer, target)
-    work.hung[peer] = nil
-    if not hangs then
-        peers.dict:delete("hung/" .. key)
-        return
-    end
-    peers.dict:safe_set("hung/" .. key, peers.now(), VERDICT_SECONDS)
+    local result, other_responded = examine(self, runtime, peer, target)
     runtime:look()
-    if other_responded and not peer.gone then
-        work.hung[peer] = target
-        if peer.until_when then
-            local until_when = math.max(peer.until_when, peers.now() + EXTEND_SECONDS)
-            peers.ejections:extend(key, until_when)
-            base.put_out(runtime, peer, until_when)
-        else
-            runtime:eject(peer, "does not respond to a probe, while other endpoints do")
+    if result == "timeout" then
+        peers.dict:safe_set("hung/" .. key, peers.now(), VERDICT_SECONDS)
+        if other_responded and not peer.gone then
+            keep_out(peers, runtime, peer)
         end
+    else
+        peers.dict:delete("hung/" .. key)
     end
+    if result == "responded" and peer.silence then
+        peers.ejections:success(key)
+        runtime:set_silence(peer, peers.now(), peer.silence)
+        runtime:look()
+    end
+    work.hung[peer] = peer.silence and target
 end
 
 --- A timer that checks suspects of one upstream. It ends after a check that took long, so that an

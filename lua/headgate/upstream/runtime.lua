@@ -186,6 +186,7 @@ end
 local function come_back(self, p)
     local registry, when = self.registry, p.until_when
     p.until_when = nil
+    set(p, "silence", nil)
     if self.slow_start then
         p.slow_from, p.share = when, LEAST_SHARE
     end
@@ -270,12 +271,17 @@ end
 function runtime:refresh_peer(p)
     local shared = self.registry.ejections
     local key = key_of(self, p)
-    local until_when = shared:ejected(key)
-    if until_when then
-        local changed = until_when ~= p.until_when
+    local until_when, silence = shared:latest(key)
+    local changed = false
+    -- The ejection of a silent peer can end early, so a time in the past is news, too.
+    if until_when and (p.silence or until_when > self.registry.now()) then
+        changed = until_when ~= p.until_when
         p.until_when = until_when
-        self:set_watched(p, false)
-        return changed
+        set(p, "silence", silence)
+        if silence ~= ejections.PAUSED then -- a paused peer may still respond to its sessions
+            self:set_watched(p, false)
+            return changed
+        end
     end
     local watched_until = shared:watched_until(key)
     if watched_until and watched_until ~= p.watched_until then
@@ -283,14 +289,26 @@ function runtime:refresh_peer(p)
         p.response_wanted = true
         self:set_watched(p, true)
     end
-    return false
+    return changed
 end
 
---- Eject a peer until a given time.
-function _M.put_out(self, p, until_when)
+--- Eject a peer in this worker until a given time.
+-- @tparam number|nil silence the stage of a silent peer; see ejections.lua
+function _M.put_out(self, p, until_when, silence)
     p.until_when = until_when
+    set(p, "silence", silence)
     self:set_watched(p, false)
     self:settle()
+end
+
+--- Set the stage of a silent peer, and the end of its ejection, in all workers.
+function runtime:set_silence(p, until_when, stage)
+    if p.silence == ejections.PAUSED and stage == ejections.HUNG then
+        self.registry.log("endpoint ", p.address, " of ", self.id,
+            " still does not respond: its sticky sessions move to other endpoints")
+    end
+    self.registry.ejections:set_silence(key_of(self, p), until_when, stage)
+    _M.put_out(self, p, until_when, stage)
 end
 
 --- Set the algorithm that wants to know how fast answers are, if it does.

@@ -1,8 +1,8 @@
 --- Sticky cookie, mode "balanced": the cookie holds a random key, and a consistent hash of it picks
 -- the peer. A new peer takes its share of the sessions, and those of a removed peer spread over all
 -- others. All edge hosts agree without storing sessions.
-local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
+local resumable = require "headgate.upstream.affinity.resumable"
 local ring = require "headgate.upstream.affinity.ring"
 
 local format = string.format
@@ -42,7 +42,7 @@ end
 --- Has the peer of a session failed? One that is only full has not.
 local function failed(sessions, key, ctx)
     local own = sessions:owner(key)
-    return not eligible(own, ctx) and not own.full
+    return not resumable(own, ctx.tried) and not own.full
 end
 
 local function new_session(self, ctx)

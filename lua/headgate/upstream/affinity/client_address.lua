@@ -3,8 +3,8 @@
 -- binding, so that new peers take no known client. When the dict evicts a binding, the client falls
 -- back to the hash, and mostly gets the same peer. The other hosts of the group get copies.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
-local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
+local resumable = require "headgate.upstream.affinity.resumable"
 local ring = require "headgate.upstream.affinity.ring"
 local unmapped = require("headgate.http.text").unmapped
 
@@ -68,7 +68,7 @@ function _M:pick(upstream, ctx, pick)
         if now - written >= self.refresh then
             bind(self, key, own, now)
         end
-        if eligible(own, ctx) then
+        if resumable(own, ctx.tried) then
             return own
         end
     end

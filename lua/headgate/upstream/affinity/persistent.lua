@@ -1,8 +1,8 @@
 --- Sticky cookie, mode "persistent": the cookie names the peer, and the session stays with that
 -- peer as long as it exists.
 local directory = require "headgate.upstream.affinity.directory"
-local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
+local resumable = require "headgate.upstream.affinity.resumable"
 
 local _M = {}
 local mt = { __index = _M }
@@ -51,7 +51,7 @@ end
 function _M:pick_for(own, upstream, ctx, pick)
     if own then
         ctx.any = false
-        if eligible(own, ctx) then
+        if resumable(own, ctx.tried) then
             return own
         end
     end

@@ -1,5 +1,6 @@
 --- A hash ring over ready and draining peers. A draining peer keeps its keys, but gets no new ones.
 local chash = require "headgate.upstream.chash"
+local resumable = require "headgate.upstream.affinity.resumable"
 
 local _M = {}
 local mt = { __index = _M }
@@ -57,8 +58,12 @@ end
 -- @tparam table ctx
 -- @treturn table|nil nil when all are out
 function _M:keep(key, ctx)
+    local owner = self.all:owner(key)
+    if owner and resumable(owner, ctx.tried) then
+        return owner
+    end
     local peer = self.all:winner(key, ctx)
-    if peer and self.leaving[peer.address] and self.all:owner(key) ~= peer then
+    if peer and self.leaving[peer.address] and owner ~= peer then
         return staying(self):winner(key, ctx) or peer
     end
     return peer

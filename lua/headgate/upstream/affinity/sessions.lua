@@ -3,6 +3,7 @@
 local directory = require "headgate.upstream.affinity.directory"
 local header_variable = require("headgate.http.text").header_variable
 local in_place = require("headgate.ffi.span").of
+local resumable = require "headgate.upstream.affinity.resumable"
 
 local gsub, match = string.gsub, string.match
 
@@ -78,7 +79,7 @@ function _M.new(o)
                 end
                 local upstream = o.upstreams:get(route.backend, o.state:stamp())
                 local peer = upstream and self.peer(session, upstream.runtime, name)
-                if peer and (not peer.blocked or peer.full) then
+                if peer and (resumable(peer) or peer.full) then
                     return route
                 end
             end

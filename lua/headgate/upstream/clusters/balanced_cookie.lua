@@ -5,8 +5,8 @@
 -- A key without a tag is from the time of one cluster. It is replaced with a tagged key for the
 -- same peer. Anybody can make up such a key, so it never leads to a cluster at weight 0.
 local directory = require "headgate.upstream.affinity.directory"
-local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
+local resumable = require "headgate.upstream.affinity.resumable"
 local ring_of = require "headgate.upstream.clusters.rings"
 
 local _M = {}
@@ -37,7 +37,7 @@ local function begin_session(self, cluster, ctx)
     end
     -- Few peers are available. The cluster still keeps its share.
     local key = random_key(self, cluster)
-    local peer = ring:keep(key, ctx)
+    local peer = ring:settle(key, ctx)
     if peer then
         self.jar:send(key)
     end
@@ -87,8 +87,8 @@ local function resume_session(self, ctx)
     end
     local ring = ring_of(cluster, self.crc32, compatible)
     local owner = ring:owner(key)
-    local failed = not eligible(owner, ctx) and not owner.full
-    local stays = owner.full or not owner.blocked and not self.change
+    local failed = not resumable(owner, ctx.tried) and not owner.full
+    local stays = owner.full or resumable(owner) and not self.change
     if failed and (self.change or not cluster.in_use or self.choice:suspects(cluster, ctx)) then
         return nil, stays
     end

@@ -2,13 +2,13 @@
 -- cannot pause before a retry, so a failed try ends in error_page, whose location waits and passes
 -- the request on again.
 local balancer = require "headgate.upstream.balancer"
-local eligible = require "headgate.upstream.algorithm.eligible"
 local fits = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
 local REFUSED = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
+local resumable = require "headgate.upstream.affinity.resumable"
 
 local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
 
@@ -80,7 +80,7 @@ function _M.new(o)
     local function choose(d, upstream, ctx, pick)
         local own = d.bound and o.sessions.peer(d.session, upstream.runtime, d.bound)
         ctx.any = false
-        local peer = own and eligible(own, ctx) and own
+        local peer = own and resumable(own, ctx.tried) and own
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
         end

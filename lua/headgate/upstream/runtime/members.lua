@@ -107,6 +107,7 @@ local function forget(self, known, kept)
     for address, p in pairs(known) do
         if not kept[address] then
             p.gone, p.until_when, p.share, p.slow_from = true, nil, nil, nil
+            set(p, "silence", nil)
             self:set_watched(p, false)
             if self.registry.load(p) <= 0 then
                 known[address] = nil

@@ -2,6 +2,7 @@
 -- and records their failures.
 local base = require "headgate.upstream.runtime"
 local budget_of = require("headgate.upstream.runtime.members").budget_of
+local ejections = require "headgate.upstream.ejections"
 
 local byte, gmatch, sub = string.byte, string.gmatch, string.sub
 local ceil, tonumber = math.ceil, tonumber
@@ -180,10 +181,23 @@ local function count_failure(self, p)
     end
 end
 
+--- A paused peer loses its sessions early if they cannot even connect to it.
+local function count_failure_of_paused(self, p)
+    local registry = self.registry
+    if last_of(registry.get("upstream_connect_time")) == "-"
+        and registry.ejections:failure(key_of(self, p)) >= self.ejection.failures then
+        self:set_silence(p, p.until_when, ejections.HUNG)
+    end
+end
+
 --- Count a failed try of a client's request. An administrator's test of a half-built cluster does
 -- not count: its ejections would keep traffic away for minutes after the cluster was repaired.
 local function count_failed_try(self, p)
-    if not (self.is_test and self.is_test()) then
+    if self.is_test and self.is_test() then
+        return
+    elseif p.silence == ejections.PAUSED then
+        count_failure_of_paused(self, p)
+    else
         count_failure(self, p)
     end
 end
