@@ -56,7 +56,9 @@ func advice(name string) string {
 	case "load-balance":
 		return "write headgate.io/load-balance on the Service"
 	case "proxy-body-size":
-		return "httpRouteMaxBodySize in headgate.yaml holds for all routes"
+		return "set proxy.maxBodySize in an EdgePolicy, or httpRouteMaxBodySize in headgate.yaml for all routes"
+	case "proxy-request-buffering":
+		return "a route streams request bodies, unless an EdgePolicy sets proxy.bufferRequests"
 	case "proxy-read-timeout", "proxy-send-timeout":
 		return "it bounds a pause, while timeouts.backendRequest of a rule bounds the whole response; choose a value for that"
 	case "proxy-next-upstream", "proxy-next-upstream-tries":

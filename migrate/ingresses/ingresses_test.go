@@ -152,3 +152,14 @@ func TestManyHostsGoIntoListenerSets(t *testing.T) {
 		t.Errorf("%s has %d listeners, and the last route has the parent %+v", set.Metadata.Name, n, last)
 	}
 }
+
+func TestDifferencesOfRequestBodiesAreListed(t *testing.T) {
+	plain := strings.Join(translate(t, ingress(t, "web", "a.test", "/")).Notes, "\n")
+	if !strings.Contains(plain, "bufferRequests: true") || !strings.Contains(plain, "maxBodySize: 1MiB") {
+		t.Errorf("the notes should name the lost buffering and size limit:\n%s", plain)
+	}
+	m := translate(t, ingress(t, "web", "a.test", "/", "proxy-request-buffering", "off", "proxy-body-size", "5m"))
+	if strings.Contains(fmt.Sprint(m.Notes), "attach an EdgePolicy") || !strings.Contains(fmt.Sprint(m.Lost), "proxy.maxBodySize") {
+		t.Errorf("annotations should replace the notes on the defaults: %q, %q", m.Notes, m.Lost)
+	}
+}

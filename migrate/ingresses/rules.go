@@ -100,6 +100,7 @@ func (t *translation) forward(h *host, p path, rule *gatewayv1.HTTPRouteRule) (c
 	if h.passed == nil { // a policy would also apply to the TLSRoute
 		t.secure(p)
 	}
+	t.noteRequestBodies(p)
 	rule.BackendRefs, rule.SessionPersistence = []gatewayv1.HTTPBackendRef{backend}, t.session(p)
 	rule.Filters = slices.Concat(rule.Filters, t.mirror(p), t.headers(p))
 	var rewrite gatewayv1.HTTPURLRewriteFilter

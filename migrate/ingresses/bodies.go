@@ -1,0 +1,23 @@
+package ingresses
+
+import (
+	"cmp"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+)
+
+// noteRequestBodies lists the two defaults for request bodies that an Ingress has and a route lacks. The notes name no Ingress, so
+// each is listed once. An annotation for either setting is listed as not translated instead.
+func (t *translation) noteRequestBodies(p path) {
+	own := cmp.Or(p.Settings.Proxying, &claim.Proxying{})
+	buffers := *cmp.Or(own.RequestBuffering, new(true)) && !(model.Profile{Protocol: own.Protocol}).Streams()
+	if buffers {
+		t.Notes = append(t.Notes, "request bodies are no longer buffered, so pods get chunked bodies and slow uploads; "+
+			"for servers such as gunicorn, attach an EdgePolicy with proxy: {bufferRequests: true}")
+	}
+	if own.MaxBody == nil {
+		t.Notes = append(t.Notes, "the body size limit of Ingresses (maxBodySize, 1 MiB by default) does not apply to routes; "+
+			"to keep it, attach an EdgePolicy with proxy: {maxBodySize: 1MiB}")
+	}
+}
