@@ -48,6 +48,7 @@ func (r *run) proxy(ctx context.Context) {
 	}
 	r.ok("%s %s (%s) %s; Lua files in %s and %s", name, found.Version, found.Binary, modules, found.LuaPath, found.LuaCPath)
 	r.lacking(found)
+	r.warnOfDelayedHeaders(found)
 	r.choice(found)
 	r.stockServices()
 	r.temporaryFolders()
@@ -73,6 +74,14 @@ func (r *run) proxy(ctx context.Context) {
 func (r *run) lacking(found nginxproc.Installation) {
 	for _, l := range assemble.Lacking(r.Config, found.Features) {
 		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only", l.Key, found.Binary, l.Feature, l.Served)
+	}
+}
+
+// warnOfDelayedHeaders is only for doctor, because nothing is wrong with the configuration.
+func (r *run) warnOfDelayedHeaders(found nginxproc.Installation) {
+	if r.deep && found.DelaysHTTP2Headers() {
+		r.warn("if you serve gRPC or event streams, install nginx 1.23 or newer (Debian 13 has 1.26), or OpenResty 1.25 or newer",
+			"nginx %s delays HTTP/2 response headers until the body begins, so a gRPC client that waits for metadata hangs", found.Version)
 	}
 }
 

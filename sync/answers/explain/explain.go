@@ -260,6 +260,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	e.clusters()
 	e.problems()
 	e.warnOfProvider()
+	e.hintAtDroppedHeaders()
 	e.gatewayProblems()
 	return e.Explanation, nil
 }

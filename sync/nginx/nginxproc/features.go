@@ -39,6 +39,10 @@ func (b build) features() Features {
 	}
 }
 
+// DelaysHTTP2Headers reports a fault of nginx before 1.23.0: over HTTP/2 with TLS, it holds the headers of a response back until the
+// first byte of the body arrives.
+func (i Installation) DelaysHTTP2Headers() bool { return !atLeast(i.Version, "1.23.0") }
+
 // atLeast compares versions of nginx such as "1.25.1". What is not a number counts as 0.
 func atLeast(version, oldest string) bool {
 	return slices.Compare(numbers(version), numbers(oldest)) >= 0

@@ -146,7 +146,8 @@ func (a *life) doctor(t *testing.T) {
 	for line := range strings.Lines(out) {
 		// The tests' network has no name server, their tokens last an hour, and a guest may open fewer files than a host.
 		ofTheLab := strings.HasPrefix(line, "warn  dns ") || strings.Contains(line, "the token expires") || strings.HasPrefix(line, "warn  limits ")
-		if strings.HasPrefix(line, "warn") && !ofTheLab {
+		ofDebian12 := strings.Contains(line, "nginx 1.22.1 delays HTTP/2 response headers")
+		if strings.HasPrefix(line, "warn") && !ofTheLab && !ofDebian12 {
 			t.Errorf("on a host that serves doctor finds:\n%s", out)
 			break
 		}
