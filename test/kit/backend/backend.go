@@ -33,8 +33,9 @@ type Backend struct {
 	Handler http.HandlerFunc
 
 	count    atomic.Int64
-	mu       sync.Mutex // guards requests
+	mu       sync.Mutex // guards requests and resumed
 	requests []Request
+	resumed  chan struct{} // nil unless Pause has been called
 }
 
 // Start runs a backend with the default response on loopback until the test ends.
@@ -51,6 +52,7 @@ func (b *Backend) Start(tb testing.TB) *Backend {
 // ServeHTTP reads the whole request, records it, and responds.
 func (b *Backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.count.Add(1)
+	b.waitWhilePaused()
 	received := Read(b.Name, r)
 	b.mu.Lock()
 	b.requests = append(b.requests, received)

@@ -1,0 +1,21 @@
+package backend
+
+import (
+	"io"
+	"net/http"
+)
+
+// SilentStream returns a handler that behaves like a watch or a followed log. It sends the response headers and first at once, without
+// a Content-Length. Then it is silent until end is closed, and finishes the response with last.
+func SilentStream(first, last string, end <-chan struct{}) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/x-ndjson")
+		_, _ = io.WriteString(w, first) // writes fail only if the client has left
+		_ = http.NewResponseController(w).Flush()
+		select {
+		case <-end:
+			_, _ = io.WriteString(w, last)
+		case <-r.Context().Done():
+		}
+	}
+}

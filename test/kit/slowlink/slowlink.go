@@ -1,0 +1,126 @@
+// Package slowlink puts a link with latency and limited bandwidth between a client and a server in the same network namespace.
+//
+// It delays IP packets, so TCP and QUIC see the real round trip, and it needs no netem in the kernel. A TUN device takes the packets
+// for Far, and returns them later with source and destination swapped. So a client that connects to Far reaches the local server
+// that listens on 0.0.0.0.
+package slowlink
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/test/kit/product"
+)
+
+// Far is the IP address at the other end of the link.
+const Far = "198.18.60.2"
+
+const (
+	near   = "198.18.60.1"
+	device = "slowlink"
+	mtu    = 1500
+	// maxPackets may be on their way in each direction. The link drops further ones, as a router with a full queue does.
+	maxPackets = 2000
+)
+
+// Link describes both directions.
+type Link struct {
+	RoundTrip     time.Duration
+	BitsPerSecond int64
+}
+
+type packet struct {
+	data    []byte
+	arrival time.Time
+}
+
+// direction carries the packets of one direction, in order.
+type direction struct {
+	queue     chan packet
+	busyUntil time.Time
+}
+
+// Start runs the link until the test ends. The process must have its own network namespace, which can have one link at a time.
+func (l Link) Start(tb testing.TB) {
+	tb.Helper()
+	tun := createDevice(tb)
+	var running sync.WaitGroup
+	up := &direction{queue: make(chan packet, maxPackets)}
+	down := &direction{queue: make(chan packet, maxPackets)}
+	running.Go(func() { l.receive(tun, up, down) })
+	running.Go(func() { up.deliver(tun) })
+	running.Go(func() { down.deliver(tun) })
+	tb.Cleanup(func() {
+		_ = tun.Close() // this also removes the device
+		running.Wait()
+	})
+}
+
+func createDevice(tb testing.TB) *os.File {
+	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	product.Must(tb, err)
+	request, err := unix.NewIfreq(device)
+	product.Must(tb, err)
+	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	product.Must(tb, unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
+	for _, args := range [][]string{
+		{"address", "add", near, "peer", Far, "dev", device},
+		{"link", "set", device, "txqueuelen", "4000", "up"},
+	} {
+		if out, err := exec.CommandContext(tb.Context(), "ip", args...).CombinedOutput(); err != nil {
+			tb.Fatalf("ip %v: %v: %s", args, err, out)
+		}
+	}
+	return os.NewFile(uintptr(fd), device)
+}
+
+// receive queues the packets of the device until it is closed.
+func (l Link) receive(tun *os.File, up, down *direction) {
+	defer close(up.queue)
+	defer close(down.queue)
+	for {
+		data := make([]byte, mtu)
+		n, err := tun.Read(data)
+		if err != nil {
+			return
+		}
+		const ipv4WithoutOptions = 0x45
+		if data[0] != ipv4WithoutOptions {
+			continue
+		}
+		source := [4]byte(data[12:16]) // swapping the addresses changes no checksum
+		copy(data[12:16], data[16:20])
+		copy(data[16:20], source[:])
+		if sourcePort, destinationPort := data[20:22], data[22:24]; bytes.Compare(sourcePort, destinationPort) > 0 {
+			l.enqueue(up, data[:n]) // a server has the lower port
+		} else {
+			l.enqueue(down, data[:n])
+		}
+	}
+}
+
+func (l Link) enqueue(d *direction, data []byte) {
+	start := time.Now()
+	if d.busyUntil.After(start) {
+		start = d.busyUntil
+	}
+	sent := start.Add(time.Duration(len(data)) * 8 * time.Second / time.Duration(l.BitsPerSecond))
+	select {
+	case d.queue <- packet{data: data, arrival: sent.Add(l.RoundTrip / 2)}:
+		d.busyUntil = sent
+	default:
+	}
+}
+
+func (d *direction) deliver(tun *os.File) {
+	for p := range d.queue {
+		time.Sleep(time.Until(p.arrival)) // this is the latency
+		_, _ = tun.Write(p.data)          // a link may lose packets
+	}
+}
