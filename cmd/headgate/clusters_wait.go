@@ -26,7 +26,7 @@ func newClustersWaitCommand() *cobra.Command {
 		Short: "Wait until no host sends traffic to a cluster",
 		Long: `wait returns when a cluster has drained on all hosts of the group, so that you can shut it down. Until then, it prints
 what is left: requests in flight, WebSockets, TCP connections, UDP flows, and recent requests of sticky sessions. Last,
-it waits for the proxy's idle keepalive connections to time out, which takes a minute by default. Health checks do not
+it waits for the proxy's idle keepalive connections to time out, which takes a second by default. Health checks do not
 count. A host that cannot be asked does not count as drained.
 
 It fails at once if the cluster still has a share of the traffic, or is the home and serves some Services alone.

@@ -251,7 +251,7 @@ func hostReasons() []Description {
 	return []Description{
 		{
 			Reason: "overloaded", Class: Fault, Statuses: "503",
-			Explanation: "the proxy is short of connections, and this Service holds too many of them",
+			Explanation: "the proxy is short of connections or of memory for HTTP/3 uploads, and this Service uses too much",
 			Advice:      "Find out why the Service is slow, or raise proxy.workerConnections.",
 		},
 		{

@@ -92,6 +92,12 @@ func describeRoute(f fields, o References) filter.Settings {
 	w = w.Add("enable-access-log", strconv.FormatBool(!read[bool](f, fieldNoLog)), "true")
 	w = append(w, describeTrace(f)...)
 	w = append(w, describePolicy(read[string](f, fieldPolicy))...)
+	if read[bool](f, fieldMustBuffer) {
+		w = w.Add("a body without buffer space", "refused", "streamed")
+	}
+	if read[bool](f, fieldFixedTimeout) {
+		w = w.Add("idle timeout of streams", "the read timeout", "1h")
+	}
 	w = append(w, describeFilters(read[fields](f, fieldSteps))...)
 	profile := read[string](f, fieldProfile)
 	unset := int64(0)

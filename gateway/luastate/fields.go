@@ -39,11 +39,15 @@ const (
 	fieldCookiePath  = "cookiePath"
 	fieldPeerHost    = "peerHost"
 	fieldNoLog       = "noLog"
-	fieldTraceOn     = "traceOn"
-	fieldTraceOff    = "traceOff"
-	fieldTraceTrust  = "traceTrust"
-	fieldTraceName   = "traceName"
-	fieldSource      = "source"
+
+	fieldMustBuffer   = "mustBuffer"
+	fieldFixedTimeout = "fixedTimeout"
+
+	fieldTraceOn    = "traceOn"
+	fieldTraceOff   = "traceOff"
+	fieldTraceTrust = "traceTrust"
+	fieldTraceName  = "traceName"
+	fieldSource     = "source"
 
 	// Of an upstream.
 	fieldOnly        = "only"

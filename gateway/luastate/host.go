@@ -189,7 +189,7 @@ func lengths(prefix map[string]int) []int64 {
 //	{"backends": [id], "weights": [w], "unavailable": true, "redirect": {"status", "keepSlash"},
 //	 "rewrite": [literal or group number], "policy": "connect,send,read,tries,total" (ms; total 0: no bound; then ",1" if connect must not be shortened),
 //	 "maxBody": bytes, "profile": name, "pool": name, "cookiePath": path, "peerHost": host,
-//	 "noLog": true, "source": [kind, namespace, name, service, port]}
+//	 "noLog": true, "mustBuffer": true, "fixedTimeout": true, "source": [kind, namespace, name, service, port]}
 //
 // Some routes have all this but the source in "guarded", and are "unavailable" themselves, for workers whose Lua is older than that
 // field, as there are during an upgrade: those that are not open to all clients ("clients": name), that redirect clients elsewhere
@@ -251,6 +251,12 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	encodeTrace(j, r.Trace)
 	if r.NoAccessLog {
 		j.yes(fieldNoLog)
+	}
+	if r.MustBuffer {
+		j.yes(fieldMustBuffer)
+	}
+	if r.FixedTimeout {
+		j.yes(fieldFixedTimeout)
 	}
 }
 

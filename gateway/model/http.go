@@ -65,7 +65,8 @@ type PoolSettings struct {
 	Timeout     time.Duration `json:"Timeout"`
 }
 
-// DefaultHTTP returns the defaults of ingress-nginx.
+// DefaultHTTP returns the defaults of ingress-nginx, except that idle connections to pods are closed after a second. Servers such as
+// gunicorn close theirs after 2 s, and a POST that is sent at that moment fails.
 func DefaultHTTP() *HTTPSettings {
 	return &HTTPSettings{
 		HeaderBufferBytes: 1 << 10, LargeHeaderBufferBytes: 8 << 10, LargeHeaderBuffers: 4, HeaderTimeout: time.Minute,
@@ -77,7 +78,7 @@ func DefaultHTTP() *HTTPSettings {
 				"ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305:DHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES256-GCM-SHA384",
 			Curves: "auto", SessionCacheBytes: 10 << 20, BufferBytes: 16 << 10, SessionTimeout: 10 * time.Minute,
 		},
-		Pool: PoolSettings{Connections: 320, Requests: 10000, Time: time.Hour, Timeout: time.Minute},
+		Pool: PoolSettings{Connections: 320, Requests: 10000, Time: time.Hour, Timeout: time.Second},
 	}
 }
 

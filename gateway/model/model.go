@@ -207,7 +207,12 @@ type Route struct {
 	Invalid bool `json:",omitzero"`
 	// NoAccessLog leaves the requests of the route out of the access log.
 	NoAccessLog bool
-	Inline      []Inline
+	// MustBuffer is set if a user has asked for request buffering. A body that does not fit on the disk is then refused, not streamed.
+	MustBuffer bool `json:",omitzero"`
+	// FixedTimeout is set on a Gateway API route whose read timeout a user has chosen. Without it, a response that has no
+	// Content-Length may be silent for an hour.
+	FixedTimeout bool `json:",omitzero"`
+	Inline       []Inline
 	// Filters need Profile.Steps.
 	Filters []Filter
 	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.

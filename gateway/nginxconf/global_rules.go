@@ -14,6 +14,11 @@ func (c conf) ruleSwitches(w *writer) {
 	}
 	if c.http.Underscores || c.http.InvalidHeaders {
 		w.lines("odd_headers = true,")
+		configured := []name{name(c.http.ClientHeader)}
+		for _, h := range c.http.RequestHeaders {
+			configured = append(configured, name(h.Name))
+		}
+		assignNames(w, "configured_headers", configured)
 	}
 	if c.formatsUse(model.RouteVariable) {
 		w.lines("route_variables = true,")

@@ -85,6 +85,9 @@ func (c conf) clientSettings(w *writer) {
 	if !c.includesSetChunkSize { // nginx refuses a second one
 		w.lines("http2_chunk_size 16k;") // the largest frame that every client accepts; nginx's default is 8k
 	}
+	if c.hasHTTP3() && !c.includesSetStreamBuffer {
+		w.directive("http3_stream_buffer_size", formatSize(uploadWindowKiB<<10)) // the window of a stream, in both directions
+	}
 	if h.Underscores {
 		w.lines("underscores_in_headers on;")
 	}

@@ -35,15 +35,19 @@ type Include struct {
 	Text []byte `json:"-"`
 	// SetsChunkSize says that the file has http2_chunk_size at the level of http, where it replaces headgate's default.
 	SetsChunkSize bool `json:"SetsChunkSize,omitempty"`
+	// SetsStreamBuffer says the same of http3_stream_buffer_size.
+	SetsStreamBuffer bool `json:"SetsStreamBuffer,omitempty"`
 }
 
 // RestoreInclude makes the Include of a file that NewInclude has accepted earlier, perhaps in another release.
 func RestoreInclude(context Context, file, hash string, text []byte) Include {
 	directives, _ := nginxsyntax.Parse(string(text)) // nginx -t reports a text that is damaged
-	isChunkSize := func(d nginxsyntax.Directive) bool { return d.Name == "http2_chunk_size" }
+	sets := func(name string) bool {
+		return context == HTTPContext && slices.ContainsFunc(directives, func(d nginxsyntax.Directive) bool { return d.Name == name })
+	}
 	return Include{
 		Context: context, Name: file, Hash: hash, Text: text,
-		SetsChunkSize: context == HTTPContext && slices.ContainsFunc(directives, isChunkSize),
+		SetsChunkSize: sets("http2_chunk_size"), SetsStreamBuffer: sets("http3_stream_buffer_size"),
 	}
 }
 
@@ -152,6 +156,7 @@ func (c *conf) checkIncludes(l Layout) error {
 		}
 		c.includes[i.Context] = append(c.includes[i.Context], copied)
 		c.includesSetChunkSize = c.includesSetChunkSize || i.SetsChunkSize
+		c.includesSetStreamBuffer = c.includesSetStreamBuffer || i.SetsStreamBuffer
 		c.copies = append(c.copies, File{Path: copied.text, Content: i.Text})
 	}
 	return nil

@@ -145,7 +145,8 @@ type conf struct {
 	includes  map[Context][]path
 	copies    []File // of the includes
 
-	includesSetChunkSize bool // see Include.SetsChunkSize
+	includesSetChunkSize    bool // see Include.SetsChunkSize
+	includesSetStreamBuffer bool // see Include.SetsStreamBuffer
 
 	modules                           []path
 	user, group                       name

@@ -10,10 +10,15 @@ func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.L
 
 // location returns the name of the profile's location, or of its copy.
 func (p profile) location() literal {
-	if p.limited {
-		return literal("@" + p.Name() + "_limited")
+	original := p.copyOf
+	if original == "" {
+		original = p.Name()
 	}
-	return literal("@" + p.Name())
+	location := literal("@"+original) + literal(p.uploadCopy)
+	if p.limited {
+		return location + "_limited"
+	}
+	return location
 }
 
 // limitedLocations writes the copies. gRPC needs none, because its servers stop working on a request that was cancelled.
@@ -23,10 +28,11 @@ func (c conf) limitedLocations(w *writer) {
 	}
 	c.standard.limited = true
 	c.defaultLocation(w, "@headgate_limited")
+	c.defaultCopies(w)
 	for _, p := range c.profiles {
 		if p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS {
 			p.limited = true
-			c.profile(w, p)
+			c.profileWithCopies(w, p)
 		}
 	}
 }

@@ -88,6 +88,10 @@ func (c conf) lua(w *writer, generation name) {
 			}
 			c.cacheSwitches(w)
 			c.limitedSwitches(w)
+			c.uploadSwitches(w)
+			if c.standard.RetryOn != 0 || c.standard.RetryNonIdempotent {
+				w.lines("custom_retries = true,")
+			}
 			c.authorityPaths(w)
 			if c.hasErrorQueue {
 				c.assignValue(w, "error_queue", c.errorQueue)

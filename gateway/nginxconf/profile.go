@@ -17,6 +17,10 @@ type profile struct {
 	fastcgi  fastcgi
 	firewall *firewall // nil: requests are not inspected
 	limited  bool      // this is the copy for upstreams with concurrency limits
+
+	// These are set in a copy for uploads: its kind, and the name of the original profile.
+	uploadCopy uploadCopy
+	copyOf     string
 }
 
 // compareProfiles orders by name.

@@ -42,8 +42,9 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	}
 	c.includeInServer(w)
 	c.defaultLocation(w, "/")
+	c.defaultCopies(w)
 	for _, p := range c.profiles {
-		c.profile(w, p)
+		c.profileWithCopies(w, p)
 	}
 	c.limitedLocations(w)
 	w.block(func() { refusedRetry(w) }, "location @headgate_refused")

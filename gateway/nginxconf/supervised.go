@@ -41,7 +41,11 @@ func (c conf) securedPools(w *writer) {
 	unkeptPool(w, "headgate_grpcs_unkept", c.unavailableTLS)
 }
 
-func (p profile) retryLocation() literal { return p.location() + "_again" }
+// retryLocation is shared with the profile's copies for uploads, because a streamed body is never sent again.
+func (p profile) retryLocation() literal {
+	p.uploadCopy = ""
+	return p.location() + "_again"
+}
 
 // failedTries writes where the failed tries of a supervised profile go, and its other errors.
 func failedTries(w *writer, p profile) {
@@ -54,7 +58,7 @@ func failedTries(w *writer, p profile) {
 
 // retries writes the retry location of a supervised profile. It runs no filters, and keeps the variables that they have set.
 func (c conf) retries(w *writer, p profile) {
-	if !p.Supervised || !p.Steps {
+	if !p.Supervised || !p.Steps || p.uploadCopy != "" {
 		return
 	}
 	w.block(func() {

@@ -30,7 +30,8 @@ return function(o)
     config.countries = o.state_log and o.state_log:gsub("[^/]+$", "countries")
     -- bodies/ is the folder of the state directory that the proxy's unit may write to.
     config.quota_folder = o.state_log and o.state_log:gsub("[^/]+$", "bodies/quotas")
-    for _, set in ipairs({ "profiles", "streaming", "own_headers" }) do
+    local sets = { "profiles", "streaming", "own_headers", "streamed_copies", "wide_copies" }
+    for _, set in ipairs(sets) do
         config[set] = {}
         for _, name in ipairs(o[set] or {}) do
             config[set][name] = true

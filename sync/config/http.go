@@ -162,7 +162,7 @@ type KeepAlive struct {
 	// Age after which a connection to an endpoint gets no more requests.
 	Time Duration `mapstructure:"time" range:"1s–576h"`
 
-	// How long an idle connection to an endpoint is kept.
+	// How long an idle connection to an endpoint is kept. Keep it below the keep-alive timeout of your applications, or a POST can get 502.
 	Timeout Duration `mapstructure:"timeout" range:"1s–576h"`
 }
 

@@ -78,9 +78,9 @@ type Proxy struct {
 	// reload.
 	IncludeDir string `mapstructure:"includeDir" default:"/etc/headgate/nginx" values:"absolute path" show:"plain" path:"input"`
 
-	// Disk space in stateDir for request bodies that are incomplete or wait for a backend. A body that does not fit gets 507; other
-	// requests are served. A host that uses half of the space leaves the rest to others. Bodies up to 64 KiB are never refused. A body
-	// of unknown length counts as 1 MiB at first, and then as it grows. No further large body is accepted while less than a twentieth of
+	// Disk space in stateDir for request bodies that are incomplete or wait for a backend. A body that does not fit is streamed, or
+	// gets 507 if it must be buffered. One hostname gets only a share of the space. Bodies up to 64 KiB need none. A body
+	// of unknown length counts as 1 MiB at first, and then as it grows. No further large body is buffered while less than a twentieth of
 	// the disk is free; with metrics.requests off, that may be the only bound on the sum.
 	// Responses of routes with proxy-buffering may use half of this space, and are slowed down beyond that.
 	BodySpace Size `mapstructure:"bodySpace" default:"8GiB" range:"1MiB–1024GiB"`

@@ -8,6 +8,7 @@ func proxyTier() tier {
 	jobs := []job{
 		{pkg: "test/integration/proxies"},
 		{pkg: "test/e2e/failures"},
+		{pkg: "test/integration/applications"},
 		{pkg: "test/integration/balancing", skip: "AfterEightReloads"},
 		{pkg: "test/system/overload", skip: "KeepsItsVIP|SpreadOverWorkers"},
 		testsNamed("test/e2e/nginx", `Structures GoldensPassNginxT HTTP2 H2C HTTP3 GRPC HTTPS FastCGI Identities ClientCertificates

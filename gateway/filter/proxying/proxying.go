@@ -66,6 +66,10 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 			p.RequestBuffering = nil // a retry or a filter needs the whole body, or the protocol has no buffer
 		}
 		env.Tune(&p)
+		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
+	}
+	if asked := f.Settings.RequestBuffering; asked != nil && *asked && !env.Route.Profile.Streams() {
+		env.Route.MustBuffer = true
 	}
 	return nil, nil
 }

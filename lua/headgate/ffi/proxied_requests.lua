@@ -248,15 +248,24 @@ function _M.read_deadline(request)
     return deadline
 end
 
---- Let the current read from the peer wait for at least `ms` from now.
-function _M.extend_read_timeout(request, ms)
+--- @tparam function choose picks the new deadline from the present one and the one in `ms`
+local function change_read_timeout(request, ms, choose)
     local event = request.upstream.peer.connection.read
-    local deadline = C.ngx_current_msec + ms
     -- With a rate limit, the same timer also ends the pauses between reads.
     local state = band(event.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_DELAYED)
-    if state == C.HEADGATE_TIMER_SET and event.timer.key < deadline then
-        move_deadline(event, deadline)
+    if state == C.HEADGATE_TIMER_SET then
+        move_deadline(event, choose(tonumber(event.timer.key), tonumber(C.ngx_current_msec) + ms))
     end
+end
+
+--- Let the current read from the peer wait for at least `ms` from now.
+function _M.extend_read_timeout(request, ms)
+    change_read_timeout(request, ms, math.max)
+end
+
+--- Let the current read from the peer wait for at most `ms` from now.
+function _M.shorten_read_timeout(request, ms)
+    change_read_timeout(request, ms, math.min)
 end
 
 return _M

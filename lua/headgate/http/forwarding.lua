@@ -36,28 +36,38 @@ local function has_prefix(name)
     return false
 end
 
+--- The name as CGI and similar interfaces read it: they take x_real_ip and x.real.ip for x-real-ip.
+local function dashed(name)
+    return (name:gsub("[^%w-]", "-"))
+end
+_M.dashed = dashed
+
 --- @tparam table names the listed headers in lower case
--- @treturn function function(name) reports whether backends believe a header
+-- @treturn function function(name, spelling) reports whether backends believe a header. spelling is
+--   the optional name as it was sent: a listed name such as api_key is no look-alike of itself.
 function _M.reserved(names)
     local set = {
         ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
         ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
         ["content-length"] = true, ["transfer-encoding"] = true,
     }
+    local listed = {}
     for _, name in ipairs(names) do
-        set[name] = true
+        set[dashed(name)] = true
+        listed[name] = true
     end
-    return function(name) return set[name] or REPLACED[name] or has_prefix(name) end
+    return function(name, spelling)
+        return not listed[spelling] and (set[name] or REPLACED[name] or has_prefix(name))
+    end
 end
 
---- Remove other spellings of reserved headers: CGI and similar interfaces read X_Real_IP as
--- X-Real-IP.
+--- Remove other spellings of reserved headers, such as X_Real_IP.
 -- @tparam table req ngx.req
 -- @tparam function reserved see reserved()
 function _M.clear_lookalikes(req, reserved)
     for name in pairs((req.get_headers(0))) do
-        local dashed, replaced = name:gsub("[^%w-]", "-")
-        if replaced > 0 and reserved(dashed) then
+        local usual = dashed(name)
+        if usual ~= name and reserved(usual, name) then
             req.clear_header(name)
         end
     end

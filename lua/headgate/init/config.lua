@@ -4,6 +4,8 @@ local _M = {
     load = 0, -- its number: see load_number.lua
     profiles = {}, -- a set
     streaming = {}, -- the set of those that pass bodies on as they come
+    streamed_copies = {}, wide_copies = {}, -- sets of profiles: see route/uploads.lua
+    custom_retries = false, -- the administrator has changed upstreams.nextUpstream
     own_headers = {}, -- the set of those for which Lua must clear headers: see forwarding.lua
     plain_steps = nil, -- the one that is the default profile with the phases of filters
     authorities = {}, -- by host with a server of its own: see filter/clientcertificate/handler.lua
@@ -22,6 +24,7 @@ local _M = {
     max_header_bytes = 8192, -- the longest header line of a request: http.largeHeaderBufferSize
     reserved = nil, -- host and namespace of the published dashboard: see reserved.lua
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
+    configured_headers = {}, -- names of the headers that the configuration sets or trusts
     trusted_proxies = {}, -- their CIDRs
     trusts = false, -- some proxy in front is trusted
     trusts_headers = false, -- and may send those headers

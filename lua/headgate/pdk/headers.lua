@@ -1,10 +1,11 @@
 --- Reads and changes the headers that the peer will get, whether they come from the client or from
 -- nginx.conf (headers.Edit).
+local config = require "headgate.init.config"
 local forwarding = require "headgate.http.forwarding"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower
 
-local _M = { reserved = forwarding.reserved, clear_lookalikes = forwarding.clear_lookalikes }
+local _M = { dashed = forwarding.dashed }
 
 -- model.HeaderVariable
 local VARIABLES = { host = "headgate_peer_host" }
@@ -45,9 +46,29 @@ function _M.add_to_key(r, name)
     end
 end
 
+--- A function of its own, because LuaJIT compiles none that makes a closure.
+local function clear_lookalikes(r, key)
+    local changed = r.changed_headers or {}
+    r.changed_headers = changed
+    changed[key] = true -- a route may set both spellings on purpose
+    local wanted = forwarding.dashed(key)
+    forwarding.clear_lookalikes(ngx.req, function(name, spelling)
+        return name == wanted and not changed[spelling]
+    end)
+end
+
+--- Set or remove a header. If nginx accepts names such as X_Tenant, the client's look-alikes of it
+-- are removed, because many backends would read them as X-Tenant.
+function _M.replace(r, name, value)
+    ngx.req.set_header(name, value)
+    if config.odd_headers then
+        clear_lookalikes(r, lower(name))
+    end
+end
+
 --- Set or remove a header whose value differs from request to request, and tell the cache so.
 function _M.set(r, name, value)
-    ngx.req.set_header(name, value)
+    _M.replace(r, name, value)
     _M.add_to_key(r, name)
 end
 
@@ -65,7 +86,7 @@ function _M.change(r, action, name, value)
     if variable then
         ngx.var[variable] = value or ""
     else
-        ngx.req.set_header(name, value)
+        _M.replace(r, name, value)
     end
 end
 

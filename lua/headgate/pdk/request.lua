@@ -35,7 +35,7 @@ local function add_readers(request, o)
     end
 
     function request:streams()
-        return o.config.streaming[self.route.profile]
+        return self.location_copy ~= nil or o.config.streaming[self.route.profile]
     end
 
     function request:real_status(status)

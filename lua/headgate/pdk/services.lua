@@ -40,7 +40,7 @@ function _M.new(o)
     local ngx, config = o.ngx, o.config
     local pdk = {
         get = o.get, now = o.now, random = o.random, sign = new_signer(ngx), builtin = o.builtin,
-        odd_headers = config.odd_headers, trusts_headers = config.trusts_headers, group = o.group,
+        trusts_headers = config.trusts_headers, group = o.group,
         max_header_bytes = config.max_header_bytes, later = o.later, defer = o.defer,
     }
 

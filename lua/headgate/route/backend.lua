@@ -54,6 +54,7 @@ function _M.new(context, o)
     local rewrite_target = o.rewrite_target
     local peers = o.peers
     local bodies = o.bodies
+    local uploads = context.uploads
     local dispatch = new_dispatch(context)
     local self = {}
 
@@ -147,9 +148,18 @@ function _M.new(context, o)
         if upstream.outside and not count_hop() then
             return answer(508, "loop-detected", nil, r)
         end
-        if length ~= 0 and bodies and not config.streaming[route.profile or ""]
-            and not bodies:enter(host.name, length, route.maxBody, route.profile) then
-            return answer(507, "no-body-space", BODIES_RETRY, r)
+        local copy = r and r.location_copy
+        if length ~= 0 then
+            if uploads and not r then
+                copy = uploads.choose_copy(host, route, length)
+            end
+            local streamed = copy or config.streaming[route.profile or ""]
+            if streamed and uploads and not uploads.admit_streamed(route, length) then
+                return answer(503, "overloaded", OVERLOAD_RETRY, r)
+            elseif not streamed and bodies
+                and not bodies:enter(host.name, length, route.maxBody, route.profile) then
+                return answer(507, "no-body-space", BODIES_RETRY, r)
+            end
         end
         if peers and not (r and r.cache_only) then
             local ok, retry_after = wait_for_admission(upstream)
@@ -178,14 +188,14 @@ function _M.new(context, o)
             route = for_unknown_length(route)
         end
         local policy = route.policy
-        -- Gateway API has no field for how long a WebSocket or an event stream may be silent.
+        -- Gateway API has no field for how long a WebSocket or a stream may be silent.
         if host.listener then
-            handover.allow_event_stream()
+            handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
             if not usual and (get("headgate_upgrade") or "") ~= "" then
                 policy = OF_TUNNEL .. (policy or "")
             end
         end
-        return dispatch(route, upstream, id, target, r, policy, single_use)
+        return dispatch(route, upstream, id, target, r, policy, single_use, copy)
     end
 
     --- Send a request that ended in r.status to another upstream.

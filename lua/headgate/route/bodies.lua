@@ -1,6 +1,6 @@
 --- Limits the disk space of buffered request bodies. A request reserves space before its body is
--- read, and releases it when it ends. A host may use only as much as is left free by all hosts
--- together, so one host cannot take everything.
+-- read, and releases it when it ends. A host may use only a share of what the other hosts leave
+-- free, so one host cannot take everything. uploads.lua streams the bodies that do not fit.
 --
 -- Buffered responses count towards the same space. They are never rejected: a response that gets
 -- little or no space is read from the backend only as fast as the client takes it.
@@ -30,6 +30,10 @@ local HOST_FILES_SHARE = 4 / 5
 -- The reservation for a body of unknown length. Most are small; a longer one is counted as it grows
 -- (growing_bodies.lua).
 local UNKNOWN = KIB * KIB
+-- A host's share of the space that other hosts leave free. Bodies that can be streamed instead get
+-- less, so that they leave room for those that cannot.
+local HOST_SHARE = 4 / 5
+local STREAMABLE_SHARE = 1 / 2
 local FREE_SHARE = 20
 local ALL, RESPONSES = "bodies", "responses"
 -- A response of unknown length gets this part of the available space. Most need far less.
@@ -96,10 +100,12 @@ local function note_user(self, key, counter)
     end
 end
 
---- Is a host beyond its share, now that a body of n KiB is counted?
-local function exceeds(self, all, own, n)
+--- Does a host use more than a share of the space that the other hosts leave free?
+local function exceeds(self, all, own, share)
     self.counters:fence()
-    return sum(self, own) > self.space - (sum(self, all) - n)
+    local used = sum(self, own)
+    local others = sum(self, all) - used
+    return used > (self.space - others) * share
 end
 
 --- Count the bytes received so far of a body of unknown length.
@@ -114,7 +120,7 @@ local function grow(self, place, bytes, complete)
         local all, own = self.all[place], self.hosts[place]
         add(self, all, n - before)
         add(self, own, n - before)
-        fits = complete or fits and not exceeds(self, all, own, n)
+        fits = complete or fits and not exceeds(self, all, own, HOST_SHARE)
         if not fits then -- its file is freed at once, so it must not count against others
             add(self, all, -n)
             add(self, own, -n)
@@ -165,6 +171,38 @@ local function release_file(self, place)
     end
 end
 
+--- @treturn boolean false if the body would take its host beyond the share
+local function reserve_space(self, host, length, share)
+    local place = self.place()
+    if self.sizes[place] then
+        return true
+    elseif length > self.free() * share then
+        self.meta:safe_set(DISK_FULL, true, DISK_FULL_SECONDS)
+        return false
+    end
+    local n = ceil(length / KIB)
+    if not self.ends then
+        return n <= self.space * share
+    end
+    local all, own = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
+    add(self, all, n)
+    add(self, own, n)
+    if exceeds(self, all, own, share) then
+        add(self, all, -n)
+        add(self, own, -n)
+        return false
+    end
+    self.sizes[place], self.all[place], self.hosts[place] = n, all, own
+    self.count = self.count + 1
+    note_user(self, ALL .. "/" .. host, own)
+    return true
+end
+
+--- @treturn number|nil the largest body that a path allows
+local function size_limit(self, most, profile)
+    return most or not profile and self.most > 0 and self.most or nil
+end
+
 --- Reserve space for a body.
 -- @tparam string host
 -- @tparam number length of the body; -1 when it is not known
@@ -172,9 +210,7 @@ end
 -- @tparam string|nil profile of the path; nil is the default one, whose limit is self.most
 -- @treturn boolean false if there is no space
 function _M:enter(host, length, most, profile)
-    if not most and not profile and self.most > 0 then
-        most = self.most
-    end
+    most = size_limit(self, most, profile)
     if most and length > most then
         return true -- nginx answers 413, and reads nothing of it
     end
@@ -187,30 +223,15 @@ function _M:enter(host, length, most, profile)
     if length > IN_MEMORY and not reserve_file(self, host) then
         return false
     end
-    if length <= _M.SMALL then
-        return true
-    end
-    if self.free() < length then
-        self.meta:safe_set(DISK_FULL, true, DISK_FULL_SECONDS)
-        return false
-    end
-    local place = self.place()
-    if not self.ends or self.sizes[place] then
-        return true
-    end
-    local n = ceil(length / KIB)
-    local all, own = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
-    add(self, all, n)
-    add(self, own, n)
-    if exceeds(self, all, own, n) then
-        add(self, all, -n)
-        add(self, own, -n)
-        return false
-    end
-    self.sizes[place], self.all[place], self.hosts[place] = n, all, own
-    self.count = self.count + 1
-    note_user(self, ALL .. "/" .. host, own)
-    return true
+    return length <= _M.SMALL or reserve_space(self, host, length, HOST_SHARE)
+end
+
+--- Reserve space for a body of known length that could be streamed instead. enter() must follow
+-- if it fits, and has the same parameters.
+-- @treturn boolean false if the body should be streamed
+function _M:fits(host, length, most, profile)
+    local too_large = length > (size_limit(self, most, profile) or length) -- it will get 413
+    return too_large or reserve_space(self, host, length, STREAMABLE_SHARE)
 end
 
 local function release_response(self, place)
@@ -273,7 +294,7 @@ function _M:usage()
     return { used = used * KIB, limit = self.space * KIB, users = users }
 end
 
---- Was an upload rejected recently, and is the disk still full?
+--- Did an upload find no room on the disk recently, and is the disk still full?
 function _M:disk_is_full()
     return self.meta:get(DISK_FULL) ~= nil and self.free() < UNKNOWN
 end

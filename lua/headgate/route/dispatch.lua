@@ -1,5 +1,6 @@
 --- The last step of the router's phase. It writes down where a request goes, for proxy_pass and for
 -- the balancer, and moves the request to the location of its profile.
+local DEFAULT_PROFILE = require("headgate.route.uploads").DEFAULT_PROFILE
 local pool_for = require("headgate.upstream.balancer").pool
 
 local find = string.find
@@ -13,7 +14,7 @@ local function proxy_pass(pool, target)
 end
 
 --- @tparam table context see request.lua
--- @treturn function function(route, upstream, id, target, r, policy)
+-- @treturn function function(route, upstream, id, target, r, policy, single_use, copy)
 function _M.new(context)
     local ngx = context.ngx
     local var = ngx.var
@@ -37,7 +38,8 @@ function _M.new(context)
     --- @tparam string|nil target of the request to the peer, where nginx would write another one
     -- @tparam string|nil policy see balancer.lua
     -- @tparam boolean|nil single_use the connection to the peer must not be kept
-    return function(route, upstream, id, target, r, policy, single_use)
+    -- @tparam string|nil copy see uploads.lua
+    return function(route, upstream, id, target, r, policy, single_use, copy)
         handover.give(id)
         if has_access_log then
             set("headgate_upstream", id)
@@ -67,6 +69,9 @@ function _M.new(context)
         set("hg_pool", proxy_pass(pool, target))
         if r then
             return -- a request with filters is in its location already
+        end
+        if copy then
+            profile = (profile or DEFAULT_PROFILE) .. copy
         end
         local location = has_limits and limited.location(route, profile, body_length())
             or profile and "@" .. profile

@@ -34,18 +34,19 @@ end
 -- @treturn function|nil function(r); nil if there is nothing to remove
 function _M.build(route, odd_headers)
     local enter = route.withhold_sessions
+    local declared = {}
     for name, checks in pairs(route.credential_headers or NONE) do
+        declared[#declared + 1] = name
         for _, check in ipairs(checks) do
             enter = chain(enter, withhold, { name = name, recognizes = check.recognizes })
         end
     end
-    local identity_headers = {}
     for name in pairs(route.identity_headers or NONE) do
         enter = chain(enter, remove_forged, name)
-        identity_headers[#identity_headers + 1] = name
+        declared[#declared + 1] = name
     end
-    if odd_headers and identity_headers[1] then
-        enter = chain(enter, remove_lookalikes, forwarding.reserved(identity_headers))
+    if odd_headers and declared[1] then
+        enter = chain(enter, remove_lookalikes, forwarding.reserved(declared))
     end
     return enter
 end

@@ -118,7 +118,13 @@ local function with_route_variables(route, o)
 end
 
 local function without_lookalikes(route, o)
-    local reserved = forwarding.reserved(o.config.forwarding)
+    local names = { "cdn-loop", "headgate-cluster", "x-headgate-call" }
+    for _, list in ipairs({ o.config.forwarding, o.config.configured_headers }) do
+        for _, name in ipairs(list) do
+            names[#names + 1] = name
+        end
+    end
+    local reserved = forwarding.reserved(names)
     return function(scheme)
         forwarding.clear_lookalikes(o.ngx.req, reserved)
         return route(scheme)

@@ -25,6 +25,7 @@ function _M.new(context, o)
     local body_length = context.variables.body
     local profiles = context.config.profiles
     local limited = context.limited
+    local uploads = context.uploads
     local router = context.router
     local responses = context.responses
     local answer = responses.answer
@@ -91,14 +92,20 @@ function _M.new(context, o)
         if doubtful then
             ambiguity.judge(r) -- before a filter changes the request
         end
-        local location = limited and limited.location_for_filters(route, r.stamp)
+        local profile = route.profile
+        local length = body_length()
+        if length ~= 0 and uploads then
+            r.location_copy = uploads.choose_copy(r.host, route, length)
+            profile = profile .. (r.location_copy or "")
+        end
+        local location = limited and limited.location_for_filters(route, profile, r.stamp)
         if location then
             return ngx.exec(location)
         end
-        if route.profile == o.plain_steps and body_length() == 0 and filters.run_early(r) then
+        if profile == o.plain_steps and length == 0 and filters.run_early(r) then
             return
         end
-        return ngx.exec("@" .. route.profile)
+        return ngx.exec("@" .. profile)
     end
 
     --- Let a filter answer a request for one of its own paths (own_paths.lua).

@@ -16,7 +16,7 @@ function _M.new(o)
     local get_request = o.get_request
     -- Only strings are stored, so a stale entry never keeps a deleted object alive.
     local upstreams, labels = {}, {}
-    local event_streams = {}
+    local long_streams = {}
 
     -- Not a tail call: see variable.lua.
     local function place()
@@ -30,16 +30,19 @@ function _M.new(o)
         set_label = function(label) labels[place()] = label end,
         upstream = function() return upstreams[place()] end,
         label = function() return labels[place()] end,
-        -- If the response is a stream of server-sent events, it gets a long read timeout.
-        allow_event_stream = function() event_streams[place()] = true end,
+        -- Marks the request as one of a Gateway API route, and says which responses get the long
+        -- idle timeout: "unsized" for all without a Content-Length, or only "events".
+        allow_long_stream = function(kind) long_streams[place()] = kind end,
+        -- This is valid until the response begins.
+        is_gateway_route = function() return long_streams[place()] ~= nil end,
         -- Both tables by place, for upstream/open_requests.lua.
         upstreams = upstreams,
-        event_streams = event_streams,
+        long_streams = long_streams,
         forget = function()
             local at = place()
             upstreams[at], labels[at] = nil, nil
-            if event_streams[at] then
-                event_streams[at] = nil
+            if long_streams[at] then
+                long_streams[at] = nil
             end
         end,
     }

@@ -47,10 +47,11 @@ function _M.new(config, upstreams)
     end
 
     --- Filters choose the backend inside the location, so all backends of their route count.
+    -- @tparam string profile that of the route, or its copy (uploads.lua)
     -- @treturn string|nil the location for a route with filters; nil for its usual one
-    function self.location_for_filters(route, stamp)
+    function self.location_for_filters(route, profile, stamp)
         if not speaks_http2(route) and may_reach_limits(route, stamp) then
-            return "@" .. route.profile .. "_limited"
+            return "@" .. profile .. "_limited"
         end
         return nil
     end

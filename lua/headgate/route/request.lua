@@ -15,6 +15,7 @@
 --   handover   see handover.lua
 --   shedding   see overload/shedding.lua; nil for requests that are never shed
 --   limited    see limited.lua; nil if no upstream has concurrency limits, and for explain
+--   uploads    see uploads.lua; nil for explain
 --   responses  see responses.lua
 --   headers    remove_forged (http/forwarding.lua), find (ffi/header_list.lua), set_request_id, and
 --              write (http/request_head.lua)

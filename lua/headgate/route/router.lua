@@ -28,6 +28,7 @@ local MAX_NAME_BYTES = 253
 local FIELDS = {
     "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
+    "mustBuffer", "fixedTimeout",
     "capturing", "made_by", "invalid", "inline", "checks",
     "traceOn", "traceOff", "traceTrust", "traceName", "closings",
 }

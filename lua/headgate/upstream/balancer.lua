@@ -340,7 +340,8 @@ end
 --- Make the function of the balancer phase.
 -- @tparam table o ngx, api: ngx.balancer; get: reads variables of nginx; handover: see
 --   handover.lua; state, upstreams; spare: see spare_try.lua; policy_tries: see delivery/, or nil;
---   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil
+--   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil; timeout_is_final: function()
+--   reports that the current request must not be repeated after a read timeout, or nil
 -- @treturn function
 function _M.new(o)
     local ngx, get, api = o.ngx, o.get, o.api
@@ -463,6 +464,11 @@ function _M.new(o)
         local policy = policy_of(runtime)
         local late = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
         local unsent, last_unsent = _M.unsent(get("upstream_bytes_sent"))
+        -- The pod has the request and may still be working on it, unless it is known to be gone.
+        if status == GATEWAY_TIMEOUT and not last_unsent and o.timeout_is_final
+            and o.timeout_is_final() and not runtime:has_left(last) then
+            return refuse(mark, status)
+        end
         if last_dropped and not late then
             ngx.ctx.headgate_dropped = {
                 tries = dropped.tries + 1, unsent = dropped.unsent + (last_unsent and 1 or 0),

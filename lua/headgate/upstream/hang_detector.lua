@@ -167,16 +167,18 @@ end
 --- Eject a peer that has failed a check, or keep it out for longer.
 local function keep_out(peers, runtime, peer)
     local key = key_of(runtime, peer)
-    local stage = PAUSED
-    if not peer.until_when then
-        peers.ejections:begin_silence(key)
-        runtime:note("ejections")
-        peers.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
-            "while other endpoints do: it gets only the requests of its sticky sessions")
-    elseif peer.silence ~= PAUSED or peers.ejections:silent_for(key) >= KEEP_SESSIONS_SECONDS then
-        stage = HUNG
+    local until_when = peers.now() + EJECT_SECONDS
+    if peer.until_when then
+        local paused = peer.silence == PAUSED
+            and peers.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
+        runtime:set_silence(peer, math.max(peer.until_when, until_when), paused and PAUSED or HUNG)
+        return
     end
-    runtime:set_silence(peer, math.max(peer.until_when or 0, peers.now() + EJECT_SECONDS), stage)
+    peers.ejections:begin_silence(key)
+    runtime:set_silence(peer, until_when, PAUSED)
+    runtime:note("ejections")
+    peers.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
+        "while other endpoints do: it gets only the requests of its sticky sessions")
 end
 
 local function check(self, runtime, work, peer, target)

@@ -303,11 +303,11 @@ end
 
 --- Set the stage of a silent peer, and the end of its ejection, in all workers.
 function runtime:set_silence(p, until_when, stage)
+    self.registry.ejections:set_silence(key_of(self, p), until_when, stage)
     if p.silence == ejections.PAUSED and stage == ejections.HUNG then
         self.registry.log("endpoint ", p.address, " of ", self.id,
             " still does not respond: its sticky sessions move to other endpoints")
     end
-    self.registry.ejections:set_silence(key_of(self, p), until_when, stage)
     _M.put_out(self, p, until_when, stage)
 end
 

@@ -86,18 +86,32 @@ describe("bodies", function()
         assert.is_true(enter("b", 60))
     end)
 
+    it("keeps room for bodies that must be buffered beside those that can be streamed", function()
+        assert.is_false(own:fits("a", 51 * MIB))
+        assert.is_true(own:fits("a", 50 * MIB))
+        assert.is_true(own:enter("a", 50 * MIB))
+        assert.equal(50 * MIB, own:usage().used)
+        place = place + 1
+        assert.is_false(own:fits("a", MIB))
+        assert.is_true(enter("a", 20))
+        assert.is_true(enter("b", 20))
+    end)
+
     it("leaves room to other hosts", function()
         local got = 0
         while enter("a", 10) do
             got = got + 1
         end
-        assert.equal(5, got)
+        assert.equal(8, got)
         assert.is_true(enter("b", 10))
     end)
 
     it("sets little aside for a body of unknown length", function()
         assert.is_true(enter("a", -1))
-        assert.is_true(enter("b", 99))
+        assert.equal(MIB, own:usage().used)
+        assert.is_true(enter("b", 79))
+        assert.is_true(enter("d", 16))
+        assert.is_true(enter("e", 3))
         assert.is_false(enter("c", -1, 90 * MIB))
         assert.is_true(enter("c", -1, 1024))
     end)
@@ -118,8 +132,8 @@ describe("bodies", function()
 
     it("counts nothing where nobody would tell of the end", function()
         own.ends = false
-        assert.is_true(enter("a", 99))
-        assert.is_true(enter("a", 99))
+        assert.is_true(enter("a", 79))
+        assert.is_true(enter("a", 79))
     end)
 
     it("reads how much of a disk is free", function()

@@ -98,7 +98,7 @@ func everything(certificate []byte) *model.Model {
 			Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}, {Upstream: "shop/new/80", Weight: 3}},
 			Inline:   []model.Inline{model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}},
 			Timeouts: model.Timeouts{Connect: 2 * time.Second, Send: 3 * time.Second, Read: 4 * time.Second}, Retry: model.Retry{Tries: 2, Total: 9 * time.Second},
-			MaxBodyBytes: 5 << 20, CookiePath: "/shop", NoAccessLog: true,
+			MaxBodyBytes: 5 << 20, CookiePath: "/shop", NoAccessLog: true, MustBuffer: true, FixedTimeout: true,
 			Profile: model.Profile{
 				Protocol: model.ProtocolHTTPS, HTTP10: true, Buffering: true, RequestUnbuffered: true, RetryNonIdempotent: true, BodyClass: model.Body16M,
 				BodyBuffer: 16, RetryOn: model.RetryError, BufferSize: 64, Buffers: 8, BusyBuffers: 192, MaxTempFile: 5,

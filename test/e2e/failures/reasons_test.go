@@ -112,7 +112,7 @@ func gatewayCauses() []cause {
 		{reason: "rate-limited", status: 503, annotations: with("limit-rpm=1"), send: get("/app", 15)},
 		{reason: "connection-limited", status: 503, annotations: with("limit-connections=1", unbuffered), handler: stallInBody, send: twoAtOnce},
 		{
-			reason: "no-body-space", status: 507, annotations: with("proxy-body-size=100m"),
+			reason: "no-body-space", status: 507, annotations: with("proxy-body-size=100m", "proxy-request-buffering=on"),
 			send: func(t *testing.T, s *site, host string) {
 				for range 3 {
 					raw("POST", "Content-Length: 9000000\r\nConnection: close\r\n\r\n")(t, s, host)

@@ -22,6 +22,7 @@ listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 
 const commonSettings = `
 controllerNames: [headgate.io/test]
+upstreamKeepAlive: {timeout: 60s} # tests of reused connections must also pass on a busy machine
 loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.0/20], autoAssign: false}]}
 `
 

@@ -47,14 +47,16 @@ func (u *dpUpload) answer() *http.Response {
 	return res
 }
 
-// TestBodiesOnDiskAreBounded: where large bodies have taken the room, the next gets 507 and why; what needs none is served, other hosts
-// too, and when one ends there is room again.
+// TestBodiesOnDiskAreBounded: where large bodies have taken the room, the next that must be buffered gets 507.
+// Other bodies are served, and when one ends there is room again.
 func TestBodiesOnDiskAreBounded(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
-	settings.RequestMetrics, settings.BodySpaceBytes = true, 3<<20
+	settings.RequestMetrics, settings.BodySpaceBytes = true, 3500<<10
 	root := dpRoute(model.PathPrefix, "/", "d/a/80")
-	p, _ := dpServe(t, settings, dpHost("a.test", root), dpHost("b.test", root))
+	root.MustBuffer = true
+	mayStream := dpRoute(model.PathPrefix, "/may-stream", "d/a/80")
+	p, _ := dpServe(t, settings, dpHost("a.test", mayStream, root), dpHost("b.test", root))
 	const size = 1000 << 10
 	length := fmt.Sprintf("Content-Length: %d", size)
 	rest := strings.Repeat("x", size-1)
@@ -73,7 +75,8 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 	}
 	for name, r := range map[string]dpRequest{
 		"no body": {host: "a.test", path: "/"}, "a small one": {host: "a.test", path: "/", method: "POST", body: strings.NewReader(rest[:60_000])},
-		"another host": {host: "b.test", path: "/", method: "POST", body: strings.NewReader(rest)},
+		"a streamed one": {host: "a.test", path: "/may-stream", method: "POST", body: strings.NewReader(rest)},
+		"another host":   {host: "b.test", path: "/", method: "POST", body: strings.NewReader(rest)},
 	} {
 		if got := p.do(r); got.Status != 200 {
 			t.Errorf("%s: %d %s", name, got.Status, got.Body)

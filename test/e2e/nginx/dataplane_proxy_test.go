@@ -100,7 +100,10 @@ func dpLayout(t *testing.T, dir string) nginxconf.Layout {
 
 // dpSettings are the settings of a small proxy.
 func dpSettings() model.Settings {
+	native := model.DefaultHTTP()
+	native.Pool.Timeout = time.Minute // tests of reused connections must also pass on a busy machine
 	return model.Settings{
+		HTTP:            native,
 		WorkerProcesses: 2, WorkerConnections: 1024, StateMemoryBytes: 8 << 20, RedirectPort: 443,
 		HSTS:                  model.HSTS{Enabled: true, MaxAge: 31536000 * time.Second, IncludeSubdomains: true},
 		NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"},

@@ -33,7 +33,7 @@ func TestBalancing(t *testing.T) {
 	}
 	for _, workers := range []int{1, 64} {
 		t.Run(fmt.Sprint(workers, "-workers"), func(t *testing.T) {
-			g := startGateway(t, workers, "")
+			g := startGateway(t, workers, "upstreamKeepAlive: {timeout: 60s}") // some scenarios count idle connections
 			g.loadProfiles(t)
 			reloads := g.Status(t).Reloads
 			var all sync.WaitGroup // the scenarios mostly wait, so they all run at once

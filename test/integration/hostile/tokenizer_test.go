@@ -246,7 +246,7 @@ func directiveNames() map[string][]string {
 			"ssl_prefer_server_ciphers", "ssl_ciphers", "ssl_ecdh_curve", "ssl_session_cache", "ssl_session_timeout", "ssl_session_tickets", "ssl_buffer_size", "map", "geo",
 			"error_log", "set_real_ip_from", "real_ip_header", "real_ip_recursive", "proxy_set_header", "upstream", "server", "proxy_headers_hash_max_size", "proxy_headers_hash_bucket_size",
 			"proxy_cache_path", "server_names_hash_bucket_size", "server_names_hash_max_size", "modsecurity_rules",
-			"http2_chunk_size", "ssl_conf_command"},
+			"http2_chunk_size", "http3_stream_buffer_size", "ssl_conf_command"},
 		"upstream": {"server", "balancer_by_lua_block", "keepalive", "keepalive_time", "keepalive_timeout", "keepalive_requests"},
 		"server": {"ssl_ciphers", "ssl_prefer_server_ciphers", "listen", "http2", "server_name", "ssl_certificate", "ssl_certificate_key", "ssl_certificate_by_lua_block", "ssl_client_hello_by_lua_block", "proxy_hide_header", "proxy_set_header", "add_header",
 			"server_rewrite_by_lua_block", "log_by_lua_block", "header_filter_by_lua_block", "location", "access_log", "client_max_body_size", "client_body_buffer_size", "client_body_in_single_buffer", "keepalive_timeout",

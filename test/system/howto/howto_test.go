@@ -54,7 +54,7 @@ func TestPages(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatalf("no pages in %s: %v", pagesDir, err)
 	}
-	// The slowest pages start first. Replacing a cluster waits a minute for its idle connections to end.
+	// The slowest pages start first.
 	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{"replace-a-cluster"})
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".md")

@@ -191,7 +191,7 @@ func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
 func TestPooledConnectionsGiveWay(t *testing.T) {
 	t.Parallel()
 	const burst = connections / 3
-	e := startEdge(t, 1, "")
+	e := startEdge(t, 1, "upstreamKeepAlive: {timeout: 60s}")
 	var arrived atomic.Int64
 	complete := make(chan struct{})
 	backend := flood.Serve(t, "127.0.0.1", func(http.ResponseWriter, *http.Request) {

@@ -15,6 +15,7 @@ func (h *Builder) tune(r *model.Route, v *claim.Settings) {
 	if v.Proxying != nil {
 		h.tuneProxying(r, v.Proxying)
 	}
+	r.MustBuffer = v.OwnBuffering && !r.Profile.Streams()
 }
 
 // tuneProxying is called again with the block "proxy" of a policy.

@@ -57,6 +57,7 @@ func (h *Builder) Route(c *ClaimedPath, match model.Match, inline []model.Inline
 		r.Source.Port = c.Path.Backend.Port()
 	}
 	h.tune(r, c.Path.Settings)
+	r.FixedTimeout = c.Version.Derived && h.hasCustomReadTimeout()
 	closed := cmp.Or(c.Entry.Closed, h.WhyUnmatchable(c.Path))
 	if r.Elsewhere() || answeredByPolicy(c.Path) {
 		r.Unavailable = closed

@@ -35,6 +35,12 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	return &settings
 }
 
+// hasCustomReadTimeout reports whether the administrator has changed upstreams.readTimeout.
+func (st *Stage) hasCustomReadTimeout() bool {
+	read := st.Options.Defaults.Timeouts.Read
+	return read != 0 && read != time.Minute
+}
+
 // needsWholeBody reports whether a retry or a filter keeps a rule from passing uploads on as they come.
 func needsWholeBody(p *claim.Path) bool {
 	if d := p.Settings.Delivery; d != nil && d.Retries != nil && d.Retries.Attempts > 0 {

@@ -1,5 +1,7 @@
 --- Lets another upstream answer for errors, and for a backend without endpoints
 -- (errorpages.Filter). It gets the same headers as in ingress-nginx.
+local headers = require "headgate.pdk.headers"
+
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE = 502, 503
@@ -26,14 +28,14 @@ function _M.new(pdk)
     local hooks = { header = _M.correct_status }
 
     local function describe(r, status)
-        local set, source = ngx.req.set_header, r.route.made_by
-        set("X-Code", status)
-        set("X-Format", get("http_accept"))
-        set("X-Original-URI", get("request_uri"))
-        set("X-Namespace", source[2])
-        set("X-Ingress-Name", source[3])
-        set("X-Service-Name", source[4])
-        set("X-Service-Port", source[5])
+        local set, source = headers.replace, r.route.made_by
+        set(r, "X-Code", status)
+        set(r, "X-Format", get("http_accept"))
+        set(r, "X-Original-URI", get("request_uri"))
+        set(r, "X-Namespace", source[2])
+        set(r, "X-Ingress-Name", source[3])
+        set(r, "X-Service-Name", source[4])
+        set(r, "X-Service-Port", source[5])
     end
 
     function hooks.build(conf)

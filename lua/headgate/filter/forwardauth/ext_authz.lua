@@ -142,13 +142,6 @@ function _M.new(pdk)
     end
 
     local function admit(r, result)
-        if pdk.odd_headers then
-            local dashed = {}
-            for i, edit in ipairs(result.request) do
-                dashed[i] = edit[2]:lower():gsub("_", "-")
-            end
-            headers.clear_lookalikes(ngx.req, headers.reserved(dashed))
-        end
         for _, edit in ipairs(result.request) do
             if allowed(edit) and not credentials.holds_identity(r, edit[2]:lower()) then
                 headers.change(r, edit[1], edit[2], edit[3])

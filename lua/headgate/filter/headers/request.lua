@@ -17,7 +17,7 @@ function _M.new(pdk)
     function hooks.send(conf, r)
         for i = 1, #conf.set do
             local name, value = conf.set[i][1], conf.set[i].fill(r)
-            ngx.req.set_header(name, value)
+            headers.replace(r, name, value)
             if r.explaining then
                 r:note("the backend gets " .. name .. ": " .. value)
             end

@@ -173,11 +173,6 @@ local function add_readers(method)
     method("body", "access", read_body)
 end
 
---- A function of its own, because LuaJIT compiles none that makes a closure.
-local function clear_lookalikes(key)
-    headers.clear_lookalikes(ngx.req, function(dashed) return dashed == key end)
-end
-
 local function add_changes(method, pdk)
     method("set_header", "access", function(s, name, value)
         headers.set(s.r, name, value_for(name, value, FIXED_IN_REQUEST))
@@ -187,9 +182,6 @@ local function add_changes(method, pdk)
         end
         if header.reserved then
             s.r.needs_profile = true
-        end
-        if pdk.odd_headers then
-            clear_lookalikes(header.key)
         end
     end)
 

@@ -1,4 +1,5 @@
 --- Applies model.HeaderRule to requests and responses.
+local dashed = require("headgate.pdk.headers").dashed
 local identity_setter = require("headgate.pdk.credentials").identity_setter
 local set_header = require("headgate.pdk.headers").set
 local text = require "headgate.pdk.text"
@@ -37,13 +38,15 @@ function _M.each(r, scope, field, apply)
 end
 
 --- The names that a rule is about.
-local function names(rule, get_headers)
+local function names(rule, get_headers, also_lookalikes)
     if sub(rule.key, -1) ~= "*" then
         return { rule.name }
     end
     local found, prefix = {}, sub(rule.key, 1, -2)
     for name in pairs((get_headers(0))) do
-        if sub(name, 1, #prefix) == prefix and not FRAMING[name] then
+        local start = sub(name, 1, #prefix)
+        if (start == prefix or also_lookalikes and dashed(start) == prefix)
+            and not FRAMING[name] then
             found[#found + 1] = name
         end
     end
@@ -59,7 +62,7 @@ end
 --- Change a header as if the client had sent it so. A client cannot set the headers of forward.
 function _M.input(r, rule)
     local req, value = ngx.req, value_of(r, rule)
-    for _, name in ipairs(applies(r, rule) and names(rule, req.get_headers) or NONE) do
+    for _, name in ipairs(applies(r, rule) and names(rule, req.get_headers, true) or NONE) do
         if identity_setter(r.route, lower(name)) ~= "policy" then
             set_header(r, name, value)
             r.snippet.values[header_variable(name)] = value or ""

@@ -44,6 +44,7 @@ _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
     upstreams = upstreams, spare = spare, policy_tries = own_tries, was_kept = was_kept,
     claim = own_cache and own_cache.claim,
+    timeout_is_final = not config.custom_retries and handed.is_gateway_route or nil,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)

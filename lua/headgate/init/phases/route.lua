@@ -27,6 +27,7 @@ local responses = require "headgate.route.responses"
 local rewrite_target = require "headgate.route.rewrite_target"
 local routing = require "headgate.init.parts.routing"
 local telemetry = require "headgate.init.parts.telemetry"
+local uploads = require "headgate.route.uploads"
 
 local ngx = ngx
 local meta = core.meta
@@ -74,7 +75,7 @@ local function new_route(o)
     local context = {
         ngx = ngx, variables = variables, config = config, state = view, shedding = o.shedding,
         router = o.router, handover = o.handover, metrics = o.metrics, explain = o.explain,
-        limited = o.limited,
+        limited = o.limited, uploads = o.uploads,
         responses = responses.new({
             ngx = ngx, get = get, settings = settings, re_find = find_or_refuse,
         }),
@@ -111,6 +112,9 @@ _M.route = last_request.around(new_route({
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
     trace = tracer and tracer.begin, plain_steps = config.plain_steps,
     limited = limited.new(config, upstreams),
+    uploads = uploads.new({
+        config = config, get = get, bodies = own_bodies, defer = core.cleanups.defer,
+    }),
     head = not config.trusts and request_head.new(variables, headers.list),
 }), { get = get, counters = own_counters, load = config.load })
 

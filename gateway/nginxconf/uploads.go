@@ -1,0 +1,85 @@
+package nginxconf
+
+import "headgate/gateway/model"
+
+// uploadCopy is the suffix of a location that differs from its profile only in how it handles request bodies. nginx cannot change
+// that for a single request, so lua/headgate/route/uploads.lua chooses among these copies.
+type uploadCopy literal
+
+const (
+	// streamedCopy passes a body on as it arrives, although its profile buffers bodies. It serves those that do not fit on the disk.
+	streamedCopy uploadCopy = "_streamed"
+	// wideCopy also has a large body buffer, which nginx uses as the HTTP/2 flow control window of a streamed body.
+	wideCopy uploadCopy = "_wide"
+)
+
+// uploadWindowKiB fills a link of 80 Mbit/s with a round trip of 100 ms.
+const uploadWindowKiB = 1024
+
+// defaultCopyName stands for "location /" in the names of its copies.
+const defaultCopyName = "headgate"
+
+// uploadCopies returns the copies that a profile needs. Each makes nginx.conf longer, so a profile that buffers gets the wide one
+// only if it allows very large bodies.
+func (c conf) uploadCopies(p profile) []uploadCopy {
+	if p.Calls || p.firewall != nil { // ModSecurity needs the whole body
+		return nil
+	}
+	var copies []uploadCopy
+	if !p.Streams() {
+		if c.settings.BodySpaceBytes == 0 {
+			return nil
+		}
+		copies = append(copies, streamedCopy)
+	}
+	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
+	userSetBuffer := p.BodyBuffer != 0 && !p.Filters // headgate itself sets the buffer for the filters of Gateway API
+	if (p.Streams() || allowsLarge) && !userSetBuffer {
+		copies = append(copies, wideCopy)
+	}
+	return copies
+}
+
+// asCopy returns the settings of a copy. Name is of no use on the result, because it is a hash of the settings.
+func (p profile) asCopy(kind uploadCopy) profile {
+	p.copyOf = p.Name()
+	p.uploadCopy = kind
+	p.RequestUnbuffered = true
+	if kind == wideCopy {
+		p.BodyBuffer = max(p.BodyBuffer, uploadWindowKiB)
+	}
+	return p
+}
+
+// profileWithCopies writes the location of a profile, and its copies for uploads.
+func (c conf) profileWithCopies(w *writer, p profile) {
+	c.profile(w, p)
+	for _, kind := range c.uploadCopies(p) {
+		c.profile(w, p.asCopy(kind))
+	}
+}
+
+// defaultCopies writes the copies of "location /".
+func (c conf) defaultCopies(w *writer) {
+	original := c.standard
+	for _, kind := range c.uploadCopies(original) {
+		c.standard = original.asCopy(kind)
+		c.standard.copyOf = defaultCopyName
+		c.defaultLocation(w, c.standard.location())
+	}
+}
+
+// uploadSwitches tells Lua which profiles have which copies.
+func (c conf) uploadSwitches(w *writer) {
+	having := map[uploadCopy][]name{}
+	for _, kind := range c.uploadCopies(c.standard) {
+		having[kind] = append(having[kind], defaultCopyName)
+	}
+	for _, p := range c.profiles {
+		for _, kind := range c.uploadCopies(p) {
+			having[kind] = append(having[kind], name(p.Name()))
+		}
+	}
+	assignNames(w, "streamed_copies", having[streamedCopy])
+	assignNames(w, "wide_copies", having[wideCopy])
+}

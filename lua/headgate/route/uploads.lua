@@ -1,0 +1,82 @@
+--- Decides how a large request body reaches the backend. nginx cannot change that for a single
+-- request, so this chooses among the copies of a location that gateway/nginxconf/uploads.go writes:
+--
+--   "_streamed"  passes the body on as it arrives. It is for a body without room on the disk.
+--   "_wide"      also has an HTTP/2 window of 1 MiB. With nginx's usual 64 KiB, a client that is
+--                100 ms away can upload only 5 Mbit/s.
+local SMALL = require("headgate.route.bodies").SMALL
+local upload_memory = require "headgate.route.upload_memory"
+
+local _M = {}
+
+local MIB = 1024 * 1024
+-- uploadWindowKiB in gateway/nginxconf.
+local WINDOW = MIB
+-- Beyond this budget, an HTTP/2 upload gets the usual window.
+local HTTP2_BUDGET = 64 * MIB
+-- All HTTP/3 streams have the large window, so an upload beyond this budget must be refused.
+local HTTP3_BUDGET = 512 * MIB
+
+--- The names of the copies of "location /" begin with this.
+_M.DEFAULT_PROFILE = "headgate"
+
+local function namespace_of(route)
+    local upstream = route.backend or route.backends and route.backends[1] or ""
+    return upstream:match("^[^/]*")
+end
+
+local function window_for(length)
+    return length > 0 and length < WINDOW and length or WINDOW
+end
+
+--- @tparam table o
+--   config  see init/config.lua
+--   get     reads variables of nginx
+--   bodies  see bodies.lua; nil if bodies on disk are not limited
+--   defer   see shared/cleanups.lua
+-- @treturn table the functions below. Their argument length is -1 if it is unknown.
+function _M.new(o)
+    local config, get, bodies = o.config, o.get, o.bodies
+    -- Idle gRPC streams have no length and last for hours. They must not take the windows of files.
+    local reserve_sized = upload_memory.new(HTTP2_BUDGET, o.defer)
+    local reserve_unsized = upload_memory.new(HTTP2_BUDGET, o.defer)
+    local reserve_http3 = upload_memory.new(HTTP3_BUDGET, o.defer)
+    local self = {}
+
+    --- Without the log phase, nothing would release a reservation.
+    local function needs_window(protocol, length)
+        return (length < 0 or length > SMALL) and config.log_phase
+            and get("server_protocol") == protocol
+    end
+
+    local function gets_wide_window(route, profile, length)
+        local reserve = length > 0 and reserve_sized or reserve_unsized
+        return config.wide_copies[profile] and needs_window("HTTP/2.0", length)
+            and reserve(namespace_of(route), window_for(length))
+    end
+
+    --- @treturn string|nil the suffix of the copy; nil for the route's usual location
+    function self.choose_copy(host, route, length)
+        local profile = route.profile or _M.DEFAULT_PROFILE
+        if config.streaming[profile] then
+            return gets_wide_window(route, profile, length) and "_wide" or nil
+        end
+        if length <= SMALL or route.mustBuffer or not config.streamed_copies[profile]
+            or bodies:fits(host.name, length, route.maxBody, route.profile) then
+            return nil
+        end
+        return gets_wide_window(route, profile, length) and "_wide" or "_streamed"
+    end
+
+    --- @treturn boolean false if the worker has no memory left for this streamed body
+    function self.admit_streamed(route, length)
+        -- Over HTTP/3, a GET seems to have a body until the end of its stream has arrived.
+        return not (config.http3 and needs_window("HTTP/3.0", length))
+            or length < 0 and get("request_method") == "GET"
+            or reserve_http3(namespace_of(route), window_for(length))
+    end
+
+    return self
+end
+
+return _M

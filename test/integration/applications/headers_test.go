@@ -1,0 +1,14 @@
+package applications_test
+
+import "strings"
+
+func explainNamesTheSettingForDroppedHeaders(s *site) {
+	for name, setting := range map[string]string{"tenant_id": "headers.underscores: true", "trace.id": "headers.ignoreInvalid: false"} {
+		if got := s.browser().Get(s.t.Context(), s.url("/"), name+": 1").MustEcho(s.t); got.Header.Get(name) != "" {
+			s.t.Errorf("%s should be dropped by default", name)
+		}
+		if out := s.gateway.Output("explain", "-H", name+": 1", s.url("/")); !strings.Contains(out, setting) {
+			s.t.Errorf("explain should name %s:\n%s", setting, out)
+		}
+	}
+}

@@ -1,0 +1,104 @@
+// Package applications_test checks that the default settings suit ordinary applications: pods that pause, clients that are far away,
+// streams that are silent, and large uploads. It uses the real timeouts, so it takes over a minute, but hardly any CPU time.
+package applications_test
+
+import (
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/slowlink"
+)
+
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+
+type scenario struct {
+	options
+	run func(*site)
+}
+
+const (
+	sessions      = "sessionPersistence: {type: Cookie}"
+	retries       = "retry: {attempts: 2, codes: [503]}"
+	limits        = `headgate.io/max-requests-per-peer: "20", headgate.io/queue: "10"`
+	nginx         = "nginx.ingress.kubernetes.io/"
+	anySize       = nginx + `proxy-body-size: "0"`
+	stickyIngress = nginx + "affinity: cookie"
+)
+
+func scenarios() map[string]scenario {
+	all := map[string]scenario{
+		"pause-balanced":   {options{ingress: stickyIngress}, pausedPodKeepsItsSessions},
+		"pause-persistent": {options{ingress: stickyIngress + ", " + nginx + "affinity-mode: persistent"}, pausedPodKeepsItsSessions},
+		"pause-client-ip":  {options{serviceSpec: "sessionAffinity: ClientIP"}, pausedPodKeepsItsSessions},
+		"pause-repeated":   {options{}, repeatedPausesCauseNoBackOff},
+		"pause-endless":    {options{rule: sessions}, sessionsLeaveAPodThatStaysSilent},
+
+		"silent-plain":       {options{}, silentStreamStaysOpen},
+		"silent-own-timeout": {options{policy: "proxy: {idleTimeout: 4s}"}, silentStreamIsCut},
+		"silent-ingress":     {options{ingress: anySize}, silentStreamIsCut},
+		"dropped-headers":    {options{}, explainNamesTheSettingForDroppedHeaders},
+		"early-headers":      {options{}, headersArriveBeforeTheBody},
+
+		"slow-route":   {options{policy: "proxy: {idleTimeout: 2s}"}, slowRequestRuns(1)},
+		"slow-retry":   {options{policy: "proxy: {idleTimeout: 2s}", rule: retries}, slowRequestRuns(3)},
+		"slow-ingress": {options{ingress: nginx + `proxy-read-timeout: "2"`}, slowRequestRuns(2)},
+		"keepalive":    {options{}, idleConnectionIsNotReused},
+
+		"window":         {options{}, largeWindowsAreLimited},
+		"window-filters": {options{rule: sessions, service: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
+		"window-ingress": {options{ingress: anySize}, uploadGetsALargeWindow},
+
+		"large-ingress":    {options{ingress: anySize}, bodyBeyondTheSpaceGets(200)},
+		"large-filters":    {options{ingress: anySize + ", " + nginx + `enable-cors: "true"`, service: limits}, bodyBeyondTheSpaceGets(200)},
+		"large-limits":     {options{ingress: anySize, service: limits}, bodyBeyondTheSpaceGets(200)},
+		"large-retry":      {options{rule: retries}, bodyBeyondTheSpaceGets(200)},
+		"large-limit":      {options{ingress: stickyIngress}, bodyBeyondTheSpaceGets(413)},
+		"large-annotation": {options{ingress: anySize + ", " + nginx + `proxy-request-buffering: "on"`}, bodyBeyondTheSpaceGets(507)},
+		"large-policy":     {options{policy: "proxy: {bufferRequests: true}"}, bodyBeyondTheSpaceGets(507)},
+	}
+	for feature, o := range map[string]options{
+		"sessions": {rule: sessions},
+		"retries":  {rule: sessions + ", " + retries},
+		"limits":   {rule: sessions, service: limits},
+		"cache":    {rule: sessions, policy: "cache: {}"},
+		"draining": {rule: sessions, drains: true},
+	} {
+		all["pause-"+feature] = scenario{o, pausedPodKeepsItsSessions}
+		all["distant-"+feature] = scenario{o, distantClientUploadsAndDownloads}
+		all["silent-"+feature] = scenario{o, silentStreamStaysOpen}
+	}
+	return all
+}
+
+func TestApplications(t *testing.T) {
+	needs.OrSkip(t, netns.Isolated(), needs.Root(), needs.Programs("ip"))
+	slowlink.Link{RoundTrip: 100 * time.Millisecond, BitsPerSecond: 50e6}.Start(t)
+	g := product.NewGateway(t, `listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 4, bodySpace: 4MiB}`)
+	certificate := product.Issue(t, nil, "edge", "*.route.test")
+	g.Write("edge.yaml", product.Class("edge"), product.RouteGateway(), product.TLSSecret("tls, namespace: edge", certificate))
+
+	// All objects exist from the start, so no scenario causes a reload.
+	sites := map[string]*site{}
+	for name, each := range scenarios() {
+		sites[name] = newSite(t, g, name, each.options)
+	}
+	g.Start()
+	g.Settle(t)
+
+	var running sync.WaitGroup // the scenarios mostly wait, so they all run at once
+	for name, each := range scenarios() {
+		running.Go(func() {
+			t.Run(name, func(t *testing.T) {
+				sites[name].t = t
+				each.run(sites[name])
+			})
+		})
+	}
+	running.Wait()
+}

@@ -1,0 +1,61 @@
+package applications_test
+
+import (
+	"fmt"
+	"time"
+
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+func pausedPodKeepsItsSessions(s *site) {
+	user, pod := s.beginSession()
+	resume := pod.Pause(s.t)
+	waiting := []<-chan httpclient.Response{s.getLater(user, "/before")}
+	s.awaitLog(pod, "does not respond to a probe")
+
+	waiting = append(waiting, s.getLater(user, "/during"))
+	for i := range 8 {
+		newcomer := s.browser()
+		newcomer.From = fmt.Sprint("127.0.1.", i+1)
+		s.get(newcomer, "/").MustEcho(s.t) // the paused pod would not respond
+	}
+	resume()
+	s.awaitLog(pod, "is back")
+
+	for _, response := range append(waiting, s.getLater(user, "/after")) {
+		if got := (<-response).MustEcho(s.t); got.Name != pod.Name {
+			s.t.Errorf("%s has reached the %s pod, but the session belongs to the %s", got.URI, got.Name, pod.Name)
+		}
+	}
+}
+
+func repeatedPausesCauseNoBackOff(s *site) {
+	pod := s.pods["first"]
+	impatient := s.browser()
+	impatient.Timeout = time.Second
+	for pause := 1; pause <= 4; pause++ {
+		resume := pod.Pause(s.t)
+		product.Until(s.t, "the pod is ejected", func() bool {
+			s.get(impatient, "/")
+			return s.stateOf(pod).EjectedMs > 0
+		})
+		if left := s.stateOf(pod).EjectedMs; left > 15_000 {
+			s.t.Errorf("pause %d has ejected the pod for %d ms", pause, left)
+		}
+		resume()
+		product.Until(s.t, "the pod gets requests again", func() bool { return s.get(s.browser(), "/").Echo.Name == pod.Name })
+	}
+}
+
+func sessionsLeaveAPodThatStaysSilent(s *site) {
+	user, pod := s.beginSession()
+	paused := time.Now()
+	pod.Pause(s.t)
+	s.getLater(user, "/")
+	s.awaitLog(pod, "its sticky sessions move")
+	if silent := time.Since(paused); silent < 30*time.Second {
+		s.t.Errorf("the sessions have moved after only %s", silent)
+	}
+	s.get(user, "/").MustEcho(s.t)
+}

@@ -1,0 +1,88 @@
+package applications_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+func (s *site) expectCut(got httpclient.Response) {
+	s.t.Helper()
+	if got.Status != http.StatusOK || got.Err == nil || errors.Is(got.Err, context.DeadlineExceeded) {
+		s.t.Errorf("the gateway should have cut the response: %+v", got)
+	}
+}
+
+func silentStreamStaysOpen(s *site) {
+	user, _ := s.beginSession()
+	stream := user.Open(s.t, httpclient.Request{URL: s.url("/watch")})
+	// This response has a Content-Length, and begins later. So its end shows that the read timeout has passed.
+	s.expectCut(s.get(user, "/stalled-file"))
+	close(s.endStreams)
+	if got := httpclient.Read(stream); got.Err != nil || got.Body != "first\nlast\n" {
+		s.t.Errorf("the stream has not survived its silence: %+v", got)
+	}
+}
+
+func silentStreamIsCut(s *site) { s.expectCut(s.get(s.browser(), "/watch")) }
+
+func headersArriveBeforeTheBody(s *site) {
+	proxy, err := nginxproc.Detect(s.t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	product.Must(s.t, err)
+	report := s.gateway.Output("doctor")
+	if strings.Contains(report, "delays HTTP/2 response headers") != proxy.DelaysHTTP2Headers() {
+		s.t.Errorf("doctor is wrong about nginx %s:\n%s", proxy.Version, report)
+	}
+	client := s.browser()
+	if proxy.DelaysHTTP2Headers() {
+		client.Protocol = httpclient.HTTP1
+	}
+	if got := client.Open(s.t, httpclient.Request{URL: s.url("/only-headers")}); got.StatusCode != http.StatusOK {
+		s.t.Errorf("status %d", got.StatusCode)
+	}
+}
+
+func slowRequestRuns(want int) func(*site) {
+	return func(s *site) {
+		got := s.browser().Do(s.t.Context(), httpclient.Request{Method: http.MethodDelete, URL: s.url("/slow")})
+		product.Must(s.t, got.Expect(http.StatusGatewayTimeout))
+		runs := 0
+		for _, pod := range s.pods {
+			for _, request := range pod.Requests() {
+				if request.Method == http.MethodDelete {
+					runs++
+				}
+			}
+		}
+		if runs != want {
+			s.t.Errorf("the request has run %d times, want %d", runs, want)
+		}
+	}
+}
+
+func idleConnectionIsNotReused(s *site) {
+	client := s.browser()
+	oneWorker := client.Transport()
+	defer oneWorker.CloseIdleConnections()
+	post := func() (connection string) {
+		got := client.Do(s.t.Context(), httpclient.Request{Method: http.MethodPost, URL: s.url("/"), Body: "{}", Via: oneWorker}).MustEcho(s.t)
+		return got.Remote + " to " + got.Name
+	}
+	earlier := map[string]bool{}
+	for range s.pods {
+		earlier[post()] = true
+	}
+	time.Sleep(2 * time.Second) // gunicorn closes an idle connection after this time
+
+	// A worker that has had no CPU time meanwhile runs its timers after this request, which reaches no pod.
+	client.Do(s.t.Context(), httpclient.Request{URL: s.url("/"), Header: []string{"Host: nobody.route.test"}, Via: oneWorker}).Must(s.t)
+	if connection := post(); earlier[connection] {
+		s.t.Errorf("a POST has used the idle connection %s", connection)
+	}
+}

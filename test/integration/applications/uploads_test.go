@@ -1,0 +1,127 @@
+package applications_test
+
+import (
+	"bytes"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+	"headgate/test/kit/slowlink"
+)
+
+// beyondTheSpace is larger than the gateway's proxy.bodySpace.
+const beyondTheSpace = 5 << 20
+
+func distantClientUploadsAndDownloads(s *site) {
+	user, pod := s.beginSession()
+	user.HTTPS = slowlink.Far
+	file := strings.Repeat("0123456789", 150_000)
+	got := user.Do(s.t.Context(), httpclient.Request{Method: http.MethodPut, URL: s.url("/mirror"), Body: file})
+	product.Must(s.t, got.Expect(http.StatusOK))
+	if got.Body != file || pod.LastFor("/mirror") == nil {
+		s.t.Errorf("the session's pod should have returned the file; got %d of %d bytes", len(got.Body), len(file))
+	}
+}
+
+func bodyBeyondTheSpaceGets(status int) func(*site) {
+	return func(s *site) {
+		for _, protocol := range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
+			client := s.browser()
+			client.Protocol = protocol
+			transport := client.Transport()
+			if status != http.StatusOK { // a client that is still sending might miss the refusal
+				transport.ExpectContinueTimeout = product.WaitTimeout
+			}
+			s.t.Cleanup(transport.CloseIdleConnections)
+			got := client.Do(s.t.Context(), httpclient.Request{
+				Method: http.MethodPut, URL: s.url("/"), Header: []string{"Expect: 100-continue"},
+				Body: strings.Repeat("x", beyondTheSpace), Via: transport,
+			})
+			product.Must(s.t, got.Expect(status))
+			if status == http.StatusOK && s.pods[got.Echo.Name].LastFor("/").BodyBytes != beyondTheSpace {
+				s.t.Errorf("%s: the pod has not got the whole body", got.Proto)
+			}
+		}
+	}
+}
+
+// uploader begins uploads on one HTTP/2 connection, and so in one worker. It never sends their bodies.
+type uploader struct {
+	*site
+	frames *http2.Framer
+	next   uint32 // the next stream ID
+}
+
+func (s *site) uploader() *uploader {
+	config := httpclient.SNI(s.host)
+	config.NextProtos = []string{"h2"}
+	conn, err := tls.Dial("tcp", "127.0.0.1:443", config)
+	product.Must(s.t, err)
+	s.t.Cleanup(func() { _ = conn.Close() })
+	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
+	_, err = io.WriteString(conn, http2.ClientPreface)
+	product.Must(s.t, err)
+	u := &uploader{site: s, frames: http2.NewFramer(conn, conn), next: 1}
+	product.Must(s.t, u.frames.WriteSettings())
+	return u
+}
+
+// begin starts an upload, and reports whether it gets a flow control window of 1 MiB.
+func (u *uploader) begin() (large bool) {
+	stream := u.next
+	u.next += 2
+	var block bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	for _, field := range [][2]string{
+		{":method", "PUT"}, {":scheme", "https"}, {":authority", u.host}, {":path", "/"}, {"content-length", fmt.Sprint(beyondTheSpace)},
+	} {
+		product.Must(u.t, encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]}))
+	}
+	product.Must(u.t, u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Bytes(), EndHeaders: true}))
+
+	// nginx may send the reply to a ping ahead of other frames, so only the second reply shows that no update follows.
+	window := uint32(64 << 10)
+	for range 2 {
+		product.Must(u.t, u.frames.WritePing(false, [8]byte{}))
+		for replied := false; !replied; {
+			frame, err := u.frames.ReadFrame()
+			product.Must(u.t, err)
+			if update, is := frame.(*http2.WindowUpdateFrame); is && update.StreamID == stream {
+				window += update.Increment
+			}
+			_, replied = frame.(*http2.PingFrame)
+		}
+	}
+	return window == 1<<20
+}
+
+func uploadGetsALargeWindow(s *site) {
+	if !s.uploader().begin() {
+		s.t.Error("the upload has a small window")
+	}
+}
+
+func largeWindowsAreLimited(s *site) {
+	u := s.uploader()
+	large := 0
+	for range 40 {
+		if u.begin() {
+			large++
+		}
+	}
+	if large < 24 || large > 32 { // other scenarios hold a few windows
+		s.t.Errorf("%d of 40 uploads have a large window, want about 32", large)
+	}
+	for stream := uint32(1); stream < u.next; stream += 2 {
+		product.Must(s.t, u.frames.WriteRSTStream(stream, http2.ErrCodeCancel))
+	}
+	product.Until(s.t, "the cancelled uploads have freed their windows", u.begin)
+}
