@@ -29,7 +29,7 @@ UNIT_PACKAGES = $$($(GO_ENV) go run ./test/tiers -list-units)
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-overload bench-regex bench-bouncer bench-webhook bench-policies
-.PHONY: bench-clusters
+.PHONY: bench-clusters bench-transfers
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -331,6 +331,12 @@ bench-overload: ## measure what other Services notice of a hung one and of slow 
 	@$(MAKE) build
 	$(GO_ENV) go build -o bin/bench-overload ./bench/overload
 	@bin/bench-overload
+
+bench-transfers: ## measure a distant client's transfers, and the memory of stalled ones, beside HAProxy (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(GO_ENV) go build -o bin/bench-transfers ./bench/transfers
+	@bin/bench-transfers
 
 bench-websockets: ## measure the memory for 100,000 idle WebSockets (root, 12 GiB free; QUICK=1: short)
 	@scripts/install-deps.sh bench

@@ -1,0 +1,94 @@
+// Command transfers is `make bench-transfers`. It measures uploads and downloads of a distant client for each HTTP version, and the
+// memory that idle gRPC streams and stalled uploads take. HAProxy runs the same cases. See docs/further-measurements.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"testing"
+	"time"
+
+	"headgate/bench/figure"
+	"headgate/bench/stage"
+	"headgate/test/kit/product"
+	"headgate/test/kit/slowlink"
+)
+
+// plan says how much is measured.
+type plan struct {
+	headgate                  string
+	fileMiB, streams, uploads int
+}
+
+// result is the RESULT line.
+type result struct {
+	Speeds []speedRow  `json:"speeds"`
+	Memory []memoryRow `json:"memory"`
+}
+
+func main() {
+	p := plan{fileMiB: 32, streams: 10_000, uploads: 500}
+	if stage.Quick() {
+		p = plan{fileMiB: 8, streams: 1000, uploads: 100}
+	}
+	os.Exit(stage.Program{ //nolint:forbidigo // main exits
+		Name: "bench-transfers", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Flags: func(flags *flag.FlagSet) {
+			flags.IntVar(&p.fileMiB, "mib", p.fileMiB, "size of the file; 0 skips the transfers")
+			flags.IntVar(&p.streams, "streams", p.streams, "number of idle gRPC streams")
+			flags.IntVar(&p.uploads, "uploads", p.uploads, "number of stalled uploads")
+		},
+		Run: stage.Told(&p, measure, report),
+	}.Main())
+}
+
+func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) {
+	if err := product.Use(p.headgate); err != nil {
+		return r, err
+	}
+	for _, start := range []func(testing.TB, *pod) *proxy{startHeadgate, startHAProxy} {
+		if p.fileMiB > 0 {
+			err = errors.Join(err, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
+				slowlink.Link{RoundTrip: 100 * time.Millisecond, BitsPerSecond: 50e6}.Start(t)
+				r.Speeds = append(r.Speeds, measureSpeeds(t, start(t, startPod(t)), int64(p.fileMiB)<<20)...)
+			}))
+		}
+		// Each case gets a new proxy, which has no freed memory to reuse.
+		for _, load := range memoryLoads(p) {
+			err = errors.Join(err, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
+				backend := startPod(t)
+				if running := start(t, backend); running.speaks(load.protocol) {
+					r.Memory = append(r.Memory, measureMemory(t, running, backend, load))
+				}
+			}))
+		}
+	}
+	return r, err
+}
+
+func report(ctx context.Context, out io.Writer, p plan, r result) error {
+	heading := figure.Heading{
+		Command: stage.Command("bench-transfers"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{product.Proxy(), "-v"}, []string{"haproxy", "-v"}),
+		Notes: []string{
+			fmt.Sprintf("a file of %d MiB over a new TLS connection, at 50 Mbit/s with a round trip of 100 ms; one worker", p.fileMiB),
+			"budget: HTTP/2 and HTTP/3 reach 80 % of the speed of HTTP/1.1",
+		},
+	}
+	var speeds, memory figure.Table
+	speeds.Row("proxy", "transfer", "protocol", "Mbit/s", "% of HTTP/1.1")
+	for _, row := range r.Speeds {
+		speeds.Row(row.Proxy, row.Transfer, row.Protocol, fmt.Sprint(row.Mbits), fmt.Sprint(row.Percent))
+	}
+	speeds.Row()
+	memory.Row("proxy", "load", "protocol", "open", "refused", "added MiB")
+	for _, row := range r.Memory {
+		memory.Row(row.Proxy, row.Load, row.Protocol, fmt.Sprint(row.Open), fmt.Sprint(row.Refused), fmt.Sprint(row.AddedMiB))
+	}
+	memory.Row()
+	return errors.Join(heading.Write(out), speeds.Write(out), memory.Write(out), figure.Result(out, r))
+}

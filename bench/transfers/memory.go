@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"headgate/bench/stage"
+	"headgate/test/kit/product"
+)
+
+const (
+	idleStreams    = "idle gRPC streams"
+	stalledUploads = "stalled uploads"
+
+	requestsPerConnection = 50
+)
+
+// load is a number of requests that the pod holds without reading them.
+type load struct {
+	name, protocol string
+	requests       int
+}
+
+type memoryRow struct {
+	Proxy    string `json:"proxy"`
+	Load     string `json:"load"`
+	Protocol string `json:"protocol"`
+	Open     int64  `json:"open"`
+	Refused  int64  `json:"refused"`
+	AddedMiB int64  `json:"added_mib"`
+}
+
+func memoryLoads(p plan) []load {
+	all := []load{{idleStreams, overHTTP2, p.streams}, {stalledUploads, overHTTP2, p.uploads}, {stalledUploads, overHTTP3, p.uploads}}
+	return slices.DeleteFunc(all, func(l load) bool { return l.requests <= 0 })
+}
+
+// request returns a gRPC call that sends one empty message and stays open, or an upload that reads from file.
+func (l load) request(ctx context.Context, t testing.TB, file io.Reader) *http.Request {
+	if l.name == stalledUploads {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPut, "https://files.route.test/hold", file)
+		product.Must(t, err)
+		request.ContentLength = 1 << 30
+		return request
+	}
+	silence, writer := io.Pipe()
+	context.AfterFunc(ctx, func() { _ = writer.Close() })
+	body := io.MultiReader(strings.NewReader("\x00\x00\x00\x00\x00"), silence)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://grpc.route.test/hold", body)
+	product.Must(t, err)
+	request.Header.Set("Content-Type", "application/grpc")
+	return request
+}
+
+func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
+	before, err := stage.MemoryOf(p.workerPID)
+	product.Must(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer backend.stop() // so that the proxy can stop gracefully
+	defer cancel()
+
+	file := &zeros{}
+	var refused atomic.Int64
+	for sent := 0; sent < l.requests; {
+		transport := newTransport(t, l.protocol, "127.0.0.1")
+		for range min(requestsPerConnection, l.requests-sent) {
+			request := l.request(ctx, t, file)
+			sent++
+			go func() {
+				if response, err := transport.RoundTrip(request); err == nil {
+					_ = response.Body.Close()
+				}
+				refused.Add(1)
+			}()
+		}
+		// A proxy may block a whole connection behind one stalled upload. The row then shows fewer open requests.
+		_ = product.Poll(2*time.Second, func() error {
+			if backend.held.Load()+refused.Load() < int64(sent) {
+				return io.ErrNoProgress
+			}
+			return nil
+		})
+	}
+	for read := int64(-1); read != file.read.Load(); { // until all buffers are full
+		read = file.read.Load()
+		product.Must(t, stage.Wait(ctx, 2*time.Second))
+	}
+	after, err := stage.MemoryOf(p.workerPID)
+	product.Must(t, err)
+	return memoryRow{
+		Proxy: p.name, Load: l.name, Protocol: l.protocol, Open: backend.held.Load(), Refused: refused.Load(),
+		AddedMiB: (after.Own - before.Own) >> 20,
+	}
+}
