@@ -39,6 +39,7 @@ local FIRST_STATE, LAST_STATE = 80, 170
 local LENGTH_BEFORE_STATE = 16
 local BUFFER_WORDS = 10
 local PIPE_FLAGS_WITH_THREADS, PIPE_FLAGS_WITHOUT_THREADS = 16, 13
+local TIMED_OUT = C.HEADGATE_TIMED_OUT
 local PIPE_DONE, PIPE_EOF = 0x10, 0x40
 local SMALLEST_POINTER = 0x10000
 -- The length of a response that ends when the endpoint closes the connection.
@@ -118,8 +119,8 @@ local function closed_connection(r)
 end
 
 local function timed_out(connection)
-    return band(connection.read.flags, C.HEADGATE_TIMED_OUT) ~= 0
-        or band(connection.write.flags, C.HEADGATE_TIMED_OUT) ~= 0
+    return band(connection.read.flags, TIMED_OUT) ~= 0
+        or band(connection.write.flags, TIMED_OUT) ~= 0
 end
 
 --- Has the connection to the endpoint ended because of a timeout?
@@ -144,13 +145,24 @@ local function pipe_is_incomplete(r)
         and not (pipe.length == UNTIL_CLOSED and band(pipe.flags, PIPE_EOF) ~= 0)
 end
 
---- Has the response ended early? Every successful request calls this, so it must stay cheap.
+--- The quick test that every request runs. If it returns false, is_incomplete() has to decide.
+function _M.is_surely_complete()
+    if not length_word then
+        return false
+    end
+    local r = cast(REQUEST, get_request())
+    local upstream = cast(NUMBERS, r.upstream)
+    return upstream == nil
+        or upstream[length_word] == 0 and band(r.connection.write.flags, TIMED_OUT) == 0
+end
+
+--- Has the response ended early?
 function _M.is_incomplete()
     local r = proxied_request()
     local word = r and (length_word or find_length(r))
     if not word then
         return false
-    elseif band(r.connection.write.flags, C.HEADGATE_TIMED_OUT) ~= 0 then
+    elseif band(r.connection.write.flags, TIMED_OUT) ~= 0 then
         return true
     end
     local missing_bytes = tonumber(cast(NUMBERS, r.upstream)[word])

@@ -199,7 +199,7 @@ function _M.new(deps)
         return reason
     end
 
-    --- Call this at the end of every request.
+    --- Call this at the end of every request that may have failed.
     -- @tparam boolean|nil has_reason true if a reason is known to have been recorded
     -- @treturn string|nil the reason; nil if the request has succeeded
     function self.finish(status, has_reason)

@@ -19,6 +19,8 @@ const (
 	minRecentFailures = 3
 	// minBadRequestShare is high, because some 400s are normal for any application.
 	minBadRequestShare = 0.9
+	// maxDetailedEvents bounds the search through all upstreams while thousands of routes fail.
+	maxDetailedEvents = 50
 )
 
 // Observations is what a host knows about its failed requests. *traffic.Meter implements it.
@@ -37,10 +39,14 @@ func Events(seen Observations, built *compose.Result, objects *snapshot.Snapshot
 			continue
 		}
 		if object := findObject(objects, s); object.UID != "" && !built.IsShadowed(object) {
+			cause := s.Explanation
+			if len(events) < maxDetailedEvents {
+				cause = describeCause(s, seen, built.Model)
+			}
 			events = append(events, kubestatus.TrafficEvent{
 				Object: object, Reason: "RequestsFailing", Cause: string(s.Reason) + " " + s.Service, Minor: s.Class != failure.Fault,
 				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s. %s",
-					s.Failed, s.Requests, s.Reason, describeCause(s, seen, built.Model), s.Advice),
+					s.Failed, s.Requests, s.Reason, cause, s.Advice),
 			})
 		}
 	}

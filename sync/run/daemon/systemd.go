@@ -13,6 +13,9 @@ import (
 // processInterval is how often the VIP process and the stream process are asked for systemd's status line.
 const processInterval = 6 * time.Second
 
+// processStartTime delays the first question, because systemd may start those processes after the daemon.
+const processStartTime = 20 * time.Second
+
 func (d *daemon) notifySystemd(ctx context.Context) error {
 	status := func() admin.Status {
 		s := d.healthAt(d.loop.Status())
@@ -31,11 +34,11 @@ func (d *daemon) watchProcesses(ctx context.Context) error {
 	if !notify.Enabled() {
 		return idle(ctx)
 	}
-	for {
+	for pause := processStartTime; ; pause = processInterval {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.After(processInterval):
+		case <-tick.After(pause):
 		}
 		others := d.withProcesses(ctx, admin.Status{Reach: d.ways.Summary()})
 		d.otherProcesses.Store(&others)

@@ -9,6 +9,7 @@ local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local filtering = require "headgate.init.parts.filtering"
 local framing = require "headgate.upstream.framing"
+local is_surely_complete = require("headgate.ffi.outcome").is_surely_complete
 local reasons = require "headgate.telemetry.reason"
 local response_buffering = require "headgate.ffi.response_buffering"
 local telemetry = require "headgate.init.parts.telemetry"
@@ -58,7 +59,10 @@ function _M.log(has_reason)
     if id then
         own_peers:finished(id, status, get)
     end
-    local reason = failures.finish(status, has_reason)
+    local reason
+    if status >= 400 or status < 200 or has_reason or not is_surely_complete() then
+        reason = failures.finish(status, has_reason)
+    end
     if config.metrics then
         own_metrics:count(status, reason)
     end
