@@ -118,7 +118,10 @@ func (l *lab) traffic() {
 		}
 		return nil
 	})
-	for args, want := range map[string]string{"top": "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`} {
+	for args, want := range map[string]string{
+		"status": "unknown-host: ", // only the other hosts have seen those requests
+		"top":    "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`,
+	} {
 		product.Mentions(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
 	}
 }
