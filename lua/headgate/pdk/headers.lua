@@ -1,6 +1,5 @@
 --- Reads and changes the headers that the peer will get, whether they come from the client or from
 -- nginx.conf (headers.Edit).
-local config = require "headgate.init.config"
 local forwarding = require "headgate.http.forwarding"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower
@@ -61,7 +60,7 @@ end
 -- are removed, because many backends would read them as X-Tenant.
 function _M.replace(r, name, value)
     ngx.req.set_header(name, value)
-    if config.odd_headers then
+    if r.odd_headers then
         clear_lookalikes(r, lower(name))
     end
 end

@@ -262,12 +262,13 @@ end
 
 --- Make the metatable of requests.
 -- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
---   handover, append, header_list, find_header, country, settle_reason:
+--   handover, append, header_list, find_header, country, settle_reason, odd_headers:
 --   see init/parts/filtering.lua
 function _M.metatable(o)
     local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
     request.append, request.header_list = o.append, o.header_list
     request.find_header = o.find_header
+    request.odd_headers = o.odd_headers -- for pdk/headers.lua
     add_readers(request, o)
     add_changes(request, o)
     add_answers(request, o)

@@ -57,7 +57,7 @@ local for_pdk = {
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
     append = variables.append, header_list = headers.list, find_header = headers.find,
     country = countries.finder(config.countries, steady), group = group, stores = core.stores,
-    later = later, defer = core.cleanups.defer,
+    later = later, defer = core.cleanups.defer, odd_headers = config.odd_headers,
 }
 for_pdk.builtin = {
     tries = own_tries, sessions = sessions, backend_tls = backend_tls,
