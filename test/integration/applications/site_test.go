@@ -71,6 +71,8 @@ func (s *site) application(pod string) http.HandlerFunc {
 			backend.SilentStream("first\n", "", nil)(w, r)
 		case "/slow":
 			<-r.Context().Done()
+		case "/upload":
+			_, _ = io.WriteString(w, pod)
 		case "/mirror":
 			_, _ = io.Copy(w, r.Body)
 		default:

@@ -42,12 +42,15 @@ func bodyBeyondTheSpaceGets(status int) func(*site) {
 			}
 			s.t.Cleanup(transport.CloseIdleConnections)
 			got := client.Do(s.t.Context(), httpclient.Request{
-				Method: http.MethodPut, URL: s.url("/"), Header: []string{"Expect: 100-continue"},
+				Method: http.MethodPut, URL: s.url("/upload"), Header: []string{"Expect: 100-continue"},
 				Body: strings.Repeat("x", beyondTheSpace), Via: transport,
 			})
 			product.Must(s.t, got.Expect(status))
-			if status == http.StatusOK && s.pods[got.Echo.Name].LastFor("/").BodyBytes != beyondTheSpace {
-				s.t.Errorf("%s: the pod has not got the whole body", got.Proto)
+			if status != http.StatusOK {
+				continue
+			}
+			if size := s.pods[got.Body].LastFor("/upload").BodyBytes; size != beyondTheSpace {
+				s.t.Errorf("%s: the pod has got %d of %d bytes", got.Proto, size, beyondTheSpace)
 			}
 		}
 	}
