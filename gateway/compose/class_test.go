@@ -67,7 +67,7 @@ func TestTheDefaultClass(t *testing.T) {
 		"ours, all served by a host":    {classes: []*snapshot.IngressClass{ours}, noted: &snapshot.Classless{All: true}, want: "manifest old older", problems: 2, write: "edge"},
 		"two of ours":                   {classes: []*snapshot.IngressClass{ours, younger}, kept: []snapshot.Key{old}, want: "manifest old", problems: 1, write: "edge2"},
 		"somebody else's":               {classes: []*snapshot.IngressClass{theirs}, kept: []snapshot.Key{old}, noted: &snapshot.Classless{All: true}},
-		"none":                          {kept: []snapshot.Key{old}},
+		"none":                          {kept: []snapshot.Key{old}, want: "old", problems: 1, write: "headgate"},
 		"somebody else's, all are ours": {classes: []*snapshot.IngressClass{theirs}, always: true, want: "manifest old older"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestWhoWasServedWithoutAClassStaysServed(t *testing.T) {
 		b.Remember(kept)
 	}
 	expect("at first", "old", with, old)
-	expect("the class is gone", "", nil, old)
+	expect("the class is gone", "old", nil, old)
 	expect("the class is back", "old", with, old)
 	expect("the Ingress is gone", "", with)
 	expect("the Ingress is back", "old", with, old)

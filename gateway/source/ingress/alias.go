@@ -1,11 +1,17 @@
 package ingress
 
 import (
+	"fmt"
 	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
+
+// maxAliasPaths limits the aliases of a host multiplied by its paths. Each alias builds all paths again, and the changes of all other
+// objects wait for that build.
+const maxAliasPaths = 32768
 
 // readAliases gives the hosts their further names: server-alias to the first, from-to-www-redirect to each.
 func (in *parser) readAliases() {
@@ -26,6 +32,13 @@ func (in *parser) readAliases() {
 			if name, err := model.ParseHostName(other); err == nil { // fails for a wildcard
 				in.addAlias(host, claim.Alias{Name: name, Redirect: true})
 			}
+		}
+		if len(names)*len(host.Paths) > maxAliasPaths {
+			setting := in.Object.Setting("server-alias")
+			in.note(in.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
+				"%s: %d aliases times %d paths exceed the limit of %d, so no alias is served; use a wildcard, or fewer aliases or paths",
+				setting.Title, len(names), len(host.Paths), maxAliasPaths)).WithEffect(problem.LeftOut))
+			names = nil
 		}
 		for _, name := range names {
 			in.addAlias(host, claim.Alias{Name: model.HostName(name)})

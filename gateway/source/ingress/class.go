@@ -22,6 +22,8 @@ type classes struct {
 	ours map[string]bool // by name; false: somebody else's
 	// standard is the one of ours that is the default of the cluster; nil: none.
 	standard *snapshot.IngressClass
+	// hasDefault is set if any class is the default, ours or not.
+	hasDefault bool
 }
 
 func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
@@ -30,6 +32,7 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 		ours := slices.Contains(r.ControllerNames, class.Controller) ||
 			(r.TakeOver && class.Controller == nginxController) || r.listedAs(class.Name) != nil
 		c.ours[class.Name] = ours
+		c.hasDefault = c.hasDefault || class.Default
 		// Of several the API server takes the youngest, then the first by name.
 		if ours && class.Default && (c.standard == nil || class.Created.After(c.standard.Created)) {
 			c.standard = class
@@ -57,9 +60,9 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 			if c.Meta.Applied() { // a host without a cluster needs no IngressClass
 				return true, nil
 			}
-			return false, []problem.Problem{c.Problem("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
-				"there is no IngressClass %q, so the Ingress is not served; create it with spec.controller %q, or write the annotation %s instead",
-				*name, r.anyController(), annotations.IngressClass))}
+			return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
+				"there is no IngressClass %q; the Ingress is served because the configuration names that class; create it with spec.controller %q",
+				*name, r.anyController()))}
 		}
 		return ours, nil
 	}
@@ -83,9 +86,15 @@ func hasClass(in *snapshot.Ingress) bool {
 func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	standard := r.classes.standard
 	switch {
+	case standard == nil && r.defaultWasDeleted() && r.servedWithoutClass(c.Meta.Key):
+		r.classless.add(c.Meta.Key)
+		return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
+			"the Ingress names no class, and the default IngressClass is gone; it is served because it was before; write ingressClassName: %s",
+			r.IngressClass))}
 	case standard == nil:
 		return false, nil
 	case c.Meta.UID == "":
+		r.classless.add(c.Meta.Key)
 		return true, nil
 	case lastGood == nil && !r.classless.has(c.Meta.Key) && !r.last.Classless.Has(c.Meta.Key):
 		return false, nil // neither this host nor another one of the cluster served it before
@@ -94,6 +103,27 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
 		"the Ingress names no class, and a default IngressClass counts only when an Ingress is created; it is served because it was before; "+
 			"write ingressClassName: %s", standard.Name))}
+}
+
+// defaultWasDeleted reports that no class is the default, and that the object of a configured class is missing. It is false if a listed
+// class lacks its object too. That one may have been the default, and its Ingresses must not move to the shared addresses.
+func (r *reader) defaultWasDeleted() bool {
+	missing := func(name string) bool {
+		_, exists := r.classes.ours[name]
+		return !exists
+	}
+	for _, class := range r.listed {
+		if missing(class.Name) || slices.ContainsFunc(class.Aliases, missing) {
+			return false
+		}
+	}
+	return !r.classes.hasDefault && (missing(r.IngressClass) || r.TakeOver && missing(nginxClass))
+}
+
+// servedWithoutClass reports whether this host or a partner has served the Ingress because of a default class.
+func (r *reader) servedWithoutClass(key snapshot.Key) bool {
+	shared := r.last.Classless
+	return r.classless.has(key) || shared.Has(key) && !shared.All
 }
 
 // classless are Ingresses without a class that are ours anyway. What the cluster loses for a while stays among them.

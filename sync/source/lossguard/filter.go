@@ -30,6 +30,8 @@ type Limits struct {
 	Controllers []string
 	// Gateways are ours whatever their class is.
 	Gateways []snapshot.Key
+	// Class names the Ingress class that is served even without its IngressClass.
+	Class string
 }
 
 func (l Limits) orDefaults() Limits {
@@ -138,6 +140,8 @@ func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
 	f.raw.controllers, f.served.controllers = f.limits.Controllers, f.limits.Controllers
 	f.raw.gateways, f.served.gateways = f.limits.Gateways, f.limits.Gateways
+	f.raw.setClass(f.limits.Class)
+	f.served.setClass(f.limits.Class)
 	f.now = f.raw.measure(s)
 	f.latest = s
 	if f.out == nil {

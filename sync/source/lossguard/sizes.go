@@ -11,7 +11,7 @@ import (
 // Sizes count the objects that traffic depends on. They decide when a hold begins, which then covers every kind. Of the optional kinds only
 // those of Gateway API count, because they are stored. A role that forbids the others must not start a hold.
 type Sizes struct {
-	// Routes are paths of Ingresses whose class exists, default backends included.
+	// Routes are paths of Ingresses whose class exists or is the configured one, default backends included.
 	Routes int `json:"routes"`
 	// Endpoints are addresses that are ready, or that still serve while they end.
 	Endpoints int `json:"endpoints"`
@@ -99,6 +99,16 @@ type counter struct {
 	sizes       Sizes
 	controllers []string
 	gateways    []snapshot.Key
+	class       string
+}
+
+// setClass has the routes counted again if Limits.Class has changed.
+func (c *counter) setClass(name string) {
+	if c.class != name {
+		c.class = name
+		c.sizes.Routes = 0
+		c.last.Ingresses = nil
+	}
 }
 
 // gatewayRoutes is 0 without a Gateway of ours: to lose that, or its class, is to lose the routes.
@@ -118,7 +128,7 @@ func (c *counter) routes(in *snapshot.Ingress) int {
 	if in == nil {
 		return 0
 	}
-	if name := in.Spec.IngressClassName; name != nil {
+	if name := in.Spec.IngressClassName; name != nil && *name != c.class {
 		if _, known := c.classes[*name]; !known {
 			return 0
 		}

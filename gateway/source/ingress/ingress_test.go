@@ -1,0 +1,67 @@
+package ingress_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/problem"
+)
+
+func has(r *compose.Result, reason problem.Reason) bool {
+	return slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Reason == reason })
+}
+
+// repeat joins count copies of a format, each with its own number.
+func repeat(count int, format string) string {
+	var all []string
+	for i := range count {
+		all = append(all, fmt.Sprintf(format, i))
+	}
+	return strings.Join(all, ",")
+}
+
+func rules(host string, paths int) string {
+	const path = "{path: /p%d, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}"
+	return fmt.Sprintf("rules: [{host: %s, http: {paths: [%s]}}]", host, repeat(paths, path))
+}
+
+func TestIngressesOutliveTheirClass(t *testing.T) {
+	w := composetest.NewWorld()
+	w.Apply("IngressClass headgate", `{metadata: {annotations: {ingressclass.kubernetes.io/is-default-class: "true"}},
+  spec: {controller: headgate.io/ingress}}`)
+	w.Spec("Ingress shop/named", "ingressClassName: headgate", rules("named.test", 1))
+	w.Spec("Ingress shop/classless", rules("classless.test", 1))
+	w.Build()
+	w.Put("IngressClass headgate", nil)
+	w.Spec("Ingress shop/later", rules("later.test", 1))
+	for _, when := range []string{"before a restart", "after it"} {
+		if r := w.Build(); len(r.Served["Ingress"]) != 2 || !has(r, problem.ClassNotFound) || !has(r, problem.ClassMissing) {
+			t.Errorf("%s, %v are served with the problems %v", when, r.Served["Ingress"], r.Problems)
+		}
+		w.Restart()
+	}
+	w.Spec("IngressClass headgate", "controller: example.org/other")
+	if served := w.Build().Served["Ingress"]; len(served) != 0 {
+		t.Errorf("%v are served, although the class belongs to another controller", served)
+	}
+}
+
+func TestAliasesTimesPathsAreLimited(t *testing.T) {
+	for paths, wantHosts := range map[int]int{128: 257, 129: 1, 3000: 1} {
+		w := composetest.NewWorld()
+		w.Spec("Service shop/web", "ports: [{port: 80}]")
+		w.Apply("Ingress shop/large", fmt.Sprintf(`{metadata: {annotations: {nginx.ingress.kubernetes.io/server-alias: %q}},
+  spec: {ingressClassName: headgate, %s}}`, repeat(256, "a%d.test"), rules("large.test", paths)))
+		began := time.Now()
+		r := w.Build()
+		t.Logf("%d paths: %s", paths, time.Since(began))
+		if refused := has(r, problem.InvalidAnnotation); len(r.Model.Hosts) != wantHosts || refused != (wantHosts == 1) {
+			t.Errorf("%d paths: %d hosts, want %d; refused: %t", paths, len(r.Model.Hosts), wantHosts, refused)
+		}
+	}
+}
