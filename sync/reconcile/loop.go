@@ -387,6 +387,10 @@ func (l *Loop) run(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	l.now.Failures++
+	if errors.Is(err, errPanic) {
+		l.now.Err = err
+		return err
+	}
 	l.stale = true
 	if errors.Is(err, errOtherDaemon) {
 		// The conflict has been logged, and has a back-off of its own.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -69,7 +70,7 @@ func (l *Loop) pass(ctx context.Context) error {
 	changed := false
 	for range maxBuilds {
 		l.beats.Add(1)
-		result, err := l.build(ctx, snap)
+		result, err := l.buildOrRecover(ctx, snap)
 		if result == nil {
 			return err
 		}
@@ -106,6 +107,22 @@ func (l *Loop) finish(p Pass) {
 	if l.cfg.Applied != nil {
 		l.cfg.Applied(p)
 	}
+}
+
+// errPanic marks a build that has panicked. The same objects would cause that again, so the loop waits for the next change.
+var errPanic = errors.New("the build has panicked, so the last state stays in service until the next change; please report this bug")
+
+// buildOrRecover turns a panic into an error. All hosts build the same objects, so a crash would put them all into a restart loop.
+func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (result *compose.Result, err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("%w: %v", errPanic, cause)
+			if !errors.Is(l.now.Err, errPanic) {
+				l.log.Error("the build has panicked", "err", cause, "stack", string(debug.Stack()))
+			}
+		}
+	}()
+	return l.build(ctx, snap)
 }
 
 // build builds snap, with every regular expression checked by the proxy. It returns nil and no error if the pass has to wait.

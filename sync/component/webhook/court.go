@@ -3,6 +3,7 @@ package webhook
 import (
 	"context"
 	"errors"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ const followPause = time.Second
 var (
 	errNotSynced = errors.New("the edge host has not read the cluster yet")
 	errBusy      = errors.New("the edge host is busy")
+	errPanic     = errors.New("the check has panicked on the edge host; please report this bug")
 )
 
 // Pass is what the daemon serves, and how.
@@ -38,10 +40,11 @@ type court struct {
 	ready  atomic.Bool
 
 	// turn is held while the rest is used. It is a channel, so that a review can stop waiting.
-	turn    chan struct{}
-	judge   *judge.Judge
-	options *compose.Options
-	state   judge.State
+	turn     chan struct{}
+	judge    *judge.Judge
+	options  *compose.Options
+	state    judge.State
+	panicked bool // the last build did
 }
 
 func (c *court) run(ctx context.Context) error {
@@ -53,7 +56,7 @@ func (c *court) run(ctx context.Context) error {
 		}
 		c.turn <- struct{}{}
 		limited, cancel := context.WithTimeout(ctx, time.Minute)
-		c.follow(limited, c.pass.Load())
+		_ = c.survive(func() { c.follow(limited, c.pass.Load()) }) // it is logged, and the next review tries again
 		cancel()
 		<-c.turn
 		c.ready.Store(true)
@@ -95,10 +98,30 @@ func (c *court) review(ctx context.Context, change judge.Change) (judge.Verdict,
 	case <-ctx.Done():
 		return judge.Verdict{}, errBusy
 	}
-	if p := c.pass.Load(); p.Options != c.options {
-		c.follow(ctx, p)
-	} else {
-		c.refresh(p)
-	}
-	return c.judge.Review(ctx, c.state, change, time.Now()), nil
+	var verdict judge.Verdict
+	err := c.survive(func() {
+		if p := c.pass.Load(); p.Options != c.options {
+			c.follow(ctx, p)
+		} else {
+			c.refresh(p)
+		}
+		verdict = c.judge.Review(ctx, c.state, change, time.Now())
+	})
+	return verdict, err
+}
+
+// survive keeps a panic of the Judge's build from ending the daemon. It is called with the turn.
+func (c *court) survive(build func()) (err error) {
+	defer func() {
+		cause := recover()
+		if cause != nil && !c.panicked {
+			c.config.Log.Error("the build of the admission webhook has panicked", "err", cause, "stack", string(debug.Stack()))
+		}
+		if c.panicked = cause != nil; c.panicked {
+			c.options = nil // the next build gets a new Judge, because this one is only partly updated
+			err = errPanic
+		}
+	}()
+	build()
+	return nil
 }

@@ -1,0 +1,49 @@
+package webhook
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	admissionv1 "k8s.io/api/admission/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+)
+
+// fragileSource makes every build panic while the cluster has a Service.
+type fragileSource struct{ claim.Source }
+
+type fragileReader struct{ claim.Reader }
+
+func (s fragileSource) NewReader() claim.Reader { return fragileReader{s.Source.NewReader()} }
+
+func (r fragileReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
+	if len(s.Services) > 0 {
+		panic("a bug")
+	}
+	return r.Reader.Read(s, change)
+}
+
+func TestPanicOfTheBuildAdmitsWithAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t, Config{})
+		h.world.Options.Sources[0] = fragileSource{h.world.Options.Sources[0]}
+		h.sees(nil)
+		h.world.Spec("Service shop/web", "ports: [{port: 80}]")
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		go func() { _ = h.court.run(ctx) }()
+		synctest.Wait() // the build in the background has panicked
+
+		invalid := request(admissionv1.Create, "whitelist-source-range")
+		if response, _ := h.review(ctx, "", invalid); !response.Allowed || !strings.Contains(strings.Join(response.Warnings, ""), "panicked") {
+			t.Errorf("during the panic, the response is %+v", response)
+		}
+		h.world.Put("Service shop/web", nil)
+		if response, _ := h.review(ctx, "", invalid); response.Allowed {
+			t.Errorf("after the panic, an invalid Ingress is admitted: %+v", response)
+		}
+	})
+}
