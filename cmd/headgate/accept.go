@@ -24,6 +24,10 @@ The command also ends the conditions MostRoutesLost and MostEndpointsLost, which
 
 Each host has its own daemon: run the command on each of them.
 
+If this host has no such loss, the command ends the condition WrongCluster or RoutesMissing. With WrongCluster, the
+cluster of this host becomes the group's, and the addresses move here. Run it only on a host that reads the new
+cluster. It refuses a cluster that lacks most of the group's routes.
+
 Exit codes:
   0  accepted, or there was no such loss; see the output
   1  the daemon cannot do it; the reason is printed
@@ -44,6 +48,8 @@ Exit codes:
 			text := sentence("there is no loss to accept: exactly what the source lists is served")
 			if a.Held != nil {
 				text = sentence("accepted: the source listed %s before, and now lists %s", a.Held.Before, a.Held.Now)
+			} else if a.Group != "" {
+				text = sentence("accepted: %s", a.Group)
 			} else if a.Dismissed {
 				text = sentence("accepted: the status no longer reports the loss of routes or endpoints")
 			}

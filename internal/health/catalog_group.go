@@ -11,6 +11,10 @@ const (
 	GroupTooLarge      Code = "GroupTooLarge"
 	HostsDiffer        Code = "HostsDiffer"
 	CountsNotShared    Code = "CountsNotShared"
+	WrongCluster       Code = "WrongCluster"
+	SharesOutdated     Code = "SharesOutdated"
+	RoutesMissing      Code = "RoutesMissing"
+	BehindPartner      Code = "BehindPartner"
 )
 
 func groupKinds() []Kind {
@@ -54,6 +58,26 @@ func groupKinds() []Kind {
 			Code: HostsDiffer, Severity: Warning, Topic: TopicHost,
 			Meaning: "Another host has a different version, configuration or state.",
 			Remedy:  "headgate status  # on both hosts",
+		},
+		{
+			Code: WrongCluster, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
+			Meaning: "This host reads another cluster than the one that its group has confirmed.",
+			Remedy:  "headgate reload  # after correcting the kubeconfig",
+		},
+		{
+			Code: SharesOutdated, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
+			Meaning: "This host does not serve the shares that its group has given to the clusters.",
+			Remedy:  "headgate clusters  # on both hosts",
+		},
+		{
+			Code: RoutesMissing, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
+			Meaning: "This host has never had most of the routes that another host serves.",
+			Remedy:  "headgate status  # on both hosts",
+		},
+		{
+			Code: BehindPartner, Severity: Warning, Degrades: true, Topic: TopicHost, GradeFact: "behind",
+			Meaning: "Another host serves changes that this host has not applied, for example because its watches have stalled.",
+			Remedy:  "journalctl -u headgate -n 50",
 		},
 		{
 			Code: CountsNotShared, Severity: Warning, Topic: TopicHost,

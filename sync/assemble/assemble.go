@@ -37,6 +37,7 @@ type Paths struct {
 	ACME        string // folder of accounts and certificates
 	ACMESocket  string // where the proxy hands over the connections of TLS-ALPN-01
 	Includes    string // the administrator's directives, as nginx has run them last
+	Served      string // the group's cluster, and a digest of the served state
 	Expected    string // the installed files that a new host has to get from its group
 	APIServers  string // the cluster's API servers, as they were last listed
 	Handover    string // what the home cluster has inherited from the previous one
@@ -72,6 +73,7 @@ func PathsOf(c config.Config) Paths {
 		ACME:        filepath.Join(c.StateDir, "acme"),
 		ACMESocket:  run(nginxconf.ACMESocket),
 		Includes:    filepath.Join(c.StateDir, "includes.json"),
+		Served:      filepath.Join(c.StateDir, "served.json"),
 		Expected:    filepath.Join(c.StateDir, "expected-files.json"),
 		Handover:    filepath.Join(c.StateDir, "clusters", "handover.json"),
 		HomeCopy:    filepath.Join(c.StateDir, "clusters", "home.json"),
@@ -211,7 +213,7 @@ func LossGuard(c config.Config) lossguard.Limits {
 	g := c.LossGuard
 	return lossguard.Limits{
 		Share: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), Hold: time.Duration(g.Hold),
-		Controllers: c.ControllerNames, Gateways: adoptedGatewayKeys(c),
+		Controllers: c.ControllerNames, Gateways: adoptedGatewayKeys(c), Class: c.IngressClass,
 	}
 }
 

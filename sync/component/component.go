@@ -8,6 +8,7 @@ package component
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
@@ -86,6 +87,8 @@ const (
 
 // Sync describes a sync run that has succeeded. Components must not modify it.
 type Sync struct {
+	// Started is a time just before the run read its objects.
+	Started time.Time
 	// Config is the configuration of the run.
 	Config *config.Config
 	// Options are derived from Config. The pointer changes only when the configuration does.

@@ -44,6 +44,7 @@ type Config struct {
 	AllowApply bool `mapstructure:"allowApply" default:"true"`
 
 	// Value of the annotation kubernetes.io/ingress.class that selects an Ingress without spec.ingressClassName.
+	// An Ingress with this name in spec.ingressClassName is also served while no IngressClass has the name.
 	IngressClass string `mapstructure:"ingressClass" default:"headgate" values:"name" show:"plain"`
 
 	// An Ingress is served if its IngressClass has one of these values in spec.controller, and a Gateway if its GatewayClass has one in

@@ -90,6 +90,10 @@ type VIP struct {
 	// It is ten times as long while its workers get no CPU.
 	ProxyTimeout Duration `mapstructure:"proxyTimeout" default:"100ms" range:"20ms–10s" change:"restart of headgate-vip"`
 
+	// Hand the addresses of this host to one that serves better, for example with a newer state. With false, only a dead host or proxy,
+	// the priority and your commands move them.
+	MoveByGrade bool `mapstructure:"moveByGrade" default:"true" change:"restart of headgate-vip"`
+
 	// How long open connections continue through the old owner after a planned move, if the kernel supports it; 0s: they are cut.
 	KeepFlows Duration `mapstructure:"keepFlows" default:"300s" range:"0s–24h" change:"restart of headgate-vip"`
 
@@ -416,3 +420,30 @@ func (v *checker) addresses(list []string, at func(int) string, taken map[netip.
 
 // SharesAddresses reports whether this host has VIPs, or may get some from an address pool.
 func (c Config) SharesAddresses() bool { return len(c.VIP.All()) > 0 || c.LoadBalancer.Enabled() }
+
+// OtherMembers counts the entries of gossip.members that are neither the given name of this host nor one of its addresses.
+func (g Gossip) OtherMembers(name string) int {
+	own := map[string]bool{name: true}
+	if addresses, err := net.InterfaceAddrs(); err == nil {
+		for _, a := range addresses {
+			if ipNet, ok := a.(*net.IPNet); ok {
+				own[ipNet.IP.String()] = true
+			}
+		}
+	}
+	others := 0
+	for _, peer := range g.Peers {
+		host, _, err := net.SplitHostPort(peer)
+		if err != nil {
+			host = peer
+		}
+		short, _, _ := strings.Cut(host, ".")
+		if ip, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
+			short = ip.String()
+		}
+		if !own[short] {
+			others++
+		}
+	}
+	return others
+}

@@ -58,7 +58,7 @@ func rules() []rule {
 		{Starting, Stale, "the daemon has not completed its first sync"},
 		{DaemonLost, Stale, "the daemon has stopped answering"},
 		{Source, Stale, "the cluster or the manifests cannot be read"},
-		{Behind, Stale, "the newest state cannot be applied to the proxy"},
+		{Behind, Stale, "the proxy does not serve the state that it should"},
 		{Files, Stale, "installed files are missing"},
 		{Disk, Impaired, "the disk is full or cannot be written"},
 		{Network, Down, "most nodes cannot be reached"},

@@ -203,6 +203,7 @@ func (m *machine) message(now time.Time) *message {
 		Boot: m.boot, Ready: m.health.Ready, Draining: m.draining, Leaving: !m.stopping.IsZero(),
 		Lasting: m.lifetime >= m.Timing.Lasting, Ring: true, Sharing: m.KeepFlows > 0,
 		Graded: true, Level: m.grade.Grade.Level(), Facts: m.grade.Bits(), HoldsBack: m.holdsBack(now), Impeded: len(m.Impeded) > 0,
+		Serves: m.serves,
 	}
 	for _, l := range m.links {
 		if len(l.HardwareAddr) == hardwareBytes {
@@ -212,7 +213,7 @@ func (m *machine) message(now time.Time) *message {
 	slices.SortFunc(msg.Hardware, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
 	msg.Hardware = msg.Hardware[:min(len(msg.Hardware), maxHardware)]
 	for _, u := range m.vipStates {
-		msg.Impeded = msg.Impeded || u.impeded
+		msg.Impeded = msg.Impeded || u.impeded || u.lowered && m.unfit()
 		e := entry{ID: u.id, Claim: m.claim(u), Able: m.obstacle(u, now) == "", Priority: u.priority(), Term: u.highestTerm()}
 		if u.state == Active {
 			e.Term = u.term

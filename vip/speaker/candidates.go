@@ -1,9 +1,11 @@
 package speaker
 
 import (
+	"slices"
 	"time"
 
 	"headgate/vip/election"
+	"headgate/vip/served"
 )
 
 // obstacle says why this host cannot own the VIP, apart from the state of the proxy; "" if it can.
@@ -32,25 +34,42 @@ func (m *machine) obstacle(u *vipState, now time.Time) string {
 // candidates are this host and the live members that have the VIP. One that ignored an offer is not ready for a while.
 func (m *machine) candidates(u *vipState, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.self(u, now)}
+	hosts := append(make([]served.Host, 0, MaxHosts), m.ownHost(u))
 	for _, p := range m.members {
 		e := p.state.find(u.id)
 		if !p.alive || e == nil {
 			continue
 		}
+		hosts = append(hosts, m.memberHost(p, e))
 		since, able := p.able[u.id]
 		list = append(list, election.Candidate{
-			Host: p.host, Priority: e.Priority, Draining: p.state.Draining, Level: m.levelOf(p, e),
+			Host: p.host, Priority: e.Priority, Draining: p.state.Draining,
 			Ready:   able && !now.Before(u.skipped[p.host]),
 			Settled: able && now.Sub(since) >= u.PreemptDelay,
 		})
 	}
+	setLevels(list, hosts)
 	return list
+}
+
+// setLevels sets the level of each candidate to the number of ready hosts that serve better. Both lists have the same order.
+func setLevels(candidates []election.Candidate, hosts []served.Host) {
+	if !slices.ContainsFunc(hosts, func(h served.Host) bool { return h.Level != 0 || h.State != hosts[0].State }) {
+		return // the usual case needs no comparison of all pairs
+	}
+	for i := range hosts {
+		for j := range hosts {
+			if i != j && candidates[j].Ready && served.Compare(&hosts[i], &hosts[j]) > served.Equal {
+				candidates[i].Level++
+			}
+		}
+	}
 }
 
 // self is this host as a candidate.
 func (m *machine) self(u *vipState, now time.Time) election.Candidate {
 	return election.Candidate{
-		Host: m.Host, Priority: u.priority(), Draining: m.draining, Level: m.level(u), Settled: true,
+		Host: m.Host, Priority: u.priority(), Draining: m.draining, Settled: true,
 		Ready: m.health.Ready && (u.state == Active || m.obstacle(u, now) == ""),
 	}
 }

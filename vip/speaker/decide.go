@@ -45,6 +45,7 @@ func (m *machine) decideActive(u *vipState, now time.Time) {
 	}
 	if !m.health.Ready {
 		u.outranked = time.Time{}
+		u.unsteady = time.Time{}
 		m.evacuate(u, now)
 		return
 	}

@@ -49,10 +49,8 @@ func (m *machine) servedAbove(u *vipState, s standing) bool {
 
 // decideShared decides whether this host is one of those that announce a VIP of the mode ByAll.
 func (m *machine) decideShared(u *vipState, now time.Time) {
-	if u.state != Active || !m.sharedView(u).outranked() {
-		u.outranked = time.Time{}
-	} else if u.outranked.IsZero() {
-		u.outranked = now
+	if u.state == Active {
+		m.noteVerdict(u, m.sharedView(u).best, now)
 	}
 	c, stays := m.withdrawal(u, now)
 	if stays || c.reason != HandedOver || u.state != Active {

@@ -2,11 +2,11 @@ package speaker
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"headgate/vip/election"
 	"headgate/vip/grade"
+	"headgate/vip/served"
 )
 
 const (
@@ -27,6 +27,8 @@ type Fitness struct {
 	Assessment grade.Assessment
 	// Preparing is set while, for example, the proxy opens a port. The host keeps its VIPs, but takes none from an equally healthy host.
 	Preparing bool
+	// Serves describes the state in the proxy.
+	Serves served.Summary
 }
 
 // SetFitness replaces Config.Grade.
@@ -34,6 +36,7 @@ func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
 	return s.order(ctx, func(now time.Time) error {
 		s.machine.setGrade(now, f.Assessment)
 		s.machine.preparing = f.Preparing
+		s.machine.serves = f.Serves
 		return nil
 	})
 }
@@ -181,10 +184,14 @@ func (m *machine) lowersPriority(u *vipState, now time.Time) bool {
 	if u.impeded {
 		return true
 	}
+	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade
 	standsBy := u.state != Active && (m.grade.Grade != grade.Current || m.holdsBack(now))
 	for _, p := range m.members {
 		e := p.state.find(u.id)
-		if e != nil && !p.state.Graded && (m.grade.Grade == grade.Down || standsBy && e.Priority != election.MinPriority) {
+		if e != nil && !p.state.Serves.Known() && m.unfit() {
+			return true // an older release would hand the VIP to this host again and again
+		}
+		if e != nil && !p.state.Graded && (isDown || standsBy && e.Priority != election.MinPriority) {
 			return true
 		}
 	}
@@ -201,101 +208,4 @@ func declines(u *vipState, owner *member, offer *entry) bool {
 func (m *machine) pin(u *vipState) {
 	u.sticky = true
 	u.pinnedAt = m.level(u)
-}
-
-// waitedOut reports whether healthier hosts have been available for long enough. An impeded VIP does not wait, because a setting of
-// this host causes that, and not an event that other hosts may be about to notice.
-func (m *machine) waitedOut(u *vipState, now time.Time) bool {
-	premature := u.takenAlone && m.booting() // it would not have taken the VIP if it had heard the others in time
-	return !u.outranked.IsZero() && (u.impeded || premature || now.Sub(u.outranked) >= patience(m.level(u)))
-}
-
-// preferredOwner names the host that should own a VIP that this host owns now.
-func (m *machine) preferredOwner(u *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
-	if m.draining {
-		u.outranked = time.Time{}
-		return election.Owner(policy, candidates, m.Host)
-	}
-	level := m.level(u)
-	u.pinnedAt = min(u.pinnedAt, level)
-	pinned := u.sticky && level == u.pinnedAt
-	best := election.Rank(u.Name, candidates)[0] // this host is ready, so there is one
-	if best.Level >= level || pinned {
-		u.outranked = time.Time{}
-		rivals := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool {
-			return c.Host != m.Host && !m.mayPreempt(u, m.members[c.Host], c.Level)
-		})
-		return election.Owner(policy, rivals, m.Host)
-	}
-	if u.outranked.IsZero() {
-		u.outranked = now
-	}
-	if m.waitedOut(u, now) {
-		return best.Host
-	}
-	return m.Host
-}
-
-// mayPreempt reports whether a member that is not healthier may get the VIP by its priority. Nothing moves between faulty hosts.
-func (m *machine) mayPreempt(u *vipState, p *member, level int) bool {
-	return !u.impeded && !p.state.HoldsBack && (level == 0 || m.bothWithoutDaemon(p))
-}
-
-// bothWithoutDaemon recognizes hosts that run only the VIP process. They never get a better grade, so they elect as current hosts do.
-func (m *machine) bothWithoutDaemon(p *member) bool {
-	return m.grade.HasOnly(grade.NoDaemon) && p.grade.HasOnly(grade.NoDaemon)
-}
-
-// sharedView compares this host with the other hosts that could announce a VIP of the mode ByAll.
-type sharedView struct {
-	level     int // of this host
-	hosts     int // including this one
-	ahead     int // are healthier, or equally healthy with a lower name
-	healthier int // announce the VIP, and are healthier
-	asGood    int // announce the VIP, and are at least as healthy
-}
-
-func (m *machine) sharedView(u *vipState) sharedView {
-	v := sharedView{level: m.level(u), hosts: 1}
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if !p.alive || !p.can(e) || p.state.Draining {
-			continue
-		}
-		v.hosts++
-		level := m.levelOf(p, e)
-		if level < v.level || level == v.level && p.host < m.Host {
-			v.ahead++
-		}
-		if e.Claim == claimActive && level < v.level {
-			v.healthier++
-		}
-		if e.Claim == claimActive && level <= v.level && !m.bothWithoutDaemon(p) {
-			v.asGood++
-		}
-	}
-	return v
-}
-
-// half is the number of hosts that make up at least half of the group.
-func (v sharedView) half() int { return (v.hosts + 1) / 2 }
-
-// outranked reports whether this host should leave the VIP to healthier ones. An impaired host does so only if it is in the worse half
-// of the group, and the better half announces. All hosts compute the same order, so they cannot withdraw too many at the same moment.
-func (v sharedView) outranked() bool {
-	if v.level == grade.Impaired.Level() && (v.ahead < v.half() || v.asGood < v.half()) {
-		return false
-	}
-	return v.healthier > 0
-}
-
-// givesWay reports whether this host's grade keeps it from announcing a VIP of the mode ByAll.
-func (m *machine) givesWay(u *vipState, now time.Time) bool {
-	if u.state == Active {
-		return m.waitedOut(u, now)
-	}
-	v := m.sharedView(u)
-	// Such a host may have an older state than the others, even if their grade is as bad. It joins only if too few of them are left.
-	doubtful := m.holdsBack(now) || m.booting() || u.bgp.gaveWay && v.level > 0
-	return v.outranked() || doubtful && v.asGood >= v.half()
 }

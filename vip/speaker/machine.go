@@ -8,6 +8,7 @@ import (
 
 	"headgate/vip/election"
 	"headgate/vip/grade"
+	"headgate/vip/served"
 )
 
 // machine is the speaker's state machine. Events update what it knows, and step decides and acts. It reads no clock: every method is given the
@@ -28,6 +29,7 @@ type machine struct {
 	health    Health
 	draining  bool
 	grade     grade.Assessment // without the state of the proxy, which is in health
+	serves    served.Summary
 	recovery  recovery
 	preparing bool      // see Fitness
 	stopping  time.Time // zero unless it is stopping

@@ -8,9 +8,11 @@ import (
 	"hash/fnv"
 	"net"
 	"slices"
+	"time"
 
 	"headgate/vip/election"
 	"headgate/vip/grade"
+	"headgate/vip/served"
 )
 
 // These limits keep a message within MaxMessageBytes for any terms; a test checks that.
@@ -83,6 +85,9 @@ type message struct {
 	Facts     uint32 // see grade.Assessment.Bits
 	HoldsBack bool   // the host does not want VIPs from an equally healthy one yet
 	Impeded   bool   // the entries with the lowest priority are of VIPs that the host cannot serve in full
+
+	// Serves is the zero value for release 0.4 and older.
+	Serves served.Summary
 }
 
 // Older releases reject a message with additional bytes, but ignore a request for a VIP that they do not know. So the grade is sent as
@@ -106,7 +111,39 @@ func (m *message) records() []request {
 	if m.Impeded {
 		r.Nonce |= gradeImpeded
 	}
-	return append(slices.Clip(m.Requests), r)
+	return slices.Concat(m.Requests, summaryRecords(m.Serves), []request{r})
+}
+
+// summaryRecords encodes a summary as further requests for the VIP gradeRecord. They precede the grade, because release 0.4 takes the
+// last such request for the grade. A later release may add records between the two.
+func summaryRecords(s served.Summary) []request {
+	if s == (served.Summary{}) {
+		return nil
+	}
+	return []request{
+		{Nonce: s.Scope, To: s.Digest},
+		{Nonce: uint32(s.AsOf >> 32), To: uint32(s.AsOf)},
+		{Nonce: s.Cluster, To: s.Routes},
+		{Nonce: s.Unread, To: uint32(s.Flags)},
+		{Nonce: uint32(s.Shift >> 32), To: uint32(s.Shift)},
+		{Nonce: s.Shares},
+	}
+}
+
+// summaryOf is the inverse of summaryRecords. It gets all requests for the VIP gradeRecord.
+func summaryOf(r []request) served.Summary {
+	const withGrade = 7
+	if len(r) < withGrade {
+		return served.Summary{}
+	}
+	return served.Summary{
+		Scope: r[0].Nonce, Digest: r[0].To,
+		AsOf:    time.Duration(r[1].Nonce)<<32 | time.Duration(r[1].To),
+		Cluster: r[2].Nonce, Routes: r[2].To,
+		Unread: r[3].Nonce, Flags: served.Flags(r[3].To),
+		Shift:  uint64(r[4].Nonce)<<32 | uint64(r[4].To),
+		Shares: r[5].Nonce,
+	}
 }
 
 // addRecord is the inverse of records.
@@ -295,9 +332,15 @@ func decode(text []byte) (*message, error) {
 	for n := r.count(); n > 0 && !r.failed(); n-- {
 		m.Entries = append(m.Entries, r.entry(successors))
 	}
+	var aboutHost []request
 	for n := r.count(); n > 0 && !r.failed(); n-- {
-		m.addRecord(request{r.u32(), r.u32(), r.u32()})
+		record := request{r.u32(), r.u32(), r.u32()}
+		m.addRecord(record)
+		if record.VIP == gradeRecord {
+			aboutHost = append(aboutHost, record)
+		}
 	}
+	m.Serves = summaryOf(aboutHost)
 	if r.failed() || len(r.rest) > 0 || len(m.Hardware) > maxHardware || len(m.Entries) > MaxVIPs {
 		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errMessage, len(text), version)
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"headgate/vip/served"
 )
 
 func drawMessage(t *rapid.T) *message {
@@ -66,6 +68,7 @@ func TestMessageRoundTrip(t *testing.T) {
 // The largest message that can be: all VIPs, all terms at their end.
 func TestLargestMessageFits(t *testing.T) {
 	m := &message{Boot: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
+	m.Serves.Scope = 1
 	for range maxHardware {
 		m.Hardware = append(m.Hardware, net.HardwareAddr{1, 2, 3, 4, 5, 6})
 	}
@@ -120,4 +123,19 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("%d entries, %d after a round trip", len(m.Entries), len(again.Entries))
 		}
 	})
+}
+
+func TestSummaryPrecedesTheGrade(t *testing.T) {
+	sent := &message{Graded: true, Level: 2, Facts: 8}
+	sent.Serves = served.Summary{Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2}
+	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
+		t.Errorf("decoded as %+v, %v", got, err)
+	}
+	var by04 message // release 0.4 calls only addRecord
+	for _, r := range sent.records() {
+		by04.addRecord(r)
+	}
+	if diff := cmp.Diff(message{Graded: true, Level: 2, Facts: 8}, by04); diff != "" {
+		t.Error(diff)
+	}
 }

@@ -14,7 +14,7 @@
 //     starts before the owner counts as failed, so it adds no delay. No probe is needed after a proven crash or a release.
 //   - Addresses expire in the kernel unless this goroutine refreshes them. While no other member could take over, their lifetime is a
 //     minute, and a stopping process leaves them for the next start.
-//   - A host with a worse health grade than a member hands its VIPs over, and takes none (see grading.go).
+//   - A host that serves worse than a member hands its VIPs over, and takes none (see moves.go).
 //   - With BGP, the owner or all healthy hosts (see Mode) announce the VIP to routers, but only while their proxy can serve it.
 package speaker
 
@@ -149,6 +149,8 @@ type Config struct {
 	Impeded []string
 	// Grade is the health of this host until SetFitness is called. The zero value counts as current.
 	Grade grade.Assessment
+	// IgnoreGrade makes this host keep its VIPs although another host would serve better.
+	IgnoreGrade bool
 	// Members is how many other hosts are expected; 0 if this host is alone. The start-up wait ends early once that many are ready.
 	Members  int
 	Draining bool // begin as after Drain

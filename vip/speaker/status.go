@@ -8,6 +8,7 @@ import (
 
 	"headgate/vip/election"
 	"headgate/vip/grade"
+	"headgate/vip/served"
 )
 
 // Status is the state of a speaker at one time.
@@ -100,6 +101,8 @@ type MemberStatus struct {
 	Draining bool          `json:"draining"`
 	Leaving  bool          `json:"leaving"`
 	Error    string        `json:"error,omitempty"` // its state cannot be read
+	// ServesBetter is set if the member has an advantage over this host, such as a newer state.
+	ServesBetter bool `json:"servesBetter,omitempty"`
 	// Grade is the health that the member reports, or down if it is not heard. It is left out for a working member of release 0.3 or older.
 	Grade grade.Assessment `json:"grade,omitzero"`
 }
@@ -123,6 +126,9 @@ func (m *machine) snapshot(now time.Time) Status {
 			status.Ready = p.state.Ready
 			status.Draining = p.state.Draining
 			status.Leaving = p.state.Leaving
+			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.serves}
+			other := served.Host{Grade: p.grade, Level: p.state.Level, State: p.state.Serves}
+			status.ServesBetter = p.alive && p.state.Ready && p.state.Graded && served.Compare(&own, &other) >= served.Steadier
 		}
 		s.Members = append(s.Members, status)
 	}

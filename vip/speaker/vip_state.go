@@ -31,6 +31,7 @@ type vipState struct {
 	impeded    bool          // see Config.Impeded
 	lowered    bool          // this host publishes the lowest priority: see lowersPriority
 	outranked  time.Time     // since when a healthier host could serve it; only while Active
+	unsteady   time.Time     // like outranked, but a host that only reads its source more reliably counts too
 	takenAlone bool          // it was taken before any member was heard; only while Active
 	pinnedAt   int           // the level that the administrator accepted by moving it here; only while sticky
 	released   bool          // the administrator does not want it here
@@ -260,6 +261,7 @@ func (u *vipState) want(to election.Host, now time.Time) {
 func (u *vipState) reset() {
 	u.sticky = false
 	u.outranked = time.Time{}
+	u.unsteady = time.Time{}
 	u.wanted = ""
 	u.offer = offer{}
 	u.announces = nil

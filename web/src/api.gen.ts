@@ -630,6 +630,7 @@ export interface AcmeManaged {
 export interface AdminAcceptance {
   held: AdminHeld | null;
   dismissed?: boolean;
+  group?: string;
 }
 
 export interface AdminAmount {
@@ -1942,6 +1943,7 @@ export interface SpeakerMemberStatus {
   draining: boolean;
   leaving: boolean;
   error?: string;
+  servesBetter?: boolean;
   grade?: GradeAssessment;
 }
 

@@ -28,7 +28,7 @@ func stateFolderOf(c config.Config) stateFolder {
 	// The daemon rebuilds these from the cluster and the group. Old versions would do harm: a pod's address may be another pod's by now.
 	rebuilt := []string{
 		paths.StateLog, paths.Applied, paths.Streams, paths.Guard, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
-		vipPaths.Routes, vipPaths.Services, in("expected-files.json"), in("clusters/endpoints"), paths.HomeCopy,
+		vipPaths.Routes, vipPaths.Services, in("expected-files.json"), paths.Served, in("clusters/endpoints"), paths.HomeCopy,
 	}
 	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.
 	lastGoodCode := []string{paths.Includes, in(pluginCopies), daemon.AcceptedFile(c.StateDir)}

@@ -13,6 +13,7 @@ import (
 
 	"headgate/sync/host/socket"
 	"headgate/vip/grade"
+	"headgate/vip/served"
 )
 
 // Assess derives the health grade from the conditions. Only facts about the host count. Problems of objects, failing pods and
@@ -27,8 +28,8 @@ func (s Status) Assess() grade.Assessment {
 	return a
 }
 
-// failing is true from the first failed request, seconds before Healthy changes. The VIP process waits before it moves anything.
-func (s Source) failing() bool {
+// Failing is true from the first failed request, seconds before Healthy changes. The VIP process waits before it moves anything.
+func (s Source) Failing() bool {
 	return (s.Error != "" || s.Synced && !s.Healthy) && !s.PreviousKubeconfig
 }
 
@@ -70,11 +71,13 @@ type GradeReport struct {
 	Assessment grade.Assessment `json:"assessment"`
 	// Preparing is set while the proxy is being reloaded with other listeners, and while a new host does not know which files it needs.
 	Preparing bool `json:"preparing,omitempty"`
+	// Serves describes the state in the proxy. A host without a group leaves it out.
+	Serves served.Summary `json:"serves,omitzero"`
 }
 
 // Equal reports whether two reports say the same.
 func (r GradeReport) Equal(other GradeReport) bool {
-	return r.Preparing == other.Preparing && r.Assessment.Equal(other.Assessment)
+	return r.Preparing == other.Preparing && r.Serves == other.Serves && r.Assessment.Equal(other.Assessment)
 }
 
 // AwaitGrade returns the daemon's report once it differs from known, or after GradeWait. A daemon of an older release does not grade its

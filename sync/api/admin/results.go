@@ -35,4 +35,6 @@ type Acceptance struct {
 	Held *Held `json:"held"`
 	// Dismissed is true if nothing was held back, but the status reported a loss that had already been applied.
 	Dismissed bool `json:"dismissed,omitempty"`
+	// Group says what was accepted about this host's place in its group, such as a new cluster.
+	Group string `json:"group,omitempty"`
 }

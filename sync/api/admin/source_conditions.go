@@ -5,7 +5,7 @@ import "headgate/internal/health"
 // sourceConditions describes the connection to the home cluster, or the folders of manifests.
 func (s Status) sourceConditions() (list health.List) {
 	if c, found := s.Source.condition(); found {
-		if s.Source.failing() {
+		if s.Source.Failing() {
 			c = c.LoweringGrade(s.Source.Error)
 		}
 		list = append(list, c)
@@ -39,7 +39,7 @@ func (s Source) condition() (health.Condition, bool) {
 			stamp(s.Since), orUnknown(s.Error)), true
 	case !s.Healthy:
 		return health.New(health.SourceUnreadable, "the source cannot be read since %s: %s", stamp(s.Since), orUnknown(s.Error)), true
-	case s.failing():
+	case s.Failing():
 		return health.New(health.SourceFailing, "the last request to the source has failed: %s", s.Error), true
 	}
 	return health.Condition{}, false
@@ -83,7 +83,7 @@ func (c Cluster) conditions() (list health.List) {
 			list = append(list, health.New(health.ClusterProblem, "cluster %s: %s", c.Name, problem).About(c.Name))
 		}
 	}
-	if !c.Home && c.Source.failing() {
+	if !c.Home && c.Source.Failing() {
 		detail := "cluster " + c.Name + ": " + c.Source.Error
 		if len(list) == 0 {
 			list = append(list, health.New(health.SourceFailing, "%s", detail).About(c.Name))

@@ -120,6 +120,7 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 		case cluster.Kubeconfig == "": // a folder
 		case previous != nil && previous.identity == identityOf(c, cluster):
 			previous.guard.SetLimits(assemble.LossGuard(*c), 0)
+			previous.source.ConfirmKubeconfig()
 			members[cluster.Name] = previous
 		default:
 			next, err := m.newMember(c, cluster, previous)

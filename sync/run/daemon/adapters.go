@@ -34,6 +34,10 @@ type loopBuilder struct {
 	observe    func(time.Duration)
 	timer      *symptoms.BuildTimer
 	log        *slog.Logger
+
+	options compose.Options
+	// unfinished stays set if a build panics. The caches of the Builder are then only partly updated.
+	unfinished bool
 }
 
 // renew returns a builder with other options and the same last good versions.
@@ -45,6 +49,10 @@ func (b *loopBuilder) renew(o compose.Options) *loopBuilder {
 
 // Build implements the loop's Builder.
 func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
+	if b.unfinished {
+		b.Builder = b.Renew(b.options)
+	}
+	b.unfinished = true
 	if own, err := assemble.OwnAddresses(); err != nil {
 		b.log.Warn("addresses of this host not read: those known before are refused as upstreams", "err", err)
 	} else {
@@ -55,7 +63,9 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	}
 	b.timer.Start(time.Now())
 	defer func() { b.observe(b.timer.Stop(time.Now())) }()
-	return b.components.AfterBuild(b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now)))
+	result := b.components.AfterBuild(b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now)))
+	b.unfinished = false
+	return result
 }
 
 // askedProxy implements judge.Proxy.

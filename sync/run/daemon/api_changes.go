@@ -52,7 +52,8 @@ func (d *daemon) changeOperations() []api.Operation {
 			return d.order(ctx, "release", vipclient.Order{VIP: in.VIP})
 		}),
 		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
-			return d.accept(), nil
+			accepted, err := d.accept()
+			return accepted, withStatus(http.StatusConflict, err)
 		}),
 		api.Read("previewReload", "GET /reload", "What a reload would change.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 			r, err := d.Compare(ctx)

@@ -23,6 +23,7 @@ import (
 	"headgate/sync/component/proxyupdate"
 	"headgate/sync/component/remotemetrics"
 	"headgate/sync/component/resources"
+	"headgate/sync/component/servedstate"
 	"headgate/sync/component/webhook"
 	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
@@ -32,7 +33,7 @@ import (
 
 // newComponents is the list of host features. Their snapshot layers are applied in this order: for example, a plugin installed with
 // `headgate apply` replaces a plugin of the same name from the folder.
-func newComponents(h *component.Host, access home.Daemon) *component.Set {
+func newComponents(h *component.Host, access home.Daemon, state servedstate.Daemon) *component.Set {
 	severalClusters := clusters.Component(h)
 	return component.NewSet(h.Log,
 		home.Component(h, access),
@@ -45,6 +46,7 @@ func newComponents(h *component.Host, access home.Daemon) *component.Set {
 		severalClusters,
 		clusters.Companions(h, severalClusters),
 		groupsync.Component(h),
+		servedstate.Component(h, state, severalClusters),
 		resources.Component(h),
 		proxyupdate.Component(h),
 	)
@@ -52,7 +54,7 @@ func newComponents(h *component.Host, access home.Daemon) *component.Set {
 
 // componentsForDocs returns components that can describe their API operations and metrics, but cannot run.
 func componentsForDocs() *component.Set {
-	return newComponents(&component.Host{Log: slog.New(slog.DiscardHandler)}, home.Daemon{})
+	return newComponents(&component.Host{Log: slog.New(slog.DiscardHandler)}, home.Daemon{}, servedstate.Daemon{})
 }
 
 // ComponentMetricDocs describes the metrics of all components for the reference page.

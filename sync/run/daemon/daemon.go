@@ -162,7 +162,7 @@ func (d *daemon) build(ctx context.Context) error {
 	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
 	d.geoip = geoip.Open(geoip.Config{Database: d.config.GeoIPDatabase, Table: d.paths.Countries, Log: d.log.With("component", "geoip")})
 	d.openDashboard(ctx)
-	d.components = newComponents(d.componentHost(), d.homeAccess())
+	d.components = newComponents(d.componentHost(), d.homeAccess(), d.servedStateAccess())
 	d.components.RegisterMetrics(d.metrics)
 	d.stackLayers()
 	d.buildLoop(ctx, binary)

@@ -49,7 +49,7 @@ func (d *daemon) closeIdleAfterGivingWay(ctx context.Context) error {
 
 func hasHealthierPartner(s speaker.Status) bool {
 	return s.Grade.IsFault() && slices.ContainsFunc(s.Members, func(m speaker.MemberStatus) bool {
-		return m.Grade.Grade.Level() < s.Grade.Grade.Level()
+		return m.ServesBetter || m.Grade.Grade.Level() < s.Grade.Grade.Level()
 	})
 }
 

@@ -13,9 +13,12 @@ import (
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
 	"headgate/sync/api/admin"
+	"headgate/sync/component"
+	"headgate/sync/component/servedstate"
 	"headgate/sync/host/socket"
 	"headgate/sync/reconcile"
 	"headgate/vip/grade"
+	"headgate/vip/served"
 )
 
 const (
@@ -77,10 +80,13 @@ func (d *daemon) openingPorts(loop reconcile.Status) bool {
 // glance holds the facts whose change causes a new assessment at once.
 type glance struct {
 	sourceFails, starting, openingPorts bool
+	finding                             served.Finding
 }
 
-func (d *daemon) glance(loop reconcile.Status) glance {
-	return glance{sourceFails: d.source.health().Error != "", starting: loop.LastPass.IsZero(), openingPorts: d.openingPorts(loop)}
+func (d *daemon) glance(loop reconcile.Status, finding served.Finding) glance {
+	return glance{
+		sourceFails: d.source.health().Error != "", starting: loop.LastPass.IsZero(), openingPorts: d.openingPorts(loop), finding: finding,
+	}
 }
 
 // serveGrade answers admin.AwaitGrade.
@@ -99,9 +105,10 @@ func (d *daemon) serveGrade(w http.ResponseWriter, r *http.Request) {
 func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
 	var last glance
 	var due time.Time
-	for {
+	for waited := false; ; waited = true {
 		loop := d.loop.Status()
-		if now := d.glance(loop); now != last || !time.Now().Before(due) {
+		serves, finding := d.servedState()
+		if now := d.glance(loop, finding); now != last || !time.Now().Before(due) {
 			last = now
 			due = time.Now().Add(gradeInterval - busyGlanceInterval) // so that a tick that is a little early counts
 			s := d.healthAt(loop)
@@ -112,6 +119,11 @@ func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (repor
 			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute { // a partner is probably about to answer
 				due = time.Time{}
 			}
+		}
+		// In a busy cluster the summary changes all the time. It waits for one interval, so that it cannot keep both processes busy.
+		report.Serves = known.Serves
+		if waited || !report.Equal(known) {
+			report.Serves = serves
 		}
 		if !report.Equal(known) {
 			return report
@@ -129,4 +141,21 @@ func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (repor
 		case <-tick.After(interval):
 		}
 	}
+}
+
+// servedStateAccess returns the parts of the daemon that the comparison with the other hosts needs.
+func (d *daemon) servedStateAccess() servedstate.Daemon {
+	return servedstate.Daemon{
+		Watch:   d.source.watch,
+		Failing: func() bool { return d.source.health().Failing() },
+		Holding: func() bool { return !d.guard.Condition().Since.IsZero() },
+		Beats:   func() uint64 { return d.loop.Beats() },
+	}
+}
+
+func (d *daemon) servedState() (served.Summary, served.Finding) {
+	if keeper, enabled := component.Find[*servedstate.Keeper](d.components); enabled {
+		return keeper.Summary()
+	}
+	return served.Summary{}, served.Finding{}
 }

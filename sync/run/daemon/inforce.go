@@ -66,6 +66,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 	c.MaxDelay = time.Duration(f.config.Reconcile.MaxDelay)
 	builder.reach = assemble.Reach(f.config)
 	builder.compat = f.compat
+	builder.options = f.options
 	c.Adapt = d.followConfigMap(f, builder)
 	if f.compat.lost {
 		c.Listeners = nil // a proxy that is started from the state log would lack restrictions
@@ -81,7 +82,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.inventory.outline.Store(nil)
 		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
 		d.components.AfterSync(component.Sync{
-			Config: &f.config, Options: &f.options, Objects: p.Objects, Result: p.Result, Classless: kept.Classless,
+			Started: p.Started, Config: &f.config, Options: &f.options, Objects: p.Objects, Result: p.Result, Classless: kept.Classless,
 		})
 		gateways := gatewayapi.StatusesOf(p.Result.Report)
 		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})

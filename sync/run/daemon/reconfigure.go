@@ -134,6 +134,9 @@ func (d *daemon) takeEffect(f *inForce) {
 		d.source.setControllers(f.config.ControllerNames)
 		d.source.setAdoption(assemble.Adoption(f.config))
 	}
+	if d.source.watch != nil {
+		d.source.watch.ConfirmKubeconfig()
+	}
 	d.components.Reconfigure(&f.config)
 	d.level.Set(loglevel.Of(f.config.Log.Level))
 }

@@ -14,6 +14,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/component"
+	"headgate/sync/component/servedstate"
 	"headgate/sync/config"
 	"headgate/sync/host/stages"
 )
@@ -148,11 +149,15 @@ func (d *daemon) upstreams() []*model.Upstream {
 }
 
 // accept lets go of what the guard holds, and dismisses the report of a loss that has already been applied.
-func (d *daemon) accept() admin.Acceptance {
-	report := d.acceptLosses()
-	if report.Since.IsZero() {
-		return admin.Acceptance{Dismissed: d.symptoms.acceptLosses(0)}
+// Only if there is neither does it accept this host's cluster for the group, so that one command never confirms two things.
+func (d *daemon) accept() (a admin.Acceptance, err error) {
+	if report := d.acceptLosses(); !report.Since.IsZero() {
+		d.symptoms.acceptLosses(releaseTime)
+		return admin.Acceptance{Held: assemble.Held(report)}, nil
 	}
-	d.symptoms.acceptLosses(releaseTime)
-	return admin.Acceptance{Held: assemble.Held(report)}
+	a.Dismissed = d.symptoms.acceptLosses(0)
+	if keeper, enabled := component.Find[*servedstate.Keeper](d.components); enabled && !a.Dismissed {
+		a.Group, err = keeper.Accept()
+	}
+	return a, err
 }

@@ -8,6 +8,7 @@ import (
 	"headgate/internal/tick"
 	"headgate/sync/api/admin"
 	"headgate/vip/grade"
+	servedstate "headgate/vip/served"
 	"headgate/vip/speaker"
 )
 
@@ -94,7 +95,9 @@ func (g *grader) run(ctx context.Context) error {
 		case history.failed(asked, now):
 			pause = slowRetry
 			if history.last.Assessment.Grade != "" {
-				g.setReport(ctx, admin.GradeReport{Assessment: history.last.Assessment.With(grade.DaemonLost, "")})
+				lost := admin.GradeReport{Assessment: history.last.Assessment.With(grade.DaemonLost, ""), Serves: history.last.Serves}
+				lost.Serves.Flags &^= servedstate.Changing // the proxy keeps serving that state
+				g.setReport(ctx, lost)
 			}
 		default:
 			pause = quickRetry
@@ -126,7 +129,9 @@ func (h *daemonHistory) answered(now time.Time, r admin.GradeReport) admin.Grade
 		h.synced = r
 		h.syncedAt = now
 	case !r.Assessment.Has(grade.Source) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
-		return h.synced
+		kept := h.synced
+		kept.Serves.Flags &^= servedstate.Changing
+		return kept
 	}
 	return r
 }

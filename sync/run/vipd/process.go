@@ -15,7 +15,6 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -241,7 +240,8 @@ func (p *Process) openSpeaker() error {
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
 		Grade: firstGrade(), Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
-		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.observe,
+		IgnoreGrade: !p.config.VIP.MoveByGrade,
+		Kernel:      p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.observe,
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
 		Routers: p.routers, RoutersChanged: p.routers.changed, Serve: p.serve, Resumed: p.routers.resumed,
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
@@ -251,29 +251,7 @@ func (p *Process) openSpeaker() error {
 
 // expected is how many other hosts gossip.members names. This host's own addresses do not count.
 func (p *Process) expected() int {
-	own := map[string]bool{p.host: true}
-	if addresses, err := net.InterfaceAddrs(); err == nil {
-		for _, a := range addresses {
-			if ipNet, ok := a.(*net.IPNet); ok {
-				own[ipNet.IP.String()] = true
-			}
-		}
-	}
-	others := 0
-	for _, peer := range p.config.Gossip.Peers {
-		host, _, err := net.SplitHostPort(peer)
-		if err != nil {
-			host = peer
-		}
-		short, _, _ := strings.Cut(host, ".")
-		if ip, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
-			short = ip.String()
-		}
-		if !own[short] {
-			others++
-		}
-	}
-	return others
+	return p.config.Gossip.OtherMembers(p.host)
 }
 
 // Publish implements speaker.Publisher.

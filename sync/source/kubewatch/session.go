@@ -31,7 +31,8 @@ type session struct {
 	kubeconfig loaded
 	server     netip.AddrPort // the API server, if it is not the one in the kubeconfig
 	credential atomic.Pointer[Credential]
-	learn      func(context.Context) // keeps the list of API servers up to date
+	identity   atomic.Pointer[string] // see Reading.Cluster
+	learn      func(context.Context)  // keeps the list of API servers up to date
 
 	host      string // the server URL in the kubeconfig, which identifies the cluster
 	log       *slog.Logger
@@ -246,6 +247,8 @@ func (s *session) awaitSync(ctx context.Context) {
 			}
 		}
 	}
+	identified := make(chan struct{})
+	s.running.Go(func() { s.followIdentity(ctx, sync.OnceFunc(func() { close(identified) })) })
 	s.awaitOptionals(ctx, s.optionals)
 	s.noticeClasses() // an adopted Gateway needs no class, so no watch may have done that
 	if s.readsGateways() {
@@ -261,6 +264,9 @@ func (s *session) awaitSync(ctx context.Context) {
 	select {
 	case <-looked:
 	case <-ctx.Done():
+		return
+	}
+	if !await(ctx, identified) {
 		return
 	}
 	s.health.settled.Store(true)

@@ -76,14 +76,18 @@ type Source struct {
 	token     fingerprint             // of the tokenFile when the last session began; owned by Run
 	current   atomic.Pointer[session] // the one that answers; nil before the first complete one
 
+	otherCluster fingerprint                 // of the kubeconfig that refuseOtherCluster has refused; owned by Run
+	confirmed    atomic.Pointer[fingerprint] // see ConfirmKubeconfig
+
 	vet func(path, server string) error // see VetWith; may be nil
 
 	serverFailed chan struct{} // capacity 1: a session has failed a health check
-	redirected   chan struct{} // capacity 1: UseKubeconfig has changed the path
+	redirected   chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
 
 	mu               sync.Mutex // guards what follows
 	path             string     // of the kubeconfig to use; Run copies it to config
 	candidate        *session
+	swapped          time.Time      // when the current session took over
 	renewing         bool           // candidate has the same credentials as the current session
 	sure             bool           // candidate was started by Relist, not by a fault
 	wanted           []snapshot.Key // by Want
@@ -284,7 +288,11 @@ func (s *Source) Run(ctx context.Context) error {
 				return nil
 			}
 		case <-s.candidateSynced():
-			s.swap()
+			if s.refuseOtherCluster(ctx) {
+				used = s.current.Load().kubeconfig.identity
+			} else {
+				s.swap()
+			}
 		case m := <-moves:
 			s.failOver(ctx, m)
 		case why := <-s.renewal():
@@ -313,7 +321,8 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 		s.note(err.Error())
 		return used
 	}
-	s.note("")
+	loaded, refusal := s.usable(loaded)
+	s.note(refusal)
 	// A new session with the same kubeconfig stays on the API server in use. A changed kubeconfig starts with the server that it names.
 	var server netip.AddrPort
 	for _, one := range s.sessions() {
@@ -450,6 +459,7 @@ func (s *Source) swap() {
 	fresh.tables.setControllers(s.controllers) // SetControllers has not seen this session since it stopped being the candidate
 	fresh.tables.setAdoption(s.adoption)
 	old := s.current.Swap(fresh)
+	s.swapped = time.Now()
 	s.mu.Unlock()
 	fresh.noticeClasses()
 	if s.config.StatusChanged != nil {

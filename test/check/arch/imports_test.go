@@ -16,7 +16,7 @@ var order = strings.Fields(`
 	sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
 	sync/api sync/group sync/gossip sync/config sync/host
 
-	vip vip/speaker vip/election vip/grade
+	vip vip/speaker vip/election vip/served vip/grade
 
 	gateway/compose/composetest gateway/judge gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
 	gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
@@ -92,7 +92,7 @@ var libraries = map[string]string{
 
 // The pure folders only compute, and import none of the impure packages.
 const (
-	pure   = "cmd/headgate/text migrate cmd/headgate/scrapeconfig sync/source/rbac vip/election gateway"
+	pure   = "cmd/headgate/text migrate cmd/headgate/scrapeconfig sync/source/rbac vip/election vip/served gateway"
 	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
 )
 

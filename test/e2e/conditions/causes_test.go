@@ -9,11 +9,13 @@ import (
 	"headgate/sync/answers/symptoms"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
+	"headgate/sync/component/servedstate"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/group/agreement"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/floating"
+	"headgate/vip/served"
 	"headgate/vip/speaker"
 )
 
@@ -40,6 +42,10 @@ func healthyHost() *host {
 		VIPs:    []speaker.VIPStatus{{Name: "web", Addresses: []string{"192.0.2.10/32 eth0"}, Owner: "edge2", State: speaker.Backup}},
 	}
 	return h
+}
+
+func servesWorse(fault served.Fault) func(*host) {
+	return func(h *host) { h.Conditions = servedstate.Conditions(served.Finding{Fault: fault, Partner: "edge2"}) }
 }
 
 func neverClosed(traffic.RouteKey) string { return "" }
@@ -136,6 +142,10 @@ func hostCauses() []cause {
 		{health.RestartPending, statusFails, func(h *host) { h.PendingRestart = []string{"stateDir"} }},
 		{health.DirectivesRefused, statusFails, func(h *host) { h.RefusedIncludes = []string{"site.conf"} }},
 		{health.DirectivesMissing, statusAndDoctorFail, func(h *host) { h.MissingIncludes = []string{"site.conf"} }},
+		{health.WrongCluster, statusFails, servesWorse(served.OtherCluster)},
+		{health.SharesOutdated, statusFails, servesWorse(served.OutdatedShares)},
+		{health.RoutesMissing, statusFails, servesWorse(served.MissingRoutes)},
+		{health.BehindPartner, statusFails, servesWorse(served.MissedChanges)},
 		{health.FilesMissing, statusFails, func(h *host) { h.Group.Lacks = []string{"plugin tenant.lua"} }},
 		{health.Unknown, statusFails, func(h *host) {
 			h.VIPProcess = &admin.Process{Version: h.Version, Faults: []string{"from an older daemon"}}

@@ -40,6 +40,10 @@ type Lab struct {
 	LAN *netns.LAN
 	// Proxy and VIP are further keys of those sections, such as "workerProcesses: 4". A test may replace them before Start.
 	Proxy, VIP string
+	// Preempt gives the first host the highest priority, and lets it take the VIP back.
+	Preempt bool
+	// Prepare, if set, can change the files of each host before it starts.
+	Prepare func(*Host)
 
 	t       testing.TB
 	number  byte
@@ -88,7 +92,8 @@ type Host struct {
 	Address netip.Addr
 	VIPLog  *product.Log // of its VIP process; nil for a single host
 
-	t testing.TB
+	t       testing.TB
+	stopVIP func()
 }
 
 // Start starts a group that shares the VIP, or one host that has that address. settings are further top-level keys.
@@ -99,9 +104,13 @@ func (l *Lab) Start(count int, settings string) []*Host {
 	}
 	for i := range count {
 		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, string(rune('a'+i))), Address: l.Address(firstHost + byte(i))}
-		group := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], nopreempt: true, %s}\n"+
+		preemption := "nopreempt: true"
+		if l.Preempt {
+			preemption = fmt.Sprint("priority: ", 150-i)
+		}
+		group := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], %s, %s}\n"+
 			"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n",
-			l.Address(VIP), l.VIP, h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
+			l.Address(VIP), preemption, l.VIP, h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
 		if count == 1 {
 			h.Address, group = l.Address(VIP), ""
 		}
@@ -116,9 +125,12 @@ reach: {mode: pod}
 		if other := os.Getenv("HEADGATE_TEST_FIRST_HOST"); other != "" && i == 0 {
 			h.Binary = other // another release, to test a group in the middle of an upgrade
 		}
+		if l.Prepare != nil {
+			l.Prepare(h)
+		}
 		h.StartDaemon()
 		if count > 1 {
-			h.VIPLog = product.RunWith(l.t, h.Namespace.Start, h.Command("vip", "run"), l.t.TempDir())
+			h.StartVIP()
 		}
 		l.started = append(l.started, h)
 	}
@@ -148,12 +160,25 @@ func (l *Lab) MoveVIP(to *Host) {
 
 // StartDaemon returns once it is ready.
 func (h *Host) StartDaemon() {
+	h.LaunchDaemon()
+	h.Await(h.t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
+}
+
+// LaunchDaemon starts the daemon without waiting for it.
+func (h *Host) LaunchDaemon() {
 	cmd := h.Command("run")
 	cmd.Stdout, cmd.Stderr = h.Log, h.Log
 	product.Must(h.t, h.Namespace.Start(cmd))
 	h.Cmd = cmd
-	h.Await(h.t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 }
+
+// StartVIP starts the VIP process.
+func (h *Host) StartVIP() {
+	h.VIPLog, h.stopVIP = product.RunUntilStopped(h.t, h.Namespace.Start, h.Command("vip", "run"), h.t.TempDir())
+}
+
+// StopVIP returns once the VIP process has ended.
+func (h *Host) StopVIP() { h.stopVIP() }
 
 // StopProxy ends the daemon, and the proxy that it leaves running so that its restarts fail no request.
 func (h *Host) StopProxy() {

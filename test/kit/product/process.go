@@ -4,6 +4,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -22,17 +23,25 @@ func Run(tb testing.TB, cmd *exec.Cmd, dir string) *Log {
 // RunWith is Run with another way to start the process, such as inside a network namespace.
 func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) *Log {
 	tb.Helper()
-	log := &Log{}
+	log, _ := RunUntilStopped(tb, start, cmd, dir)
+	return log
+}
+
+// RunUntilStopped is RunWith for a process that the test may stop before its end.
+func RunUntilStopped(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) (log *Log, stop func()) {
+	tb.Helper()
+	log = &Log{}
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := start(cmd); err != nil {
 		tb.Fatal(err)
 	}
+	stop = sync.OnceFunc(func() { end(tb, cmd) })
 	tb.Cleanup(func() {
-		end(tb, cmd)
+		stop()
 		judgeProxy(tb, dir)
 		judgeLog(tb, log.String())
 	})
-	return log
+	return log, stop
 }
 
 func end(tb testing.TB, cmd *exec.Cmd) {

@@ -1,0 +1,83 @@
+package servedstate
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+
+	"headgate/gateway/snapshot"
+	"headgate/vip/served"
+)
+
+// digest sums up the objects that a host has read. It covers the input of the build, because the output also depends on each host's
+// configuration and health checks. An update costs only as much as the objects that have changed.
+type digest struct {
+	// local is set if the home is not a cluster.
+	local bool
+	sums  served.Sums
+	last  map[string]*snapshot.Snapshot // by the name of the cluster; "" is the home
+}
+
+// update returns the sums of a snapshot and of the other clusters that it uses.
+func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
+	next := map[string]*snapshot.Snapshot{"": objects}
+	for _, c := range objects.Clusters {
+		if !c.Home && c.InUse() {
+			next[c.Name] = c.Objects
+		}
+	}
+	for name, old := range d.last {
+		if next[name] == nil {
+			d.apply(name, old, &snapshot.Snapshot{})
+		}
+	}
+	for name, current := range next {
+		old := d.last[name]
+		if old == nil {
+			old = &snapshot.Snapshot{}
+		}
+		d.apply(name, old, current)
+	}
+	d.last = next
+	return d.sums
+}
+
+func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
+	for _, kind := range snapshot.Kinds() {
+		if kind.Optional() && kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.EdgePolicies {
+			continue // whether a host reads these kinds depends on its configuration
+		}
+		kind.EachChange(old, next, func(key snapshot.Key, before, after snapshot.Object) {
+			bucket := hash(cluster, kind.Name, key) % served.Buckets
+			d.sums[bucket] += d.checksum(after) - d.checksum(before)
+		})
+	}
+}
+
+// checksum is 0 for an object that other hosts need not have, such as a certificate from ACME or a Secret that is read on demand.
+func (d *digest) checksum(o snapshot.Object) uint32 {
+	if secret, isSecret := o.(*snapshot.Secret); o == nil || isSecret && secret.Type != "kubernetes.io/tls" {
+		return 0
+	}
+	meta := o.Metadata()
+	if meta.UID != "" {
+		return hash(meta.UID, meta.ResourceVersion, meta.Generation)
+	}
+	if !d.local || meta.Origin == "" {
+		return 0
+	}
+	// A manifest has no version, so its content counts. Its file and the time at which it was first seen differ between hosts.
+	var fields map[string]json.RawMessage
+	text, _ := json.Marshal(o) // all objects of a snapshot can be encoded
+	_ = json.Unmarshal(text, &fields)
+	delete(fields, "Created")
+	delete(fields, "Origin")
+	text, _ = json.Marshal(fields)
+	return hash(string(text))
+}
+
+func hash(values ...any) uint32 {
+	sum := sha256.Sum256(fmt.Appendln(nil, values...))
+	return binary.BigEndian.Uint32(sum[:])
+}

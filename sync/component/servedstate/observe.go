@@ -1,0 +1,135 @@
+package servedstate
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/tick"
+	"headgate/sync/component"
+	"headgate/sync/source/kubewatch"
+	"headgate/vip/served"
+)
+
+// busyAfter is how long the loop's heartbeat must stand still for a sync run to count as slow. An idle loop beats once a second.
+const busyAfter = 1500 * time.Millisecond
+
+// observer turns the daemon's state into observations. It belongs to the goroutine of Keeper.observe.
+type observer struct {
+	*Keeper
+	digest   digest
+	digested *component.Sync
+	state    served.State
+	// readings has the reading of each cluster that the proxy serves, by name; "" is the home.
+	readings map[string]kubewatch.Reading
+	beats    uint64
+	beatenAt time.Time
+}
+
+func (k *Keeper) observe(ctx context.Context) error {
+	o := observer{Keeper: k, digest: digest{local: k.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
+	if o.digest.local {
+		o.readings[""] = kubewatch.Reading{Began: time.Now()}
+	}
+	for {
+		if k.host.InGroup() {
+			o.step()
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-k.synced:
+		case <-tick.After(time.Second):
+		}
+	}
+}
+
+func (o *observer) step() {
+	run := o.lastRun.Load()
+	observation := o.observation(run)
+	listAgain := false
+	o.with(func(t *served.Tracker, now time.Time) {
+		t.Observe(now, observation)
+		o.observed = run != nil
+		listAgain = t.StartListing(now)
+	})
+	if !listAgain {
+		return
+	}
+	if o.daemon.Watch != nil {
+		o.log.Info("the state of this host keeps differing from a partner's: listing the cluster again")
+		o.daemon.Watch.Reconnect()
+	} else if !o.daemon.Failing() && o.host.Loop().Err == nil {
+		o.readings[""] = kubewatch.Reading{Began: time.Now()} // a folder that can be read is always up to date
+	}
+	for _, other := range o.clusters.OthersInUse() {
+		other.Watch.Reconnect()
+	}
+}
+
+func (o *observer) observation(run *component.Sync) served.Observation {
+	if beats := o.daemon.Beats(); beats != o.beats {
+		o.beats = beats
+		o.beatenAt = time.Now()
+	}
+	home := o.reading("", o.daemon.Watch, run)
+	others := o.clusters.OthersInUse()
+	division := o.clusters.Division(run)
+	result := served.Observation{
+		Sources:      []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
+		Local:        o.digest.local && len(others) == 0,
+		Holding:      o.daemon.Holding(),
+		Busy:         time.Since(o.beatenAt) > busyAfter,
+		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().Kubeconfig == "",
+	}
+	var names []string
+	for i, other := range others {
+		listed := o.reading(other.Name, other.Watch, run).Began
+		result.Sources = append(result.Sources, served.Source{Bit: served.HomeBit << (1 + i%31), Failing: other.Failing, Listed: listed})
+		result.Holding = result.Holding || other.Holding
+		names = append(names, other.Name)
+	}
+	if run == nil || home.Began.IsZero() { // the proxy serves the state log, or the stored copy of the home
+		return result
+	}
+	o.count(run)
+	c := &o.host.Config
+	namespaces := slices.Sorted(slices.Values(c.Namespaces))
+	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
+	o.state.Scope = max(1, hash(o.host.Version, o.digest.local, home.Cluster, namespaces, readsGateways, names))
+	o.state.Cluster = home.Cluster
+	o.state.Shares = division.Shares
+	o.state.Shift = division.Shift
+	if home.Kubeconfig == run.Objects.Kubeconfig { // during a change of home, the name must not get ahead of the identity
+		o.state.Home = division.ChosenHome
+	}
+	result.State = new(o.state)
+	return result
+}
+
+// reading ignores a new listing until a sync run has applied it.
+func (o *observer) reading(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
+	if watch != nil && run != nil {
+		if r := watch.Reading(); !r.InUse.IsZero() && r.InUse.Before(run.Started) {
+			o.readings[name] = r
+		}
+	}
+	return o.readings[name]
+}
+
+// count updates the sums and the number of routes.
+func (o *observer) count(run *component.Sync) {
+	if run == o.digested {
+		return
+	}
+	o.digested = run
+	if sums := o.digest.update(run.Objects); o.state.Sums == nil || sums != *o.state.Sums {
+		o.state.Sums = &sums
+	}
+	routes := len(run.Result.Model.Streams)
+	for _, host := range run.Result.Model.Hosts {
+		routes += len(host.Routes)
+	}
+	o.state.Routes = uint32(routes)
+}

@@ -1,0 +1,99 @@
+package served
+
+import (
+	"testing"
+	"time"
+)
+
+// pair is two hosts that have confirmed the cluster blue.
+type pair struct {
+	t    *testing.T
+	now  time.Time
+	a, b *Tracker
+}
+
+func newPair(t *testing.T) *pair {
+	p := &pair{t: t, now: time.Unix(0, 0)}
+	p.a, p.b = NewTracker(p.now, Memory{}), NewTracker(p.now, Memory{})
+	p.expect(reads("blue", 20), reads("blue", 20), "", "")
+	return p
+}
+
+func reads(cluster string, routes uint32) Observation {
+	return Observation{State: &State{Scope: 1, Cluster: cluster, Routes: routes, Sums: &Sums{routes}}}
+}
+
+// expect lets both hosts observe the same thing for 10 s, and then checks their faults.
+func (p *pair) expect(ofA, ofB Observation, wantA, wantB Fault) {
+	p.t.Helper()
+	p.a.SetMembers([]string{"b"}, 1)
+	p.b.SetMembers([]string{"a"}, 1)
+	for range 10 {
+		p.now = p.now.Add(time.Second)
+		ofA.Sources = []Source{{Bit: HomeBit, Listed: p.now}}
+		ofB.Sources = ofA.Sources
+		p.a.Observe(p.now, ofA)
+		p.b.Observe(p.now, ofB)
+		p.a.Hear(p.now, "b", p.b.Clock(p.now), p.b.Report())
+		p.b.Hear(p.now, "a", p.a.Clock(p.now), p.a.Report())
+	}
+	if a, b := p.a.Finding(p.now).Fault, p.b.Finding(p.now).Fault; a != wantA || b != wantB {
+		p.t.Fatalf("the faults are %q and %q, want %q and %q", a, b, wantA, wantB)
+	}
+}
+
+func TestClusterBecomesTheGroupsOnceAllReadIt(t *testing.T) {
+	p := newPair(t)
+	p.expect(reads("", 20), reads("blue", 20), "", "")
+	p.expect(reads("green", 20), reads("blue", 20), OtherCluster, "")
+	p.a = NewTracker(p.now, p.a.Memory())
+	p.a.SetMembers(nil, 1)
+	p.a.SkipCheck()
+	if p.a.Observe(p.now, reads("green", 20)); !p.a.Summary(p.now).Is(Unfit) {
+		t.Error("a host has confirmed its own cluster while its partner was down")
+	}
+	p.expect(reads("green", 20), reads("green", 20), "", "")
+	p.expect(reads("green", 20), reads("blue", 20), "", OtherCluster)
+}
+
+func TestChangeOfHomeConfirmsTheClusterOnce(t *testing.T) {
+	p := newPair(t)
+	changed, changing, mistaken := reads("green", 20), reads("blue", 20), reads("red", 20)
+	changed.State.Home = "next"
+	changing.ChangingHome = true
+	mistaken.State.Home = "next"
+	p.expect(changed, changing, "", "")
+	p.expect(changed, mistaken, "", OtherCluster)
+}
+
+func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
+	p := newPair(t)
+	p.expect(reads("green", 3), reads("blue", 20), OtherCluster, "")
+	if _, err := p.a.Accept(p.now); err == nil {
+		t.Error("a cluster with 3 of 20 routes was accepted")
+	}
+	p.expect(reads("green", 18), reads("blue", 20), OtherCluster, "")
+	if fault, err := p.a.Accept(p.now); fault != OtherCluster || err != nil {
+		t.Errorf("accept returns %q, %v", fault, err)
+	}
+	p.expect(reads("green", 18), reads("blue", 20), "", OtherCluster)
+}
+
+func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
+	holding := reads("blue", 20)
+	holding.Holding = true
+	newPair(t).expect(holding, reads("blue", 0), MissedChanges, "")
+
+	p := newPair(t)
+	p.b = NewTracker(p.now, Memory{})
+	p.expect(holding, reads("blue", 0), "", MissingRoutes)
+	p.expect(reads("blue", 0), reads("blue", 0), "", "")
+}
+
+func TestSourcesThatDifferForGoodMakeNoHostBehind(t *testing.T) {
+	p := newPair(t)
+	p.expect(reads("", 20), reads("", 21), "", "")
+	if v := Compare(&Host{State: p.a.Summary(p.now)}, &Host{State: p.b.Summary(p.now)}); v != Equal || p.a.StartListing(p.now) {
+		t.Errorf("the verdict is %d, or the host lists again", v)
+	}
+}

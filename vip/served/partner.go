@@ -1,0 +1,157 @@
+package served
+
+import (
+	"slices"
+	"time"
+)
+
+// maxMissed bounds the changes that are remembered for one bucket while a host cannot read its source.
+const maxMissed = 32
+
+// partner is the last Report of another host, and how it differs from this host's state. Both maps are by bucket.
+type partner struct {
+	Report
+	name        string
+	previous    *Sums // the sums of the Report before this one, until the two have been compared
+	differences map[int]difference
+	missed      map[int][]missedChange // the oldest first
+}
+
+// difference is a bucket in which two hosts have different sums.
+type difference struct {
+	ours, theirs uint32
+	since        time.Duration
+	// permanent is set if both hosts have listed their sources and still differ, for example because their folders of manifests do.
+	// Neither host is behind then.
+	permanent bool
+}
+
+// missedChange is a sum that a partner has reported, and that this host should get too.
+type missedChange struct {
+	sum   uint32
+	asOf  time.Duration // of the partner's state
+	heard time.Duration
+}
+
+func (t *Tracker) partner(name string) *partner {
+	for _, p := range t.partners {
+		if p.name == name {
+			return p
+		}
+	}
+	p := &partner{name: name, differences: map[int]difference{}, missed: map[int][]missedChange{}}
+	t.partners = append(t.partners, p)
+	return p
+}
+
+func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.members, p.name) }
+
+func (t *Tracker) canCompare(p *partner) bool {
+	own := &t.memory.State
+	return own.Sums != nil && p.State.Sums != nil && own.Scope == p.State.Scope && !p.Unfit
+}
+
+// compareWith updates the differences from a partner, and the changes that this host has missed.
+func (t *Tracker) compareWith(p *partner, clock time.Duration) {
+	ours, theirs := t.memory.State.Sums, p.State.Sums
+	defer func() { p.previous = theirs }()
+	if !t.canCompare(p) || *ours == *theirs {
+		clear(p.differences)
+		clear(p.missed)
+		return
+	}
+	for bucket := range p.differences {
+		if ours[bucket] == theirs[bucket] {
+			delete(p.differences, bucket)
+			delete(p.missed, bucket)
+		}
+	}
+	for bucket, sum := range ours {
+		if sum != theirs[bucket] {
+			t.compareBucket(p, bucket, clock)
+		}
+	}
+}
+
+func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
+	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
+	d := p.differences[bucket]
+	if d.ours != ours || d.theirs != theirs {
+		d = difference{ours: ours, theirs: theirs, since: clock, permanent: d.permanent}
+	}
+	d.permanent = d.permanent || min(t.listed, p.Listed) > d.since
+	p.differences[bucket] = d
+
+	missed := p.missed[bucket]
+	for i, change := range slices.Backward(missed) {
+		if change.sum == ours || change.asOf <= t.listed || t.history[bucketSum{bucket, theirs}] > change.heard {
+			missed = missed[i+1:] // this host has caught up with that change, and so with the earlier ones
+			break
+		}
+	}
+	isNoted := len(missed) > 0 && missed[len(missed)-1].sum == theirs
+	if !isNoted && len(missed) < maxMissed && t.listed <= d.since && t.isNews(p, bucket) {
+		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, heard: clock})
+	}
+	if len(missed) == 0 || d.permanent {
+		delete(p.missed, bucket)
+	} else {
+		p.missed[bucket] = missed
+	}
+}
+
+// isNews reports whether the partner's sum in a bucket comes after this host's.
+func (t *Tracker) isNews(p *partner, bucket int) bool {
+	theirs := p.State.Sums[bucket]
+	justChanged := p.previous != nil && p.previous[bucket] != theirs
+	hadUntil, had := t.history[bucketSum{bucket, theirs}]
+	switch {
+	case p.AsOf <= t.listed:
+		return false
+	case had:
+		// The partner is late, unless the state has gone back. That happens when etcd is restored, or a new object is deleted again.
+		return p.Listed > hadUntil || justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
+	}
+	return p.AsOf > t.memory.AsOf || p.Live && !p.Waiting && (justChanged || p.AsOf == t.memory.AsOf)
+}
+
+func (t *Tracker) waiting() bool {
+	return slices.ContainsFunc(t.partners, func(p *partner) bool { return len(p.missed) > 0 })
+}
+
+// completeUntil returns limit, or the time just before the first change that this host has missed. So a watch that delivers every
+// change 20 s late does not make the state look recent.
+func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
+	for _, p := range t.partners {
+		for _, missed := range p.missed {
+			limit = min(limit, missed[0].asOf-1)
+		}
+	}
+	return limit
+}
+
+// missedFor returns how long this host has been waiting for a change that a partner has.
+func (t *Tracker) missedFor(p *partner, clock time.Duration) (longest time.Duration) {
+	for _, missed := range p.missed {
+		longest = max(longest, clock-max(missed[0].heard, t.busyAt))
+	}
+	return longest
+}
+
+// inDoubt reports a lasting difference that only a new listing can explain. A partner that is known to be behind causes no listing.
+func (t *Tracker) inDoubt(clock time.Duration) bool {
+	for _, p := range t.partners {
+		if t.missedFor(p, clock) >= listAfter {
+			return true
+		}
+		if p.Waiting || p.AsOf < t.memory.AsOf {
+			continue
+		}
+		for _, d := range p.differences {
+			if !d.permanent && t.listed <= d.since && clock-max(d.since, t.busyAt) >= listAfter {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,337 @@
+package speaker
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/vip/grade"
+	"headgate/vip/served"
+)
+
+// The rules are numbered as in docs/operations/host-health.md.
+
+// servesWorseThan judges by the truth, not by what the hosts report. A change counts once the other host has had it for longer than lag.
+// Hosts of release 0.4 do not say what they serve, so no rule can cover them.
+func (e *edge) servesWorseThan(other *edge, lag time.Duration) bool {
+	switch {
+	case e.old || other.old:
+		return false
+	case e.wrong || other.wrong:
+		return !other.wrong
+	case other.has(grade.Network) && !e.has(grade.Network) && e.probesNodes():
+		return false // an old state is better than no pods
+	}
+	return e.version < other.version && e.s.now.Sub(other.appliedAt[e.version+1]) > lag
+}
+
+func (e *edge) has(fact grade.Fact) bool { return e.fitness.Assessment.Has(fact) }
+
+func (e *edge) probesNodes() bool { return !e.has(grade.DaemonLost) && !e.has(grade.Starting) }
+
+// checkMove checks rules 1, 4 and 5 whenever a host takes or leaves the VIP while another one serves it.
+func (e *edge) checkMove(t Transition) {
+	const usualLag = 2 * time.Second
+	s := e.s
+	s.moves++
+	s.note(e.name, t.To, t.Reason)
+	others := slices.DeleteFunc(s.serving(byGrade), func(other *edge) bool { return other == e })
+	for _, other := range others {
+		if t.To == Active && !other.machines[byGrade].draining && e.servesWorseThan(other, usualLag) {
+			s.fail("%s takes traffic from %s, which serves better", e.name, other.name)
+		}
+	}
+	asGood := func(other *edge) bool { return !other.servesWorseThan(e, usualLag) }
+	if t.To == Backup && !e.machines[byGrade].draining && !slices.ContainsFunc(others, asGood) {
+		s.fail("%s leaves the VIP to hosts that serve worse", e.name)
+	}
+}
+
+// checkRest checks the group after a quiet period: against the twin group that does nothing, and against every host (rules 3 to 6).
+func (s *site) checkRest() {
+	if n := len(s.serving(byGrade)); n == 0 || n > 1 && s.vip.Mode != ByAll {
+		s.fail("%d hosts serve", n)
+	}
+	for _, e := range s.serving(byGrade) {
+		beats := func(other *edge) bool {
+			hasOtherFault := other.has(grade.Files) && !e.has(grade.Files)
+			return e.servesWorseThan(other, 15*time.Second) && (e.wrong || !hasOtherFault)
+		}
+		if !slices.ContainsFunc(s.serving(twin), func(other *edge) bool { return !beats(other) }) {
+			s.fail("%s serves a worse state than the group would without moves by grade", e.name)
+		}
+		for _, other := range s.edges {
+			if !other.off && beats(other) {
+				s.fail("%s still serves, although %s would serve better", e.name, other.name)
+			}
+		}
+	}
+}
+
+type stateFault struct {
+	name string
+	do   func(e *edge)
+}
+
+func onAll(do func(e *edge)) func(*edge) {
+	return func(e *edge) {
+		for _, each := range e.s.edges {
+			do(each)
+		}
+	}
+}
+
+// afterReboot spares the last host that serves the right cluster. If all hosts are wrong, there is nothing to compare with.
+func afterReboot(do func(e *edge)) func(*edge) {
+	return func(e *edge) {
+		isRight := func(other *edge) bool { return other != e && !other.off && !other.old && !other.wrong }
+		if !e.old && slices.ContainsFunc(e.s.edges, isRight) {
+			e.die()
+			e.edgeFaults = edgeFaults{}
+			do(e)
+			e.boot()
+			e.s.run(1)
+		}
+	}
+}
+
+// die checks rule 6: a host that serves no worse than any other takes over at once. The last host stays alive.
+func (e *edge) die() {
+	s := e.s
+	if e.off || !slices.ContainsFunc(s.edges, func(other *edge) bool { return other != e && !other.off }) {
+		return
+	}
+	e.powerOff()
+	if s.run(1); len(s.serving(byGrade)) == 0 {
+		s.fail("no host has taken over from %s", e.name)
+	}
+}
+
+func (e *edge) repair() {
+	e.edgeFaults = edgeFaults{}
+	if e.off {
+		e.boot()
+	} else if !e.hasDaemon() || e.wrong {
+		e.startDaemon()
+	}
+}
+
+var stateFaults = []stateFault{
+	{"loses the source", func(e *edge) { e.noSource = true }},
+	{"the API server fails", onAll(func(e *edge) { e.noSource = true })},
+	{"the standby cluster fails", onAll(func(e *edge) { e.noStandby = true })},
+	{"/readyz is slow", func(e *edge) { e.slowReadyz = true }},
+	{"watches stall", func(e *edge) { e.stalledWatch = true }},
+	{"watches and lists stall", func(e *edge) { e.stalledWatch, e.stalledLists = true, true }},
+	{"watches are late", func(e *edge) { e.lateBy = 20 * time.Second }},
+	{"pushes fail", func(e *edge) { e.failingPush = true }},
+	{"lacks files", func(e *edge) { e.noFiles = true }},
+	{"the disk fills", func(e *edge) { e.fullDisk = true }},
+	{"loses the nodes", func(e *edge) { e.lostNodes = true }},
+	{"the nodes die", onAll(func(e *edge) { e.lostNodes = true })},
+	{"the daemon stops", func(e *edge) {
+		if e.hasDaemon() {
+			e.stopped = e.s.now
+		}
+	}},
+	{"dies", (*edge).die},
+	{"reboots", func(e *edge) {
+		if e.die(); e.off {
+			e.boot()
+		}
+	}},
+	{"boots with another cluster", afterReboot(func(e *edge) { e.otherCluster = true })},
+	{"boots with old shares", afterReboot(func(e *edge) { e.oldShares = true })},
+	{"is reinstalled without routes", afterReboot(func(e *edge) { e.empty, e.tracker = true, nil })},
+}
+
+// TestRandomStates causes two pairs of faults while the cluster changes. After each pair it waits, checks the group, and repairs it.
+func TestRandomStates(t *testing.T) {
+	first, n := seeds(t)
+	if os.Getenv("HEADGATE_TEST_SCHEDULES") == "" {
+		n *= 30
+	}
+	const maxFailures = 10
+	for seed, failures := first, 0; seed < first+n && failures < maxFailures; seed++ {
+		if !t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { runRandomStates(t, seed) }) {
+			failures++
+		}
+	}
+}
+
+func runRandomStates(t *testing.T, seed uint64) {
+	v := vip("192.0.2.10", by([]Mode{ByARP, ByAll}[seed%2]))
+	v.NoPreempt = seed/2%2 == 0
+	s := newSite(t, seed, 2+int(seed/4%2), v)
+	s.edges[s.rand.IntN(len(s.edges))].old = s.rand.IntN(5) == 0
+	s.start()
+	for range 2 {
+		s.causeFault()
+		s.causeFault()
+		s.run(17)
+		s.checkRest()
+		s.note("repair")
+		onAll((*edge).repair)(s.edges[0])
+		s.run(2)
+	}
+}
+
+func (s *site) causeFault() {
+	f, e := stateFaults[s.rand.IntN(len(stateFaults))], s.edges[s.rand.IntN(len(s.edges))]
+	s.note(e.name, f.name)
+	f.do(e)
+	changeRate := s.rand.IntN(4)
+	for range 1 + s.rand.IntN(8) {
+		if s.rand.IntN(3) < changeRate {
+			s.change()
+		}
+		s.run(1)
+	}
+}
+
+// inEachSite passes a pair whose first host has the higher priority.
+func inEachSite(t *testing.T, test func(s *site, first, second *edge)) {
+	inEachMode(t, func(t *testing.T, v VIP) {
+		s := newSite(t, 1, 2, v).start()
+		test(s, s.edges[0], s.edges[1])
+	})
+}
+
+func (s *site) expect(holds bool, what string) {
+	s.t.Helper()
+	if !holds {
+		s.fail("expected that %s", what)
+	}
+}
+
+func TestSlowAPIServerMovesNothing(t *testing.T) {
+	inEachMode(t, func(t *testing.T, v VIP) {
+		for seed, late := range []float64{0.1, 0.25, 0.5} {
+			s := newSite(t, uint64(seed), 4, v).start()
+			for poll := range 600 {
+				for _, e := range s.edges {
+					e.slowReadyz = s.rand.Float64() < late
+				}
+				if poll > 300 {
+					s.change()
+				}
+				s.run(3)
+			}
+			s.expect(s.moves == 0, "nothing moves in 30 minutes")
+		}
+	})
+}
+
+func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
+	inEachSite(t, func(s *site, first, second *edge) {
+		first.noStandby, second.noStandby = true, true
+		s.run(300)
+		first.noSource = true
+		s.run(119)
+		s.expect(s.moves == 0, "nothing moves yet")
+		s.run(3)
+		s.expect(!first.serves(), "the first host has handed over")
+		s.moves = 0
+		s.run(600)
+		s.expect(s.moves == 0, "nothing moves again")
+		s.expect(s.serving(twin)[0] == first, "nothing moves with vip.moveByGrade off")
+	})
+}
+
+func TestUsualLagAndSlowBuildsMoveNothing(t *testing.T) {
+	inEachSite(t, func(s *site, first, second *edge) {
+		first.lateBy = time.Second
+		for i := range 300 {
+			first.slowBuild = i%100 > 60
+			s.change()
+			s.run(1)
+		}
+		s.expect(s.moves == 0 && first.listings+second.listings == 0, "nothing moves, and no host lists again")
+	})
+}
+
+func TestNewListingCuresAStalledWatch(t *testing.T) {
+	inEachSite(t, func(s *site, first, second *edge) {
+		first.stalledWatch = true
+		s.change()
+		s.run(60)
+		s.expect(s.moves == 0 && first.version == 1 && first.listings == 1 && second.listings == 0, "one listing is enough")
+	})
+}
+
+func TestUniformlyLateWatchHandsOver(t *testing.T) {
+	inEachSite(t, func(s *site, first, second *edge) {
+		first.lateBy = 20 * time.Second
+		for range 1800 {
+			s.change()
+			s.run(1)
+			s.expect(!first.serves() || !first.servesWorseThan(second, 15*time.Second), "the late host does not serve")
+		}
+		s.expect(s.moves <= 2 && first.listings <= 8, "it hands over once, and rarely lists again")
+	})
+}
+
+func TestRestoredEtcdIsTheNewerState(t *testing.T) {
+	inEachSite(t, func(s *site, first, second *edge) {
+		s.change()
+		s.run(5)
+		first.noSource, second.noSource = true, true
+		s.run(5)
+		s.versions = append(s.versions, clusterVersion{s.versions[0].sums, s.now})
+		second.noSource = false
+		s.run(15)
+		s.expect(!first.serves(), "the host that has read the restored cluster serves alone")
+	})
+}
+
+func TestDrainOverridesAWrongCluster(t *testing.T) {
+	inEachSite(t, func(s *site, first, second *edge) {
+		afterReboot(func(e *edge) { e.otherCluster = true })(second)
+		s.run(10)
+		first.machines[byGrade].draining = true
+		s.run(30)
+		s.expect(second.serves() && !first.serves(), "the drained host is empty")
+	})
+}
+
+func TestRollingUpgradeMovesNothing(t *testing.T) {
+	inEachMode(t, func(t *testing.T, v VIP) {
+		s := newSite(t, 1, 3, v)
+		onAll(func(e *edge) { e.old = true })(s.edges[0])
+		for _, e := range s.start().edges {
+			e.old, e.tracker = false, nil
+			e.startDaemon()
+			s.change()
+			s.run(150)
+		}
+		s.expect(s.moves == 0, "nothing moves")
+	})
+}
+
+// This test uses the simulation with a network, so the summaries pass through the heartbeats.
+func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
+	for _, f := range faults() {
+		if f.name == "move" { // a command overrides the state
+			continue
+		}
+		w := gradedGroup(t, 2, vip("192.0.2.10"))
+		newer := w.owner()
+		becomeStale := func(h *simHost, version uint32) {
+			h.has(grade.Source)
+			h.command(func(m *machine) {
+				m.serves = served.Summary{Scope: 1, Digest: version, AsOf: time.Duration(version) * time.Hour}
+			})
+		}
+		becomeStale(w.other(newer), 1)
+		becomeStale(newer, 2)
+		w.run(time.Second)
+		f.do(w, newer, w.other(newer))
+		w.run(6 * time.Second)
+		w.repair()
+		becomeStale(w.other(newer), 1)
+		becomeStale(newer, 2)
+		w.until("the newer state serves after "+f.name, 20*time.Second, w.servedBy(newer))
+	}
+}
