@@ -49,8 +49,9 @@ func (s *status) conditions() health.List {
 		files += fmt.Sprintf(" and %d more", len(update.files)-shown)
 	}
 	if update.reason == reasonFailed {
-		const format = "the update of %s has failed, and the old nginx keeps serving; %s. The cause: %s"
-		return health.List{health.New(health.ProxyUpdateFailed, format, files, RestartWarning, update.detail)}
+		// The files come last, because `headgate status` shortens a long message, and the cause matters more.
+		const format = "an update has failed, and the old nginx keeps serving; %s. The cause: %s. Updated files: %s"
+		return health.List{health.New(health.ProxyUpdateFailed, format, RestartWarning, update.detail, files)}
 	}
 	return health.List{health.New(health.ProxyUpdatePending, "nginx still runs the old version of %s: %s", files, update.detail)}
 }

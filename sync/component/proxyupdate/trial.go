@@ -139,11 +139,17 @@ func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
 
 var errorLine = regexp.MustCompile(`\[(?:emerg|alert|crit|error)\] (?:\d+#\d+: )?(?:\*\d+ )?(.{1,600})`)
 
+// restyCoreAdvice matches the links, advice and file name that the Lua module prints before the reason why lua-resty-core does not load.
+// They are so long that `headgate status` would cut off the reason, such as "ngx_http_lua_module 0.10.30 required".
+var restyCoreAdvice = regexp.MustCompile(
+	` \(https://\S+\); ensure you are using an OpenResty release from \S+ \(reason: (?:\S+/base\.lua:\d+: )?`,
+)
+
 // firstError returns the first error in nginx's log, which is the cause of the later ones. If there is none, it returns fallback.
 func firstError(logPath string, fallback error) error {
 	log, _ := os.ReadFile(logPath) // without a log, the fallback is used
 	if match := errorLine.FindSubmatch(log); match != nil {
-		return errors.New(string(match[1]))
+		return errors.New(restyCoreAdvice.ReplaceAllString(string(match[1]), " ("))
 	}
 	return fallback
 }

@@ -63,7 +63,7 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 		_, err = u.Proxy.Upgrade(ctx)
 	}
 	if err != nil {
-		err = &RejectedError{Cause: err}
+		err = rejection(err, result.Overridden)
 		if ctx.Err() == nil {
 			err = errors.Join(err, failureFileOf(paths).write(failure{MasterPID: running.MasterPID, Error: err.Error()}))
 		}
@@ -79,6 +79,15 @@ type RejectedError struct{ Cause error }
 
 func (e *RejectedError) Error() string { return e.Cause.Error() }
 func (e *RejectedError) Unwrap() error { return e.Cause }
+
+// rejection describes a failed upgrade. If Force has overridden an objection of the trial, the message starts with that objection,
+// because the switch itself often reports only a timeout.
+func rejection(cause error, overridden string) *RejectedError {
+	if overridden != "" {
+		cause = fmt.Errorf("%s; the forced switch has failed too: %w", overridden, cause)
+	}
+	return &RejectedError{Cause: cause}
+}
 
 // tryNewProxy returns an error if the nginx on disk cannot serve, or would serve worse than the running one.
 func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, running luapush.State) error {
