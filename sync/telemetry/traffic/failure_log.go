@@ -43,7 +43,7 @@ func (l *failureLog) write(now time.Time, groups []failureGroup) {
 			l.byClass[group.class]++
 			l.log.Info("request failed",
 				"reason", string(group.Reason), "status", sample.Status, "route", strings.TrimSpace(route.Kind+" "+route.Object),
-				"service", route.Service, "endpoint", sample.Endpoint, "requestID", sample.RequestID,
+				"service", route.Service, "endpoint", sample.Endpoint, "requestId", sample.RequestID,
 				"method", sample.Method, "host", sample.Host, "path", sample.Path, "client", sample.Client)
 		}
 	}

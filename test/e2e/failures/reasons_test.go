@@ -288,7 +288,7 @@ func (c cause) checkReports(t *testing.T, s *site, collector *backend.Backend) {
 		awaitParts(t, func() string { return exportedSpans(t, collector) }, "headgate.failure.reason "+string(c.reason))
 	}
 	awaitParts(t, s.metrics(t), "headgate_proxy_failures_total{", route, `reason="`+string(c.reason)+`"`)
-	awaitParts(t, s.Log.String, "request failed", "reason="+string(c.reason), "host="+c.host(), route, "requestID=")
+	awaitParts(t, s.Log.String, "request failed", "reason="+string(c.reason), "host="+c.host(), route, "requestId=")
 	isThisFailure := func(f failure.Summary) bool { return f.Reason == c.reason && (c.unrouted || f.Object == route) }
 	if listed := s.Status(t).FailedRequests; !slices.ContainsFunc(listed, isThisFailure) {
 		t.Errorf("the status lacks the failure: %+v", listed)
