@@ -1,6 +1,7 @@
 package symptoms
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -30,8 +31,8 @@ type Observations interface {
 	WasUnrouted(host string) bool
 }
 
-// Events returns an Event for each route that keeps failing, and for each ignored Ingress that clients ask for. Application teams read
-// these, so the messages contain no text from clients, and nothing about another namespace.
+// Events returns an Event for each route that keeps failing, and for each ignored Ingress or route that clients ask for. Application
+// teams read these, so the messages contain no text from clients, and nothing about another namespace.
 func Events(seen Observations, built *compose.Result, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
 	failures := seen.Failures()
 	for _, s := range failures {
@@ -39,14 +40,13 @@ func Events(seen Observations, built *compose.Result, objects *snapshot.Snapshot
 			continue
 		}
 		if object := findObject(objects, s); object.UID != "" && !built.IsShadowed(object) {
-			cause := s.Explanation
+			diagnosis := s.Explanation + ". " + s.Advice
 			if len(events) < maxDetailedEvents {
-				cause = describeCause(s, seen, built.Model)
+				diagnosis = cmp.Or(whyNoEndpoints(s, objects), describeCause(s, seen, built.Model)+". "+s.Advice)
 			}
 			events = append(events, kubestatus.TrafficEvent{
 				Object: object, Reason: "RequestsFailing", Cause: string(s.Reason) + " " + s.Service, Minor: s.Class != failure.Fault,
-				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s. %s",
-					s.Failed, s.Requests, s.Reason, cause, s.Advice),
+				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s", s.Failed, s.Requests, s.Reason, diagnosis),
 			})
 		}
 	}
@@ -61,7 +61,7 @@ func Events(seen Observations, built *compose.Result, objects *snapshot.Snapshot
 			})
 		}
 	}
-	return events
+	return append(events, missingGatewayEvents(seen, objects)...)
 }
 
 func deservesEvent(s failure.Summary) bool {

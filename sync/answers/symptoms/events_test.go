@@ -4,10 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
 	"headgate/gateway/compose"
 	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 type fixedFailures []failure.Summary
@@ -61,5 +64,72 @@ func TestResponsesThatBreakOffMakeARouteFail(t *testing.T) {
 	list := FailingRoutes(nil, failed("response-aborted", "web", 9, 10), nil)
 	if len(list) != 1 || !strings.Contains(list[0].Message, "response-aborted") || list[0].Remedy != "headgate backends shop/web/80" {
 		t.Errorf("got %+v", list)
+	}
+}
+
+func inShop(name string) snapshot.Meta {
+	return snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: "1"}
+}
+
+func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
+	const general = "no ready pod that the gateway can use"
+	ports := []snapshot.EndpointPort{{Name: "http", Number: 8080}}
+	ready := []snapshot.Endpoint{{Ready: true}}
+	service := &snapshot.Service{
+		Meta: inShop("web"), HasSelector: true,
+		Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP", TargetName: "app"}},
+	}
+	for name, c := range map[string]struct {
+		backend string
+		ports   []snapshot.EndpointPort
+		pods    []snapshot.Endpoint
+		want    string
+	}{
+		"a wrong selector":   {"web", nil, nil, "the selector of Service shop/web matches no running pod"},
+		"a wrong port name":  {"web", nil, ready, `has a container port named "app"`},
+		"a failing probe":    {"web", ports, []snapshot.Endpoint{{Ready: false}}, "none of them is ready"},
+		"pods that are back": {"web", ports, ready, general},
+		"a deleted Service":  {"gone", nil, nil, general},
+		"another namespace":  {"private/web", nil, nil, general},
+	} {
+		objects := &snapshot.Snapshot{
+			Ingresses:      []*snapshot.Ingress{{Meta: inShop("web")}},
+			Services:       []*snapshot.Service{service},
+			EndpointSlices: sorted.Of(&snapshot.EndpointSlice{Meta: inShop("web-1"), Service: service.Key, Ports: c.ports, Endpoints: c.pods}),
+		}
+		events := Events(failed("no-endpoints", c.backend, 9, 9), &compose.Result{Model: &model.Model{}}, objects)
+		if len(events) != 1 || !strings.Contains(events[0].Message, c.want) {
+			t.Errorf("%s: got %+v, want %q", name, events, c.want)
+		}
+	}
+}
+
+// unroutedShop has seen requests for shop.test that matched no route.
+type unroutedShop struct{ fixedFailures }
+
+func (unroutedShop) WasUnrouted(host string) bool { return host == "shop.test" }
+
+func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
+	type parents = []gatewayv1.ParentReference
+	for name, c := range map[string]struct {
+		host      gatewayv1.Hostname
+		parents   parents
+		wantEvent bool
+	}{
+		"a typo":              {"shop.test", parents{{Name: "typo"}}, true},
+		"no requests":         {"quiet.test", parents{{Name: "typo"}}, false},
+		"no parents":          {"shop.test", nil, false},
+		"one existing parent": {"shop.test", parents{{Name: "typo"}, {Name: "edge"}}, false},
+		"another namespace":   {"shop.test", parents{{Name: "typo", Namespace: new(gatewayv1.Namespace("private"))}}, false},
+		"a route of a mesh":   {"shop.test", parents{{Name: "web", Kind: new(gatewayv1.Kind("Service"))}}, false},
+	} {
+		route := &snapshot.HTTPRoute{Meta: inShop("web")}
+		route.Spec.ParentRefs = c.parents
+		route.Spec.Hostnames = []gatewayv1.Hostname{c.host}
+		objects := &snapshot.Snapshot{Gateways: []*snapshot.Gateway{{Meta: inShop("edge")}}, HTTPRoutes: []*snapshot.HTTPRoute{route}}
+		events := Events(unroutedShop{failed("unknown-host", "", 1, 1)}, &compose.Result{Model: &model.Model{}}, objects)
+		if (len(events) > 0) != c.wantEvent || c.wantEvent && !strings.Contains(events[0].Message, "there is no Gateway shop/typo") {
+			t.Errorf("%s: got %+v", name, events)
+		}
 	}
 }

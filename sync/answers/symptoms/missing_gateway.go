@@ -1,0 +1,57 @@
+package symptoms
+
+import (
+	"fmt"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/status/kubestatus"
+)
+
+// missingGatewayEvents returns an Event for each route that clients ask for, but whose Gateways do not exist. No controller writes a
+// status for such a route, so its owner would otherwise see nothing after a typo in parentRefs.
+func missingGatewayEvents(seen Observations, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
+	if len(objects.Gateways) == 0 { // the host may lack the permission to read them
+		return nil
+	}
+	gateways := map[snapshot.Key]bool{}
+	for _, gateway := range objects.Gateways {
+		gateways[gateway.Key] = true
+	}
+	wasUnrouted := func(host gatewayv1.Hostname) bool { return seen.WasUnrouted(string(host)) }
+	check := func(kind string, route *snapshot.Meta, parents []gatewayv1.ParentReference, hosts []gatewayv1.Hostname) {
+		if route.UID == "" || !allParentsMissing(route.Namespace, parents, gateways) || !slices.ContainsFunc(hosts, wasUnrouted) {
+			return
+		}
+		cause := fmt.Sprintf("there is no Gateway %s/%s", route.Namespace, parents[0].Name)
+		events = append(events, kubestatus.TrafficEvent{
+			Object: problem.Object{Kind: kind, Namespace: route.Namespace, Name: route.Name, UID: route.UID},
+			Reason: "NotServed", Cause: cause, Minor: true,
+			Message: "Requests for this host name get 404 from headgate, because " + cause +
+				". Correct the name in spec.parentRefs, or add the Gateway's namespace there.",
+		})
+	}
+	for _, route := range objects.HTTPRoutes {
+		check("HTTPRoute", &route.Meta, route.Spec.ParentRefs, route.Spec.Hostnames)
+	}
+	for _, route := range objects.GRPCRoutes {
+		check("GRPCRoute", &route.Meta, route.Spec.ParentRefs, route.Spec.Hostnames)
+	}
+	return events
+}
+
+// allParentsMissing reports whether each parent is a missing Gateway in the route's own namespace. A parent in another namespace never
+// counts as missing: the host may not watch that namespace, and an Event must not reveal what exists there.
+func allParentsMissing(namespace string, parents []gatewayv1.ParentReference, gateways map[snapshot.Key]bool) bool {
+	for _, parent := range parents {
+		isGateway := (parent.Kind == nil || *parent.Kind == "Gateway") && (parent.Group == nil || *parent.Group == gatewayv1.GroupName)
+		isLocal := parent.Namespace == nil || string(*parent.Namespace) == namespace
+		if !isGateway || !isLocal || gateways[snapshot.Key{Namespace: namespace, Name: string(parent.Name)}] {
+			return false
+		}
+	}
+	return len(parents) > 0
+}

@@ -1,0 +1,66 @@
+package symptoms
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/failure"
+	"headgate/gateway/snapshot"
+)
+
+// whyNoEndpoints distinguishes the usual causes of the reason no-endpoints: a wrong selector, pods that are not ready, and a named
+// targetPort that no pod has. It returns the cause and the fix, or "" if none of them applies or the Service is in another namespace.
+func whyNoEndpoints(s failure.Summary, objects *snapshot.Snapshot) string {
+	if s.Reason != "no-endpoints" || strings.Contains(s.Service, "/") {
+		return ""
+	}
+	namespace, _, _ := strings.Cut(s.Object, "/")
+	kind, _ := snapshot.KindNamed("Service")
+	service, found := kind.Find(objects, snapshot.Key{Namespace: namespace, Name: s.Service}).(*snapshot.Service)
+	if !found || !service.HasSelector || service.Type == snapshot.ServiceExternalName {
+		return ""
+	}
+	index := slices.IndexFunc(service.Ports, func(p snapshot.ServicePort) bool {
+		return p.Protocol == "TCP" && (p.Name == s.Port || strconv.Itoa(int(p.Number)) == s.Port)
+	})
+	if index < 0 {
+		return ""
+	}
+	port := service.Ports[index]
+	switch pods := inspectPods(objects, service.Key, port.Name); {
+	case !pods.exist:
+		return fmt.Sprintf("the selector of Service %s matches no running pod. "+
+			"Compare it with the pods' labels, and check that the pods have started.", s.Backend())
+	case !pods.anyHasPort && port.TargetName != "":
+		return fmt.Sprintf("no pod of Service %s has a container port named %q. Correct targetPort, or give the container's port that name.",
+			s.Backend(), port.TargetName)
+	case !pods.anyReady:
+		return fmt.Sprintf("Service %s has pods, but none of them is ready. Check the pods' readiness probes and logs.", s.Backend())
+	}
+	return ""
+}
+
+// podFacts is what the EndpointSlices of a Service say about its pods.
+type podFacts struct {
+	exist      bool
+	anyHasPort bool
+	anyReady   bool
+}
+
+func inspectPods(objects *snapshot.Snapshot, service snapshot.Key, portName string) (pods podFacts) {
+	for slice := range objects.EndpointSlices.All() {
+		if slice.Service != service || len(slice.Endpoints) == 0 {
+			continue
+		}
+		pods.exist = true
+		if slices.ContainsFunc(slice.Ports, func(p snapshot.EndpointPort) bool { return p.Name == portName }) {
+			pods.anyHasPort = true
+		}
+		if slices.ContainsFunc(slice.Endpoints, func(e snapshot.Endpoint) bool { return e.Ready }) {
+			pods.anyReady = true
+		}
+	}
+	return pods
+}
