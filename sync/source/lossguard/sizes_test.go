@@ -1,0 +1,26 @@
+package lossguard
+
+import "testing"
+
+// The configured class is served without its IngressClass, so the guard must still protect the Ingresses of that class.
+func TestConfiguredClassCountsWithoutItsObject(t *testing.T) {
+	s := newScene(t, 40)
+	clear(s.classes)
+	s.pass()
+	for _, step := range []struct {
+		class  string
+		routes int
+	}{{"ours", 40}, {"another", 0}, {"ours", 40}} {
+		s.filter.SetLimits(Limits{Class: step.class})
+		s.pass()
+		if sizes, _ := s.filter.Passed(); sizes.Routes != step.routes {
+			t.Errorf("with the configured class %q, the guard counts %d routes, want %d", step.class, sizes.Routes, step.routes)
+		}
+	}
+
+	s.trouble()
+	clear(s.ingresses)
+	if served := len(s.pass().Ingresses); served != 40 || s.filter.Report().Held().Routes != 40 {
+		t.Errorf("after a suspicious loss, %d Ingresses are served and %s are held, want 40 routes", served, s.filter.Report().Held())
+	}
+}
