@@ -140,6 +140,11 @@ func (t *Tracker) Accept(now time.Time) (Fault, error) {
 			return "", fmt.Errorf("this host reads another cluster than %s, and has only %d routes instead of %d: "+
 				"correct its kubeconfig, or give all hosts the new kubeconfig and reload them", p.name, m.State.Routes, p.State.Routes)
 		}
+		if p.State.Home != "" && p.State.Home != m.State.Home {
+			return "", fmt.Errorf("the group has made %s its home, and accepting this host's cluster would undo that move: "+
+				"copy the key clusters and its kubeconfigs from %s, and run `headgate reload`; "+
+				"to move back on purpose, use `headgate clusters home`", p.State.Home, p.name)
+		}
 		fault = OtherCluster
 	}
 	switch {

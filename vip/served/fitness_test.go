@@ -97,3 +97,21 @@ func TestSourcesThatDifferForGoodMakeNoHostBehind(t *testing.T) {
 		t.Errorf("the verdict is %d, or the host lists again", v)
 	}
 }
+
+func TestAcceptDoesNotUndoAMissedChangeOfHome(t *testing.T) {
+	p := newPair(t)
+	moved := reads("green", 20)
+	moved.State.Home = "next"
+	p.expect(reads("blue", 20), moved, OtherCluster, "")
+	if _, err := p.a.Accept(p.now); err == nil {
+		t.Error("a host that missed the change of home has accepted the previous cluster")
+	}
+	p.expect(reads("blue", 20), moved, OtherCluster, "")
+
+	rebuilt := reads("rebuilt green", 20)
+	rebuilt.State.Home = "next"
+	p.expect(rebuilt, moved, OtherCluster, "")
+	if _, err := p.a.Accept(p.now); err != nil {
+		t.Errorf("a host that knows the new home cannot accept its replacement: %v", err)
+	}
+}
