@@ -38,6 +38,9 @@ type Layout struct {
 	Group string `json:"Group"`
 	// Daemon lets nginx detach itself. False: the supervisor keeps it in the foreground.
 	Daemon bool `json:"Daemon"`
+	// ExplicitRetries is true if the administrator has set upstreams.nextUpstream to its default, "error timeout". Gateway API routes
+	// then repeat a request after a read timeout, as Ingresses do.
+	ExplicitRetries bool `json:"ExplicitRetries,omitzero"`
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
 	OpenFiles int `json:"OpenFiles"`
 
@@ -172,6 +175,7 @@ type conf struct {
 	limited                           bool
 	caPaths                           string
 	inGroup                           bool
+	explicitRetries                   bool
 	http2Directive, noThreads         bool
 	listener                          *model.Listener // whose server is being written; nil for any other text
 }
@@ -179,6 +183,7 @@ type conf struct {
 // check turns the layout into values that can be written.
 func (l Layout) check(m *model.Model) (conf, error) {
 	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, http2Directive: l.HTTP2Directive, noThreads: l.NoThreads}
+	c.explicitRetries = l.ExplicitRetries
 	c.caPaths = l.CAPaths
 	var errs []error
 	set := func(field, value string, to *path) {

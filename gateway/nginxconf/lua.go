@@ -89,7 +89,7 @@ func (c conf) lua(w *writer, generation name) {
 			c.cacheSwitches(w)
 			c.limitedSwitches(w)
 			c.uploadSwitches(w)
-			if c.standard.RetryOn != 0 || c.standard.RetryNonIdempotent {
+			if c.explicitRetries || c.standard.RetryOn != 0 || c.standard.RetryNonIdempotent {
 				w.lines("custom_retries = true,")
 			}
 			c.authorityPaths(w)

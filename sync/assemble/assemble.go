@@ -147,6 +147,9 @@ func defaults(c config.Config) compose.Defaults {
 			Connect: time.Duration(u.ConnectTimeout), Send: time.Duration(u.SendTimeout), Read: time.Duration(u.ReadTimeout),
 		},
 		Retry: model.Retry{Tries: u.NextUpstreamTries, Total: time.Duration(u.NextUpstreamTimeout)},
+
+		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
+		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
 	}
 	if u.NextUpstreamTries == 0 {
 		d.Retry.Tries = annotations.UnlimitedTries

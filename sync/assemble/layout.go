@@ -43,6 +43,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		AccessLog: accessLog(c), AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
+		ExplicitRetries: c.IsExplicitDefault(config.NextUpstreamKey),
 	}
 }
 

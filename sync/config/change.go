@@ -18,6 +18,7 @@ func (c Config) Changes(next Config) []Key {
 	for _, k := range Keys() {
 		// Beside a ConfigMap it matters whether a default is written.
 		rewritten := c.Written != nil && next.Written != nil && k.Change == ByReload && contains(c.Written, k.Name) != contains(next.Written, k.Name)
+		rewritten = rewritten || c.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name)
 		if rewritten || !reflect.DeepEqual(field(&c, k.Name).Interface(), field(&next, k.Name).Interface()) {
 			changed = append(changed, k)
 		}
@@ -33,6 +34,7 @@ func (c Config) Reloaded(next Config) Config {
 			field(&c, k.Name).Set(field(&next, k.Name))
 		}
 	}
+	c.ExplicitDefaults = next.ExplicitDefaults
 	if next.Written != nil {
 		c.Written = next.Written
 	}

@@ -201,6 +201,9 @@ type Config struct {
 	// Written lists the keys that were set, even to their defaults. Load fills it only where a ConfigMap could set them, too.
 	Written []string `mapstructure:"-"`
 
+	// ExplicitDefaults lists the keys that were set to their default value, if that differs from leaving them out. See explicit.go.
+	ExplicitDefaults []string `mapstructure:"-"`
+
 	// OfClass has, by name, the configuration of each class with a ConfigMap of its own. Only its PerClass keys count. The package
 	// compat fills it.
 	OfClass map[string]*Config `mapstructure:"-" json:"-" yaml:"-"`

@@ -70,6 +70,11 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 	if len(c.SettingsConfigMaps()) > 0 {
 		c.Written = l.written()
 	}
+	for _, key := range keysWithExceptions() {
+		if l.given(key) {
+			c.NoteExplicit(key)
+		}
+	}
 	return c, nil
 }
 

@@ -5,7 +5,7 @@ local _M = {
     profiles = {}, -- a set
     streaming = {}, -- the set of those that pass bodies on as they come
     streamed_copies = {}, wide_copies = {}, -- sets of profiles: see route/uploads.lua
-    custom_retries = false, -- the administrator has changed upstreams.nextUpstream
+    custom_retries = false, -- the administrator has set upstreams.nextUpstream
     own_headers = {}, -- the set of those for which Lua must clear headers: see forwarding.lua
     plain_steps = nil, -- the one that is the default profile with the phases of filters
     authorities = {}, -- by host with a server of its own: see filter/clientcertificate/handler.lua

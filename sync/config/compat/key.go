@@ -69,6 +69,7 @@ func (k Key) set(c *config.Config, values map[string]string, chosen func(string)
 		}
 		if !chosen(setting) {
 			err = errors.Join(err, c.Set(setting, own...))
+			c.NoteExplicit(setting)
 		}
 	}
 	return err

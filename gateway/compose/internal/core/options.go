@@ -107,6 +107,10 @@ type Defaults struct {
 	Timeouts model.Timeouts `json:"Timeouts"`
 	// Retry.Tries is 3 where it is zero. Retry.NonIdempotent follows Settings.DefaultProfile.RetryNonIdempotent.
 	Retry model.Retry `json:"Retry"`
+	// ExplicitReadTimeout is true if the administrator has set Timeouts.Read to its default of 60 s. See model.Route.FixedTimeout.
+	ExplicitReadTimeout bool `json:"ExplicitReadTimeout,omitzero"`
+	// ExplicitBuffering is true if the administrator has asked for request buffering on all Ingresses. See model.Route.MustBuffer.
+	ExplicitBuffering bool `json:"ExplicitBuffering,omitzero"`
 }
 
 // complete fills in what is zero.

@@ -58,6 +58,9 @@ func (h *Builder) Route(c *ClaimedPath, match model.Match, inline []model.Inline
 	}
 	h.tune(r, c.Path.Settings)
 	r.FixedTimeout = c.Version.Derived && h.hasCustomReadTimeout()
+	if h.Options.Defaults.ExplicitBuffering && !c.Version.Derived && !r.Profile.Streams() {
+		r.MustBuffer = true
+	}
 	closed := cmp.Or(c.Entry.Closed, h.WhyUnmatchable(c.Path))
 	if r.Elsewhere() || answeredByPolicy(c.Path) {
 		r.Unavailable = closed

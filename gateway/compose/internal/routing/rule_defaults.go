@@ -35,10 +35,10 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	return &settings
 }
 
-// hasCustomReadTimeout reports whether the administrator has changed upstreams.readTimeout.
+// hasCustomReadTimeout reports whether the administrator has set upstreams.readTimeout.
 func (st *Stage) hasCustomReadTimeout() bool {
 	read := st.Options.Defaults.Timeouts.Read
-	return read != 0 && read != time.Minute
+	return st.Options.Defaults.ExplicitReadTimeout || read != 0 && read != time.Minute
 }
 
 // needsWholeBody reports whether a retry or a filter keeps a rule from passing uploads on as they come.

@@ -1,0 +1,85 @@
+package assemble_test
+
+import (
+	"bytes"
+	"os"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/config/compat"
+	"headgate/sync/nginx/defaultcert"
+)
+
+func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
+	type flags struct{ fixedTimeout, mustBuffer bool }
+	for settings, want := range map[string]map[model.HostName]flags{
+		"":                              {"route.test": {}, "ingress.test": {}},
+		"upstreams: {readTimeout: 60s}": {"route.test": {fixedTimeout: true}, "ingress.test": {}},
+
+		"ingressDefaults: {proxyRequestBuffering: true}": {"route.test": {}, "ingress.test": {mustBuffer: true}, "streamed.test": {}},
+	} {
+		a := newAdoption(t)
+		a.route("route", "{"+toWeb+"}")
+		a.ingress("ingress", "")
+		a.ingress("streamed", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`)
+		a.settings = settings
+		a.configure()
+		served := map[model.HostName]flags{}
+		for _, host := range a.Build().Model.Hosts {
+			for _, route := range host.Routes {
+				served[host.Name] = flags{route.FixedTimeout, route.MustBuffer}
+			}
+		}
+		for name := range want {
+			if got, found := served[name]; !found || got != want[name] {
+				t.Errorf("with %q, %s should have %+v; the hosts have %+v", settings, name, want[name], served)
+			}
+		}
+	}
+}
+
+func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
+	load := func(overrides ...config.Override) config.Config {
+		c, err := config.Load(os.DevNull, overrides, config.NoSource)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	retriesAfterTimeout := func(c config.Config) bool {
+		machine := assemble.Machine{LuaDir: "/lua", LuaBuild: "abc", Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"}}
+		m := &model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}
+		rendered, err := nginxconf.Render(m, assemble.Layout(c, assemble.PathsOf(c), machine))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return bytes.Contains(rendered.Text, []byte("custom_retries = true"))
+	}
+	unset := load()
+	explicit := load(config.Override{Key: config.NextUpstreamKey, Value: "error timeout"})
+	if changed := unset.Changes(explicit); len(changed) != 1 || changed[0].Name != config.NextUpstreamKey {
+		t.Errorf("a reload reports these changes: %v", changed)
+	}
+	if !retriesAfterTimeout(unset.Reloaded(explicit)) {
+		t.Error("adding the key has no effect")
+	}
+	if retriesAfterTimeout(explicit.Reloaded(unset)) {
+		t.Error("removing the key has no effect")
+	}
+}
+
+func TestConfigMapSetsAnExplicitDefault(t *testing.T) {
+	settings := &snapshot.ConfigMap{Data: map[string]string{"proxy-read-timeout": "60"}}
+	settings.Namespace = "edge"
+	settings.Name = "settings"
+	file := config.Default()
+	file.Compat.IngressNginx.ConfigMap = "edge/settings"
+	applied := compat.Apply(file, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, compat.Kept{}, nil)
+	if !assemble.Build(applied.Config).Defaults.ExplicitReadTimeout {
+		t.Error("the read timeout of the ConfigMap counts as unset")
+	}
+}
