@@ -14,6 +14,7 @@ local bit = require "bit"
 local ffi = require "ffi"
 local eligible = require "headgate.upstream.algorithm.eligible"
 local ketama = require "headgate.upstream.ketama"
+local resumable = require "headgate.upstream.affinity.resumable"
 
 local band, bxor, rshift, tobit = bit.band, bit.bxor, bit.rshift, bit.tobit
 local byte, floor, max, min = string.byte, math.floor, math.max, math.min
@@ -170,11 +171,12 @@ end
 -- @tparam table|nil previous the one that this replaces: equal peers are not built again
 -- @tparam function hash function(string) number of 32 bits
 -- @tparam boolean|nil as_ketama true for the ring of ingress-nginx; hash must be CRC-32
+-- @tparam boolean|nil sticky true if a peer that only pauses keeps its keys
 -- @treturn table with owner(key), winner(key, ctx)
-function _M.new(peers, previous, hash, as_ketama)
+function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
         peers = peers, hash = hash, weights = {}, seeds = {}, chosen = {}, round = 0,
-        ketama = as_ketama or false, pods = {},
+        ketama = as_ketama or false, pods = {}, sticky = sticky or false,
     }, mt)
     for i = 1, #peers do
         self.weights[i], self.chosen[i] = peers[i].weight, 0
@@ -237,7 +239,8 @@ end
 --- May a peer win a key? One in slow start wins its share of the keys that will be its own.
 local function admitted(self, number, h, ctx, all)
     local peer = self.peers[number]
-    if self.chosen[number] == self.round or not eligible(peer, ctx) then
+    local available = eligible(peer, ctx) or self.sticky and resumable(peer, ctx.tried)
+    if self.chosen[number] == self.round or not available then
         return false
     end
     local share = peer.share

@@ -1,6 +1,7 @@
 local bit = require "bit"
 local chash = require "headgate.upstream.chash"
 local crowd = require "spec.support.crowd"
+local ejections = require "headgate.upstream.ejections"
 local ffi = require "ffi"
 local work = require "spec.support.work"
 local new_balancer = require("headgate.upstream.algorithm.chash").new
@@ -280,6 +281,20 @@ describe("chash", function()
         for _, p in ipairs(b.peers) do
             assert.is_true(math.abs(count[p.address] / 1000 - 1) < 0.15)
         end
+    end)
+
+    it("keeps a key on a peer that pauses, until that peer hangs or fails", function()
+        local b = new_balancer(crowd.pods(5), nil, crowd.options())
+        local owner = b:pick({ key = "a" })
+        owner.blocked = true
+        owner.silence = ejections.PAUSED
+        assert.equal(owner, b:pick({ key = "a" }))
+        assert.not_equal(owner, b:pick({ key = "a", tried = { [owner.address] = true } }))
+        for _ = 1, 50 do
+            assert.not_equal(owner, b:pick({}))
+        end
+        owner.silence = ejections.HUNG
+        assert.not_equal(owner, b:pick({ key = "a" }))
     end)
 
     it("draws from a key's group of peers", function()

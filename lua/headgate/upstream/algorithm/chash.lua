@@ -9,11 +9,15 @@ local _M = {}
 local mt = { __index = _M }
 
 function _M.new(peers, previous, options)
+    local subset = options.subset and min(options.subset, #peers) or 1
+    -- A key such as the client IP often stands for a session, so it waits for a peer that pauses.
+    -- With a subset, the key is not bound to one peer, and has no reason to wait.
+    local sticky = subset == 1
     return setmetatable({
         peers = peers, random = options.random,
-        ring = chash.new(peers, previous and previous.ring, options.hash, options.ketama),
+        ring = chash.new(peers, previous and previous.ring, options.hash, options.ketama, sticky),
         draws = weighted_random.new(peers, nil, options),
-        subset = options.subset and min(options.subset, #peers) or 1,
+        subset = subset,
     }, mt)
 end
 
