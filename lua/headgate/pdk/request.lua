@@ -166,7 +166,8 @@ local function add_changes(request, o)
 
     function request:reserve_body(length)
         local route = self.route
-        return not o.bodies or o.bodies:enter(self.host.name, length, route.maxBody, route.profile)
+        return not o.bodies
+            or o.bodies:enter(self.host.name, length, route.maxBody, route.profile, route)
     end
 
     function request:count_as(target)

@@ -157,7 +157,7 @@ function _M.new(context, o)
             if streamed and uploads and not uploads.admit_streamed(route, length) then
                 return answer(503, "overloaded", OVERLOAD_RETRY, r)
             elseif not streamed and bodies
-                and not bodies:enter(host.name, length, route.maxBody, route.profile) then
+                and not bodies:enter(host.name, length, route.maxBody, route.profile, route) then
                 return answer(507, "no-body-space", BODIES_RETRY, r)
             end
         end

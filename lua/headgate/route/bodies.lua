@@ -5,6 +5,7 @@
 -- Buffered responses count towards the same space. They are never rejected: a response that gets
 -- little or no space is read from the backend only as fast as the client takes it.
 local ffi = require "ffi"
+local namespace_of = require "headgate.route.backend_namespace"
 
 local ceil, floor, min = math.ceil, math.floor, math.min
 
@@ -34,8 +35,11 @@ local UNKNOWN = KIB * KIB
 -- less, so that they leave room for those that cannot.
 local HOST_SHARE = 4 / 5
 local STREAMABLE_SHARE = 1 / 2
+-- The share of all hosts of a namespace together. Without it, four hosts could take 99.8 %.
+local NAMESPACE_SHARE = 9 / 10
 local FREE_SHARE = 20
 local ALL, RESPONSES = "bodies", "responses"
+local OF_NAMESPACE = "uploads/"
 -- A response of unknown length gets this part of the available space. Most need far less.
 local UNKNOWN_RESPONSE_SHARE = 1 / 32
 -- Keys in the dict meta, for the status.
@@ -64,7 +68,7 @@ function _M.new(o)
         most = o.most, space = o.space / KIB, counters = o.counters, free = o.free, place = o.place,
         ends = o.ends, watch = o.watch, meta = o.meta,
         -- By place, of the requests in flight: KiB, and the counters that count them.
-        sizes = {}, all = {}, hosts = {}, count = 0, outgrown = {},
+        sizes = {}, all = {}, hosts = {}, namespaces = {}, count = 0, outgrown = {},
         -- By place, the reservations of responses. count includes them.
         responses = {},
         -- KiB of this worker, by counter.
@@ -100,7 +104,7 @@ local function note_user(self, key, counter)
     end
 end
 
---- Does a host use more than a share of the space that the other hosts leave free?
+--- Does a host or a namespace use more than a share of the space that the others leave free?
 local function exceeds(self, all, own, share)
     self.counters:fence()
     local used = sum(self, own)
@@ -118,11 +122,15 @@ local function grow(self, place, bytes, complete)
     local fits = complete or self.free() > 0
     if before then
         local all, own = self.all[place], self.hosts[place]
+        local namespace = self.namespaces[place]
         add(self, all, n - before)
+        add(self, namespace, n - before)
         add(self, own, n - before)
         fits = complete or fits and not exceeds(self, all, own, HOST_SHARE)
+            and not exceeds(self, all, namespace, NAMESPACE_SHARE)
         if not fits then -- its file is freed at once, so it must not count against others
             add(self, all, -n)
+            add(self, namespace, -n)
             add(self, own, -n)
         end
         self.sizes[place], self.outgrown[place] = fits and n or 0, not fits or nil
@@ -171,8 +179,8 @@ local function release_file(self, place)
     end
 end
 
---- @treturn boolean false if the body would take its host beyond the share
-local function reserve_space(self, host, length, share)
+--- @treturn boolean false if the body would take its host or its namespace beyond the share
+local function reserve_space(self, host, length, share, route)
     local place = self.place()
     if self.sizes[place] then
         return true
@@ -185,14 +193,18 @@ local function reserve_space(self, host, length, share)
         return n <= self.space * share
     end
     local all, own = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
+    local namespace = route and self.counters:find(OF_NAMESPACE .. namespace_of(route))
     add(self, all, n)
+    add(self, namespace, n)
     add(self, own, n)
-    if exceeds(self, all, own, share) then
+    if exceeds(self, all, own, share) or exceeds(self, all, namespace, NAMESPACE_SHARE) then
         add(self, all, -n)
+        add(self, namespace, -n)
         add(self, own, -n)
         return false
     end
     self.sizes[place], self.all[place], self.hosts[place] = n, all, own
+    self.namespaces[place] = namespace
     self.count = self.count + 1
     note_user(self, ALL .. "/" .. host, own)
     return true
@@ -208,8 +220,9 @@ end
 -- @tparam number length of the body; -1 when it is not known
 -- @tparam number|nil most that the path allows
 -- @tparam string|nil profile of the path; nil is the default one, whose limit is self.most
+-- @tparam table|nil route the body counts towards the namespace of its backend
 -- @treturn boolean false if there is no space
-function _M:enter(host, length, most, profile)
+function _M:enter(host, length, most, profile, route)
     most = size_limit(self, most, profile)
     if most and length > most then
         return true -- nginx answers 413, and reads nothing of it
@@ -223,15 +236,15 @@ function _M:enter(host, length, most, profile)
     if length > IN_MEMORY and not reserve_file(self, host) then
         return false
     end
-    return length <= _M.SMALL or reserve_space(self, host, length, HOST_SHARE)
+    return length <= _M.SMALL or reserve_space(self, host, length, HOST_SHARE, route)
 end
 
 --- Reserve space for a body of known length that could be streamed instead. enter() must follow
 -- if it fits, and has the same parameters.
 -- @treturn boolean false if the body should be streamed
-function _M:fits(host, length, most, profile)
+function _M:fits(host, length, most, profile, route)
     local too_large = length > (size_limit(self, most, profile) or length) -- it will get 413
-    return too_large or reserve_space(self, host, length, STREAMABLE_SHARE)
+    return too_large or reserve_space(self, host, length, STREAMABLE_SHARE, route)
 end
 
 local function release_response(self, place)
@@ -311,6 +324,8 @@ function _M:leave()
     if n then
         add(self, self.all[place], -n)
         add(self, self.hosts[place], -n)
+        add(self, self.namespaces[place], -n)
+        self.namespaces[place] = nil
         self.sizes[place], self.all[place], self.hosts[place] = nil, nil, nil
         self.outgrown[place] = nil
         self.count = self.count - 1

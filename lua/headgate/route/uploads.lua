@@ -5,6 +5,7 @@
 --   "_wide"      also has an HTTP/2 window of 1 MiB. With nginx's usual 64 KiB, a client that is
 --                100 ms away can upload only 5 Mbit/s.
 local SMALL = require("headgate.route.bodies").SMALL
+local namespace_of = require "headgate.route.backend_namespace"
 local upload_memory = require "headgate.route.upload_memory"
 
 local _M = {}
@@ -19,11 +20,6 @@ local HTTP3_BUDGET = 512 * MIB
 
 --- The names of the copies of "location /" begin with this.
 _M.DEFAULT_PROFILE = "headgate"
-
-local function namespace_of(route)
-    local upstream = route.backend or route.backends and route.backends[1] or ""
-    return upstream:match("^[^/]*")
-end
 
 local function window_for(length)
     return length > 0 and length < WINDOW and length or WINDOW
@@ -62,7 +58,7 @@ function _M.new(o)
             return gets_wide_window(route, profile, length) and "_wide" or nil
         end
         if length <= SMALL or route.mustBuffer or not config.streamed_copies[profile]
-            or bodies:fits(host.name, length, route.maxBody, route.profile) then
+            or bodies:fits(host.name, length, route.maxBody, route.profile, route) then
             return nil
         end
         return gets_wide_window(route, profile, length) and "_wide" or "_streamed"

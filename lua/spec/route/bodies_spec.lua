@@ -106,6 +106,28 @@ describe("bodies", function()
         assert.is_true(enter("b", 10))
     end)
 
+    it("leaves room to other namespaces, however many hosts a namespace has", function()
+        --- Begin uploads of 1 MiB to ten hosts of a namespace, and count those that fit.
+        local function fill(namespace)
+            local route = { backend = namespace .. "/web/80" }
+            local admitted = 0
+            for i = 1, 200 do
+                place = place + 1
+                if own:enter(namespace .. i % 10, MIB, nil, nil, route) then
+                    admitted = admitted + 1
+                end
+            end
+            return admitted
+        end
+        assert.equal(90, fill("a"))
+        assert.equal(9, fill("b"))
+        for request = 1, place do
+            place = request
+            own:leave()
+        end
+        assert.equal(90, fill("a"))
+    end)
+
     it("sets little aside for a body of unknown length", function()
         assert.is_true(enter("a", -1))
         assert.equal(MIB, own:usage().used)
