@@ -128,7 +128,7 @@ The term of a VIP rises with each new owner. Faults are printed first.
 
 Exit codes:
   0  no faults
-  1  degraded; the reason is printed
+  1  this host or another member needs attention; the reason is printed
   2  the VIP process does not respond, or this user has no access to it
   3  invalid usage or configuration`,
 		Example: `  headgate vip status

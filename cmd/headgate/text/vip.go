@@ -70,7 +70,7 @@ func (p *vipPage) summary(s vipclient.Status) {
 	if len(s.Degraded) == 0 {
 		p.line("vip", "ok")
 	} else {
-		p.line("vip", "DEGRADED")
+		p.line("vip", "%s", stateWord(s.AllConditions().State()))
 		for _, why := range s.Degraded {
 			p.line("", "- %s", why)
 		}

@@ -81,7 +81,10 @@ func metricList() []metric {
 			single(func(s vipclient.Status) float64 { return truth(s.Lowered != "") })},
 		{"headgate_vip_grade", "1 for the health grade of this host, even while its daemon is down.", gauge, []string{"grade"}, ownGrade},
 		{"headgate_vip_peer_grade", "1 for the health grade of the other host.", gauge, []string{"peer", "grade"}, peerGrades},
-		{"headgate_vip_degraded", "1 while `headgate vip status` says degraded.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(len(s.Degraded) > 0) })},
+		{
+			"headgate_vip_degraded", "1 while `headgate vip status` exits with 1.",
+			gauge, nil, single(func(s vipclient.Status) float64 { return truth(len(s.Degraded) > 0) }),
+		},
 		{"headgate_vip_stalls_total", "How often the process did not run for longer than the kernel keeps an address.", counter, nil, single(func(s vipclient.Status) float64 { return float64(s.Stalls) })},
 		{"headgate_vip_peer_alive", "1 while the other host is heard.", gauge, peer, func(s vipclient.Status, set func(float64, ...string)) {
 			for _, p := range s.Members {

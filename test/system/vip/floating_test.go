@@ -96,9 +96,10 @@ func floatingIP(t *testing.T, proxy *viplab.Proxy) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	const failure = "exit status 22: the API responded with 503"
+	state := map[string]string{a.Name: "NEEDS ATTENTION", b.Name: "DEGRADED"} // the fault is that of the new owner
 	for _, h := range e.Hosts {
 		awaitHook(t, h, floating.Failing)
-		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(out, "DEGRADED") || !strings.Contains(out, failure) {
+		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(out, state[h.Name]) || !strings.Contains(out, failure) {
 			t.Errorf("vip status on %s:\n%s", h.Name, out)
 		}
 	}
