@@ -40,7 +40,7 @@ type policySample struct {
 }
 
 const settings03 = `
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, binary: DIR/nginx, includeDir: DIR}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, includeDir: DIR}
 pluginDir: DIR/plugins
 geoipDatabase: DIR/countries.mmdb
 acme: {email: ops@example.com, ca: "https://127.0.0.1:14000/dir"}
@@ -67,6 +67,7 @@ func (s policySample) newHost(t *testing.T) host {
 	product.Must(t, os.WriteFile(dir+"/nginx", []byte(wrapper+"exec "+product.Proxy()+` "$@"`), 0o755))
 
 	h := newHostWithVIP(t, s.dir, strings.ReplaceAll(settings03, "DIR", dir))
+	h.Env = append(h.Env, "HEADGATE_PROXY_BINARY="+dir+"/nginx") // HEADGATE_TEST_PROXY would override a key in the file
 	_, err := h.network.Shell("chmod -R a+rwX " + h.stored("bodies/*")) // git keeps no owner, and the workers may be another user
 	product.Must(t, err)
 	return h
