@@ -67,7 +67,8 @@ func (s policySample) newHost(t *testing.T) host {
 	product.Must(t, os.WriteFile(dir+"/nginx", []byte(wrapper+"exec "+product.Proxy()+` "$@"`), 0o755))
 
 	h := newHostWithVIP(t, s.dir, strings.ReplaceAll(settings03, "DIR", dir))
-	h.Env = append(h.Env, "HEADGATE_PROXY_BINARY="+dir+"/nginx") // HEADGATE_TEST_PROXY would override a key in the file
+	// A key in the file would not do, because HEADGATE_TEST_PROXY overrides it.
+	h.Env = append(h.Env, "HEADGATE_PROXY_BINARY="+dir+"/nginx")
 	_, err := h.network.Shell("chmod -R a+rwX " + h.stored("bodies/*")) // git keeps no owner, and the workers may be another user
 	product.Must(t, err)
 	return h
