@@ -60,7 +60,7 @@ func dpWriteIdentities(t *testing.T, conf, dir string) {
 
 // dpAdapt moves a golden's folders below dir and gives it this machine's modules and Lua paths. It
 // takes out what this machine cannot check: a user that it does not have, and the http2 directive
-// and the listeners of QUIC where nginx is too old for them.
+// and the directives of HTTP/3 where nginx is too old for them.
 func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
 	t.Helper()
 	conf := regexp.MustCompile(`(?m)^load_module .*\n`).ReplaceAllString(text, "")
@@ -79,7 +79,7 @@ func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
 		conf = strings.ReplaceAll(conf, "    http2 on;\n", "")
 	}
 	if !l.HTTP3 {
-		conf = regexp.MustCompile(`(?m)^ *listen .* quic reuseport;\n`).ReplaceAllString(conf, "")
+		conf = regexp.MustCompile(`(?m)^ *(listen .* quic reuseport|http3_.*);\n`).ReplaceAllString(conf, "")
 	}
 	conf = regexp.MustCompile(`lua_package_path .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_path \"%s/?.lua;%s\";", l.LuaDir, l.LuaPath))
 	conf = regexp.MustCompile(`lua_package_cpath .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_cpath %q;", l.LuaCPath))
