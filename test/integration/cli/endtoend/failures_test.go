@@ -21,8 +21,8 @@ metadata: {name: edge-status, namespace: headgate-system}
 spec: {holderIdentity: another-host, leaseDurationSeconds: 3600}
 `
 
+// This test is not parallel, because TestFromARealClusterToAServedRequest runs pods too.
 func TestAHostWithoutTheLeaseReportsItsFailingRoutes(t *testing.T) {
-	t.Parallel()
 	cluster := apiserver.Start(t, apiserver.WithPods())
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	cluster.Apply(t, foreignLease)
