@@ -7,7 +7,8 @@ import "strings"
 func proxyTier() tier {
 	jobs := []job{
 		{pkg: "test/integration/proxies"},
-		{pkg: "test/e2e/failures"},
+		// The ModSecurity module fits only the machine's own nginx, on which `make test` runs that case.
+		{pkg: "test/e2e/failures", skip: "TestReasonsOfTheGateway/firewall-denied"},
 		{pkg: "test/integration/applications"},
 		{pkg: "test/integration/balancing", skip: "AfterEightReloads"},
 		{pkg: "test/system/overload", skip: "KeepsItsVIP|SpreadOverWorkers"},
