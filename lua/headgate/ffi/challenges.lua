@@ -5,6 +5,8 @@
 -- each line. Without the pointer, which only nginx's "satisfy any" reads, the module treats the
 -- header like any other.
 local ffi = require "ffi"
+
+local new_array = require "headgate.ffi.array"
 require "headgate.ffi.unbuffered" -- declares headgate_header_line
 
 local _M = {}
@@ -34,8 +36,8 @@ function _M.check(request)
     elseif not request then
         return false
     end
-    local dummy = ffi.new("void *[?]", REQUEST_WORDS)
-    local lines = ffi.new("headgate_header_line[?]", REQUEST_WORDS)
+    local dummy = new_array("void *[?]", REQUEST_WORDS)
+    local lines = new_array("headgate_header_line[?]", REQUEST_WORDS)
     for word = 0, REQUEST_WORDS - 1 do
         dummy[word] = lines + word
     end

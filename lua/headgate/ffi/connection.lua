@@ -10,6 +10,7 @@ local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
 local fits = require("headgate.ffi.layout").fits
 local handshake = require "headgate.ffi.handshake"
 local native = require "headgate.ffi.native"
+local new_array = require "headgate.ffi.array"
 
 local C, ffi_string = ffi.C, ffi.string
 
@@ -53,7 +54,7 @@ local ADDRESS_BYTES = 64
 -- nginx's own contexts are hashes of 20 bytes.
 local CONTEXT_BYTES = 32
 
-local text, length = ffi.new("char[?]", ADDRESS_BYTES), ffi.new("unsigned int[1]")
+local text, length = new_array("char[?]", ADDRESS_BYTES), ffi.new("unsigned int[1]")
 
 local function current()
     return ffi.cast("headgate_request *", get_request()).connection

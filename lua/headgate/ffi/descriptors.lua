@@ -2,6 +2,8 @@
 local bit = require "bit"
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local C = ffi.C
 
 local _M = {}
@@ -51,7 +53,7 @@ function _M.count(yield)
     if size == 0 then
         return nil
     end
-    local probes = ffi.new("headgate_fd_probe[?]", PROBES_PER_POLL)
+    local probes = new_array("headgate_fd_probe[?]", PROBES_PER_POLL)
     local open = 0
     for first = 0, size - 1, PROBES_PER_POLL do
         if yield and first > 0 then

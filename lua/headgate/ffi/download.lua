@@ -2,6 +2,8 @@
 -- limit for what it writes into the response cache. The group "upstream" must fit (layout.lua).
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
+
+local new_array = require "headgate.ffi.array"
 require "headgate.ffi.layout" -- for the declarations of structures.lua
 
 local C = ffi.C
@@ -18,7 +20,7 @@ int headgate_reconnect(int fd, const void *address, uint32_t length) __asm__("co
 local REQUEST = ffi.typeof("headgate_request *")
 -- Of Linux; tcpi_bytes_received is a word of struct tcp_info.
 local IPPROTO_TCP, TCP_INFO, BYTES_RECEIVED = 6, 11, 16
-local info, length = ffi.new("uint64_t[?]", BYTES_RECEIVED + 1), ffi.new("uint32_t[1]")
+local info, length = new_array("uint64_t[?]", BYTES_RECEIVED + 1), ffi.new("uint32_t[1]")
 local NO_ADDRESS = ffi.new("char[16]")
 
 local function received(peer)

@@ -4,6 +4,7 @@
 -- next write, as it does on a full disk.
 local ffi = require "ffi"
 local fits = require("headgate.ffi.layout").fits
+local new_array = require "headgate.ffi.array"
 local variable = require "headgate.ffi.variable"
 
 local C = ffi.C
@@ -24,7 +25,7 @@ local WRITE_ONLY, PATH_MAX = 1, 4096
 
 --- Find the descriptor of a temporary file. Its name is a number that nginx uses once.
 local function descriptor(path)
-    local ending, link = path:match("/%d+$") .. " (deleted)", ffi.new("char[?]", PATH_MAX)
+    local ending, link = path:match("/%d+$") .. " (deleted)", new_array("char[?]", PATH_MAX)
     for fd = 0, C.headgate_most_files() - 1 do
         local n = C.headgate_readlink("/proc/self/fd/" .. fd, link, PATH_MAX)
         if n > 0 and ffi.string(link, n):sub(-#ending) == ending then

@@ -3,6 +3,7 @@
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local layout = require "headgate.ffi.layout"
+local new_array = require "headgate.ffi.array"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C = ffi.C
@@ -125,7 +126,7 @@ local function accept(old, fd)
     return c
 end
 
-local early_output = ffi.new("char[?]", EARLY_OUTPUT_BYTES)
+local early_output = new_array("char[?]", EARLY_OUTPUT_BYTES)
 
 --- Send the client what nginx has written into the socket pair so far.
 -- @treturn boolean false if nginx has closed its end, or if the client's socket has failed

@@ -2,6 +2,8 @@
 -- that LuaJIT compiles (see variable.lua).
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local cast, floor, WORDS = ffi.cast, math.floor, ffi.typeof("const int *")
 local BYTES = ffi.typeof("unsigned char *") -- a span cannot hold a pointer to const
 
@@ -18,7 +20,7 @@ pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 function _M.new(o)
     local get_request, C = o.get_request, o.nginx
     local room, truncated = 64, ffi.new("int[1]")
-    local headers = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", room)
+    local headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", room)
     local words = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
 
     local function list(raw)
@@ -26,7 +28,7 @@ function _M.new(o)
         local n = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated)
         if n > room then
             room = 2 * n
-            headers = ffi.new("ngx_http_lua_ffi_table_elt_t[?]", room)
+            headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", room)
         end
         raw = raw and 1 or 0
         if n <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, n, raw) ~= 0 then

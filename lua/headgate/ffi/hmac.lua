@@ -3,6 +3,8 @@
 local bit = require "bit"
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local _M = {}
 
 pcall(ffi.cdef, "int SHA1_Init(void *state);")
@@ -16,7 +18,7 @@ local PROBE = ("probe"):rep(30)
 
 --- The state of SHA-1 after the padded key.
 local function keyed(crypto, key, pad)
-    local state, block = STATE(), ffi.new("uint8_t[?]", BLOCK)
+    local state, block = STATE(), new_array("uint8_t[?]", BLOCK)
     for i = 1, BLOCK do
         block[i - 1] = bit.bxor(key:byte(i) or 0, pad)
     end
@@ -27,7 +29,7 @@ end
 
 local function prepare(crypto, key)
     local inner, outer = keyed(crypto, key, 0x36), keyed(crypto, key, 0x5c)
-    local state, digest = STATE(), ffi.new("unsigned char[?]", DIGEST)
+    local state, digest = STATE(), new_array("unsigned char[?]", DIGEST)
     return function(text)
         ffi.copy(state, inner, STATE_BYTES)
         crypto.SHA1_Update(state, text, #text)

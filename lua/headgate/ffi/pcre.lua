@@ -3,6 +3,8 @@
 -- functions, and the rest is the library's public interface.
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local bor, find, tonumber = bit.bor, string.find, tonumber
 
 local _M = {}
@@ -73,7 +75,7 @@ function _M.new(o)
     local C, go_on = o.nginx, o.go_on
     local is_2 = tonumber(ffi.string(C.ngx_http_lua_ffi_pcre_version()):match("^%d+")) >= 10
     local callout = ffi.cast("headgate_callout", function() return go_on() and 0 or STOPPED end)
-    local message = ffi.new("unsigned char[?]", ERROR_BYTES)
+    local message = new_array("unsigned char[?]", ERROR_BYTES)
     local self = { watch = (is_2 and watcher_2 or watcher)(C, callout) }
     jit.off(self.watch) -- C may not call back into Lua from compiled code
 

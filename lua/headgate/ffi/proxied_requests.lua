@@ -3,6 +3,7 @@
 local bit = require "bit"
 local ffi = require "ffi"
 local layout = require "headgate.ffi.layout"
+local new_array = require "headgate.ffi.array"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
@@ -154,7 +155,7 @@ end
 
 --- @treturn string the peer's IP address and port, in binary form
 function _M.remote_address(connection)
-    local address = ffi.new("char[?]", SOCKADDR_BYTES)
+    local address = new_array("char[?]", SOCKADDR_BYTES)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
     return C.headgate_peer_name(connection.fd, address, length) == 0
         and ffi.string(address, length[0]) or ""
@@ -169,7 +170,7 @@ local function describe_pooled(connection, idle_flag)
     if connection.io.listening ~= nil or band(layout.socket(connection).flags, idle_flag) == 0 then
         return nil
     end
-    local own = ffi.new("uint8_t[?]", SOCKADDR_BYTES)
+    local own = new_array("uint8_t[?]", SOCKADDR_BYTES)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
     local remote = _M.remote_address(connection)
     local ip = #remote == SOCKADDR_IN_BYTES and remote:sub(5, 8)

@@ -5,6 +5,7 @@
 -- An origin is a random name of the folder, not that of the host: a host that has lost its disk is
 -- a new origin and gets its old counts back, and one that is renamed does not count twice.
 local ffi = require "ffi"
+local new_array = require "headgate.ffi.array"
 local random = require "headgate.ffi.random"
 local records = require "headgate.group.records"
 
@@ -47,7 +48,7 @@ end
 
 --- @treturn string|nil the origin of this host, once it has counted for the group
 function _M:origin()
-    local text = ffi.new("char[?]", ORIGIN_DIGITS)
+    local text = new_array("char[?]", ORIGIN_DIGITS)
     local length = C.headgate_readlink(self.files.folder .. "/origin", text, ORIGIN_DIGITS)
     return length == ORIGIN_DIGITS and ffi.string(text, ORIGIN_DIGITS) or nil
 end

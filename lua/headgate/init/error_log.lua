@@ -7,6 +7,8 @@
 local bit = require "bit"
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local find, gsub, match, sub = string.find, string.gsub, string.match, string.sub
 local C, concat, tonumber = ffi.C, table.concat, tonumber
 
@@ -85,7 +87,7 @@ end
 --   function() lets others run; verbatim: the lines are those of an access log, and stay unchanged
 function _M.new(o)
     return setmetatable({
-        path = o.path, write = o.write, yield = o.yield, buffer = ffi.new("char[?]", CHUNK),
+        path = o.path, write = o.write, yield = o.yield, buffer = new_array("char[?]", CHUNK),
         size = -1, verbatim = o.verbatim,
     }, mt)
 end

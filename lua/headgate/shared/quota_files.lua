@@ -7,6 +7,8 @@
 -- its period has ended. Later releases read these files: the layout must not change.
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local C = ffi.C
 
 local _M = {}
@@ -37,7 +39,7 @@ local LONGEST_PERIOD = 32 * 86400
 local OPEN_SECONDS, MOST_OPEN = 5, 256
 local SCAN_BYTES = 512 * 1024
 
-local bucket, slot = ffi.new("headgate_quota[?]", SLOTS), ffi.new("headgate_quota")
+local bucket, slot = new_array("headgate_quota[?]", SLOTS), ffi.new("headgate_quota")
 local words = ffi.new("uint32_t[4]")
 
 --- @tparam string folder is created when it is needed
@@ -160,7 +162,7 @@ end
 -- @tparam function visit function(first 8 bytes of the key, count, ends) says whether to go on
 -- @treturn number|nil the offset at which to go on; nil at the end, or if the file cannot be read
 function _M:scan(file, offset, now, visit)
-    local fd, slots = open(self, file, now), ffi.new("headgate_quota[?]", SCAN_BYTES / SLOT_BYTES)
+    local fd, slots = open(self, file, now), new_array("headgate_quota[?]", SCAN_BYTES / SLOT_BYTES)
     if not fd or not lock(fd) then
         return nil
     end

@@ -4,6 +4,7 @@ local bit = require "bit"
 local ffi = require "ffi"
 
 local mix = require("headgate.telemetry.request_id").mix
+local new_array = require "headgate.ffi.array"
 
 local band, rshift, byte, sub = bit.band, bit.rshift, string.byte, string.sub
 local C, cast = ffi.C, ffi.cast
@@ -61,7 +62,7 @@ end
 --   sampled) returns a header with a new span ID, in a new trace if parent is nil
 function _M.generator()
     local counts = ffi.new("uint64_t[3]")
-    local text = ffi.new("unsigned char[?]", BYTES + 1)
+    local text = new_array("unsigned char[?]", BYTES + 1)
     ffi.copy(text, "00-" .. ("0"):rep(32) .. "-" .. ("0"):rep(16) .. "-00")
     local trace, span = cast("uint64_t *", text + TRACE_AT), cast("uint64_t *", text + SPAN_AT)
     local self = {}

@@ -14,6 +14,7 @@ local bit = require "bit"
 local ffi = require "ffi"
 local eligible = require "headgate.upstream.algorithm.eligible"
 local ketama = require "headgate.upstream.ketama"
+local new_array = require "headgate.ffi.array"
 local resumable = require "headgate.upstream.affinity.resumable"
 
 local band, bxor, rshift, tobit = bit.band, bit.bxor, bit.rshift, bit.tobit
@@ -131,8 +132,8 @@ local function build(self, hash)
     while slots < count do
         slots, shift = slots * 2, shift - 1
     end
-    local places, at = ffi.new("uint32_t[?]", count), 0
-    local starts = ffi.new("int32_t[?]", slots + 1)
+    local places, at = new_array("uint32_t[?]", count), 0
+    local starts = new_array("int32_t[?]", slots + 1)
     for i = 1, #peers do
         -- A NodePort with one pod behind it takes that pod's place on the ring.
         local address = peers[i].pod or peers[i].address
@@ -151,8 +152,8 @@ local function build(self, hash)
         starts[i] = starts[i] + starts[i - 1]
     end
     self.count, self.slots, self.starts = count, slots, starts
-    self.points, self.owners = ffi.new("uint32_t[?]", count), ffi.new("int32_t[?]", count)
-    local free = ffi.new("int32_t[?]", slots)
+    self.points, self.owners = new_array("uint32_t[?]", count), new_array("int32_t[?]", count)
+    local free = new_array("int32_t[?]", slots)
     ffi.copy(free, starts, slots * 4)
     at = 0
     for i = 1, #peers do

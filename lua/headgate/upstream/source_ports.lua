@@ -2,6 +2,8 @@
 -- reports that like a refused connection, but the peer is not at fault and must not be ejected.
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local C = ffi.C
 
 local _M = {}
@@ -26,7 +28,7 @@ local REMEMBER_SECONDS = 1
 local function connect_error(address, socket_type)
     local ip, port = address:match("^%[?(.-)%]?:(%d+)$")
     local version = ip and ip:find(":", 1, true) and IPV6 or IPV4
-    local sockaddr = ffi.new("uint8_t[?]", version.size)
+    local sockaddr = new_array("uint8_t[?]", version.size)
     if not ip or C.headgate_ports_parse(version.family, ip, sockaddr + version.offset) ~= 1 then
         return nil
     end

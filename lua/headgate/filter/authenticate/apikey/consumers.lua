@@ -2,6 +2,8 @@
 -- 100,000 would hold up each worker after each change, and its garbage collector ever after.
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local byte, cast, find, floor, sub = string.byte, ffi.cast, string.find, math.floor, string.sub
 local C, WORDS = ffi.C, ffi.typeof("const int *")
 
@@ -23,7 +25,7 @@ function _M.build(decoded)
     local records = assert(ngx.decode_base64(decoded.digests))
     local count = floor(#records / RECORD)
     local buckets = count + 1
-    local starts = ffi.new("int[?]", buckets + 1)
+    local starts = new_array("int[?]", buckets + 1)
     for i = 0, count - 1 do
         local after = bucket_of(records, i * RECORD + 1, buckets) + 1
         starts[after] = starts[after] + 1

@@ -1,6 +1,7 @@
 --- Seals tables with AES-256-GCM, so that a browser can carry them and neither read nor change
 -- them. A sealed text is the base64url of a random nonce, the encrypted JSON and the tag.
 local base64url = require "headgate.filter.authenticate.base64url"
+local new_array = require "headgate.ffi.array"
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 
@@ -25,7 +26,7 @@ local GET_TAG, SET_TAG = 0x10, 0x11
 local DECRYPT, ENCRYPT = 0, 1
 local MAX_SEALED = 16384
 
-local written, tag = ffi.new("int[1]"), ffi.new("char[?]", TAG)
+local written, tag = ffi.new("int[1]"), new_array("char[?]", TAG)
 local context -- of this worker; nothing yields while it is in use
 
 --- nginx would take an error that stays in OpenSSL's queue for one of a TLS connection.
@@ -37,7 +38,7 @@ local function must(ok)
 end
 
 local function random(n)
-    local out = ffi.new("char[?]", n)
+    local out = new_array("char[?]", n)
     must(C.RAND_bytes(out, n) == 1)
     return (ffi.string(out, n))
 end
@@ -50,7 +51,7 @@ local function run(direction, key, nonce, bound, text)
             and C.EVP_CipherInit_ex(made, C.EVP_aes_256_gcm(), nil, nil, nil, ENCRYPT) == 1)
         context = made
     end
-    local out = ffi.new("char[?]", #text)
+    local out = new_array("char[?]", #text)
     must(#key == KEY and C.EVP_CipherInit_ex(context, nil, nil, key, nonce, direction) == 1
         and C.EVP_CipherUpdate(context, nil, written, bound, #bound) == 1
         and C.EVP_CipherUpdate(context, out, written, text, #text) == 1)
