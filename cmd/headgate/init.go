@@ -172,6 +172,9 @@ type initFlags struct {
 	vips    []string
 	members []string
 	group   string
+
+	controlPlane      string
+	controlPlanePorts []int
 }
 
 func newInit() *cobra.Command {
@@ -185,6 +188,9 @@ keeps a backup.
 
 With a VIP it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command for the
 next host. That command contains the secret: whoever reads it can take the VIPs.
+
+With --control-plane, the hosts also balance the cluster's API servers on a VIP of their own. The cluster need not exist
+yet: leave out --kubeconfig, and repeat the command with --kubeconfig and --force once it does.
 
 With --bgp-peer, all healthy hosts announce the VIPs by BGP. Without it, one host answers ARP and NDP for each.
 
@@ -201,6 +207,7 @@ Exit codes:
   3  invalid usage, or an invalid answer`,
 		Example: `  headgate init
   headgate init --kubeconfig headgate.kubeconfig --vip 192.0.2.10 --member 192.0.2.12 --acme-email ops@example.com --start
+  headgate init --control-plane 192.0.2.9=192.0.2.21,192.0.2.22,192.0.2.23 --vip 192.0.2.10 --member 192.0.2.12 --start
   headgate init --kubeconfig /etc/headgate/kubeconfig > rbac.yaml
   headgate init --api-server https://10.0.0.1:6443 --token-file /etc/headgate/token --ca /etc/headgate/ca.crt \
       --interface eth0 --vip 192.0.2.10 --member 192.0.2.12 > rbac.yaml`,
@@ -211,6 +218,10 @@ Exit codes:
 	cmd.Flags().StringSliceVar(&f.vips, "vip", nil, "`address` that the hosts share, with or without /prefix; may be given several times")
 	cmd.Flags().StringSliceVar(&f.members, "member", nil, "`address` or name of another host of the group; may be given several times")
 	cmd.Flags().StringVar(&f.group, "group", "", "`name` of the group of hosts (default headgate)")
+	cmd.Flags().StringVar(&f.controlPlane, "control-plane", "",
+		"`VIP=NODE,NODE,...`: balance the API servers on these nodes; write VIP:PORT unless they use port 6443")
+	cmd.Flags().IntSliceVar(&f.controlPlanePorts, "control-plane-port", nil,
+		"further `port` to forward to the control-plane nodes, such as 9345 for RKE2; may be given several times")
 	acceptFormerFlags(cmd)
 	return cmd
 }
@@ -231,7 +242,11 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if err := f.network(setup.Neighbours(config.VIP{Addresses: f.vips}, bgp)); err != nil {
+	plane, err := setup.ParseControlPlane(f.controlPlane, f.controlPlanePorts)
+	if err != nil {
+		return usageError(err)
+	}
+	if err := f.network(setup.Neighbours(setup.WithControlPlane(config.VIP{Addresses: f.vips}, plane), bgp)); err != nil {
 		return usageError(err)
 	}
 	path, text, err := f.source()
@@ -241,6 +256,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	answers := setup.Answers{
 		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.members, Cluster: f.group, BGP: bgp,
 	}
+	answers.ControlPlane = plane
 	answers.Standalone = f.standalone
 	answers.ACMEEmail = f.acmeEmail
 	if answers.Manifests, err = f.folders(); err != nil {
@@ -264,6 +280,9 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 
 // ask asks for what no flag has set.
 func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
+	if f.controlPlane != "" {
+		return nil // the cluster may not exist yet, and other VIPs are optional
+	}
 	ctx := cmd.Context()
 	if err := f.askSource(ctx, t); err != nil {
 		return err

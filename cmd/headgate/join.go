@@ -95,10 +95,12 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if j.BGP, err = f.routers.Into(j.BGP); err != nil {
 		return usageError(err)
 	}
-	vips := setup.Neighbours(config.VIP{Addresses: j.Addresses, Groups: j.Groups}, j.BGP)
+	vips := setup.Neighbours(setup.WithControlPlane(config.VIP{Addresses: j.Addresses, Groups: j.Groups}, j.ControlPlane), j.BGP)
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
-		err := f.askSource(cmd.Context(), t)
+		if j.ControlPlane == nil { // otherwise the cluster may not exist yet
+			err = f.askSource(cmd.Context(), t)
+		}
 		if err == nil {
 			err = f.askInterface(cmd.Context(), t, vips)
 		}
@@ -126,6 +128,9 @@ func joinedVIPs(j setup.Join) []string {
 	vips := slices.Clone(j.Addresses)
 	for _, g := range j.Groups {
 		vips = append(vips, g.Addresses...)
+	}
+	if j.ControlPlane != nil {
+		vips = append(vips, j.ControlPlane.Address)
 	}
 	return vips
 }

@@ -28,6 +28,14 @@ type Config struct {
 	PerNamespace int `json:"PerNamespace"`
 }
 
+// ServesAtOnce reports whether a claim's address is served without waiting for its status. An object of `headgate apply` is not in the
+// cluster, so it never gets one.
+func (c Config) ServesAtOnce(of *claim.Claim) bool { return !c.ByStatus || of.Meta.Applied() }
+
+// APIServer is the owner, in Input.Reserved, of the address in the kubeconfig. An applied Service may ask for that address, because it
+// may be the load balancer of the API servers.
+const APIServer = "the API server"
+
 // Input is what an allocation is made from.
 type Input struct {
 	Config
@@ -112,7 +120,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	for _, r := range requests {
 		switch {
 		case r.foreign:
-		case in.ByStatus:
+		case !in.ServesAtOnce(r.Claim):
 			leases = append(leases, Lease{r.Key(), r.assigned, r.held})
 		default:
 			leases = append(leases, Lease{r.Key(), r.assigned, r.assigned})
@@ -125,7 +133,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 func (a *allocator) keep(r *request) {
 	status := r.Addresses.Status
 	current := status.Addresses
-	if !a.ByStatus && len(current) == 0 {
+	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
 		current = Addresses(r.previous.Served)
 	}
 	r.foreign = status.Named

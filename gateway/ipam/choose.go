@@ -94,7 +94,7 @@ func (a *allocator) chooseWanted(r *request, wanted netip.Addr) (model.ServiceAd
 
 func (a *allocator) chooseFree(r *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var offset uint64
-	if a.ByHash {
+	if a.ByHash || r.Meta.Applied() {
 		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(r.Addresses.SharingKey, r.Key().String()))))
 	}
 	var names []string
@@ -161,7 +161,9 @@ func (a *allocator) owner(address netip.Addr) string {
 
 // available says why the request cannot get an address that it does not have yet.
 func (a *allocator) available(r *request, address netip.Addr) error {
-	if owner := a.owner(address); owner != "" && len(a.holders[address]) == 0 {
+	owner := a.owner(address)
+	balancesAPIServers := owner == APIServer && r.Meta.Applied()
+	if owner != "" && len(a.holders[address]) == 0 && !balancesAPIServers {
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}
 	if err := a.sharable(r, address); err != nil {

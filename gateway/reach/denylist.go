@@ -42,6 +42,15 @@ type Config struct {
 	GatewayPorts []uint16
 	// APIServers are the addresses of the Kubernetes API.
 	APIServers []netip.Addr
+	// ControlPlane is refused whatever Allow says.
+	ControlPlane ControlPlane
+}
+
+// ControlPlane is the load balancer that the edge hosts run for the API servers. The zero value means that there is none.
+type ControlPlane struct {
+	VIP netip.Addr `json:"vip"`
+	// Endpoints are the forwarded ports of the nodes. Their other ports stay allowed, because pods may use the network of such a node.
+	Endpoints []netip.AddrPort `json:"endpoints"`
 }
 
 // List is a deny-list. It is immutable and safe for concurrent use.
@@ -51,6 +60,7 @@ type List struct {
 	own, apiServers map[netip.Addr]struct{}
 	vips, edge      map[netip.Addr]struct{}
 	gatewayPorts    []uint16
+	controlPlane    ControlPlane
 }
 
 // New makes a List. Prefixes and addresses may be IPv4 written as IPv6 (::ffff:0:0/96).
@@ -64,17 +74,24 @@ func New(c Config) *List {
 		vips:          addressSet(c.VIPs),
 		edge:          addressSet(c.Edge),
 		gatewayPorts:  slices.Clone(c.GatewayPorts),
+		controlPlane:  c.ControlPlane,
 	}
 }
 
 // RefuseAt says why requests must not be sent to a port of an address, or Allowed.
 func (l *List) RefuseAt(a netip.AddrPort) Reason {
-	if why := l.Refuse(a.Addr()); why != Allowed || !slices.Contains(l.gatewayPorts, a.Port()) {
+	if why := l.Refuse(a.Addr()); why != Allowed {
 		return why
 	}
 	at := plain(a.Addr())
 	if v4, ok := nat64(at); ok {
 		at = v4
+	}
+	if slices.Contains(l.controlPlane.Endpoints, netip.AddrPortFrom(at, a.Port())) {
+		return APIServer
+	}
+	if !slices.Contains(l.gatewayPorts, a.Port()) {
+		return Allowed
 	}
 	if _, edge := l.edge[at]; edge && !contains(l.allow, at) {
 		return Gateway
@@ -118,6 +135,8 @@ func (l *List) refusePlain(a netip.Addr) Reason {
 		return Loopback
 	case a.IsMulticast() || a == broadcast():
 		return Multicast
+	case a == l.controlPlane.VIP:
+		return VIP
 	case contains(l.allow, a):
 		return Allowed
 	case a.IsLinkLocalUnicast():

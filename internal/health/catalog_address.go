@@ -18,6 +18,7 @@ const (
 	ForwardingBlocked    Code = "ForwardingBlocked"
 	ForwardingFirewalled Code = "ForwardingFirewalled"
 	ForwardingIncomplete Code = "ForwardingIncomplete"
+	ControlPlaneNodeDown Code = "ControlPlaneNodeDown"
 	HostGivesWay         Code = "HostGivesWay"
 	HostDrained          Code = "HostDrained"
 )
@@ -103,6 +104,11 @@ func addressKinds() []Kind {
 			Code: ForwardingIncomplete, Severity: Warning, Topic: TopicVIP,
 			Meaning: "A single TCP or UDP service has a problem, or connections would not survive a failover.",
 			Remedy:  "headgate services",
+		},
+		{
+			Code: ControlPlaneNodeDown, Severity: Warning, Topic: TopicVIP,
+			Meaning: "A node behind the control plane's VIP fails its health check. That is normal until the node is installed.",
+			Remedy:  "headgate vip status",
 		},
 		{
 			Code: HostGivesWay, Severity: Warning, Topic: TopicVIP,

@@ -263,7 +263,7 @@ func Build(c config.Config) compose.Options {
 		AllowLoopback:       c.Upstreams.AllowLoopback,
 		Deny:                c.Upstreams.Deny,
 		Allow:               c.Upstreams.Allow,
-		VIPs:                vips(c.VIP),
+		VIPs:                vips(c.VIP.WithoutControlPlane()),
 		PublicAddresses:     publicAddresses(c),
 		GatewayPorts:        gatewayPorts(c),
 		Settings:            Settings(c),

@@ -3,6 +3,7 @@ package assemble
 import (
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
+	"headgate/gateway/reach"
 	"headgate/gateway/source/services"
 	"headgate/sync/config"
 )
@@ -22,6 +23,7 @@ func withServices(c config.Config, o compose.Options) compose.Options {
 	if classes := classPortMaps(c); hasTCP || hasUDP || classes != nil {
 		o.Sources = append(o.Sources, services.PortMaps{TCP: tcp, UDP: udp, Classes: classes})
 	}
+	o.ControlPlane = reach.ControlPlane{VIP: c.VIP.ControlPlane.VIP(), Endpoints: c.VIP.ControlPlane.Endpoints()}
 	o.HostPorts = hostPorts(c)
 	return o
 }

@@ -86,6 +86,8 @@ type Cluster struct {
 	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 	// APIServers returns the addresses of the API servers.
 	APIServers func() []netip.Addr
+	// Credentials returns what health checks of the API servers may send.
+	Credentials func() vipclient.ClusterCredentials
 }
 
 // InGroup reports whether this host is configured as a member of a group. A reload can change the result.

@@ -72,7 +72,7 @@ func (v *checker) gateways(c *Config) {
 
 // isOwnAddress reports whether an address is a VIP, or that of a listener.
 func (c Config) isOwnAddress(a netip.Addr) bool {
-	for _, group := range c.VIP.All() {
+	for _, group := range c.VIP.WithoutControlPlane().All() {
 		for _, text := range group.Addresses {
 			if vip, err := ParseVIP(text); err == nil && vip.Addr() == a {
 				return true

@@ -60,6 +60,8 @@ type VIP struct {
 	// all hosts.
 	Routed []RoutedBlock `mapstructure:"routed" values:"list of {to, via}" example:"[{to: 198.51.100.0/28, via: 192.0.2.10}]" change:"restart of headgate-vip"`
 
+	ControlPlane ControlPlane `mapstructure:"controlPlane"`
+
 	// Among the healthiest hosts, the one with the highest priority owns a VIP.
 	Priority int `mapstructure:"priority" default:"100" range:"1–254" change:"restart of headgate-vip" perHost:"true"`
 
@@ -155,7 +157,7 @@ func (g Gossip) Name() (string, error) {
 }
 
 // All gives the VIPs as groups with every field set: the addresses of the list, each a group of its own that has its name,
-// and then the groups.
+// then the groups, and last the control plane's VIP.
 func (v VIP) All() []VIPGroup {
 	var all []VIPGroup
 	for _, a := range v.Addresses {
@@ -166,6 +168,9 @@ func (v VIP) All() []VIPGroup {
 		all = append(all, VIPGroup{Name: name, Addresses: []string{a}})
 	}
 	all = append(all, v.Groups...)
+	if v.ControlPlane.Enabled() {
+		all = append(all, VIPGroup{Name: ControlPlaneVIP, Addresses: []string{v.ControlPlane.Address}})
+	}
 	for i := range all {
 		g := &all[i]
 		if g.Interface == "" {
@@ -196,7 +201,7 @@ func (g VIPGroup) Mode(plan peering.Plan) peering.Mode {
 func (c Config) OnLink() VIP {
 	v, plan := c.VIP, c.Peering()
 	v.Addresses, v.Groups = nil, slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != peering.ARP })
-	return v
+	return v.WithoutControlPlane() // it is among the groups now
 }
 
 // Interfaces are those of all VIPs, sorted. A VIP of BGP may have none.
@@ -298,6 +303,7 @@ func (v *checker) vip(c *Config) {
 	v.vips(p, c.Peering())
 	v.routed(p)
 	v.own(c)
+	v.controlPlane(c)
 }
 
 // leastKeepFlowsWithHook gives the old owner of a VIP time to learn that the new owner's hook is still running.
@@ -334,13 +340,7 @@ func (v *checker) own(c *Config) {
 	refuse("vip.listen", c.VIP.Listen.Addr())
 	refuse("metrics.remote.listen", c.Metrics.Remote.Address().Addr())
 	for i, p := range c.Gossip.Peers {
-		host, _, err := net.SplitHostPort(p)
-		if err != nil {
-			host = strings.Trim(p, "[]")
-		}
-		if a, err := netip.ParseAddr(host); err == nil {
-			refuse(fmt.Sprintf("gossip.members[%d]", i), a)
-		}
+		refuse(fmt.Sprintf("gossip.members[%d]", i), memberAddress(p))
 	}
 }
 
@@ -383,7 +383,10 @@ func (v *checker) vips(p *VIP, plan peering.Plan) {
 		key := fmt.Sprintf("vip.addresses[%d]", i)
 		at := func(int) string { return fmt.Sprintf("vip.addresses[%d]", i) }
 		iface := "vip.interface"
-		if n := i - len(p.Addresses); n >= 0 {
+		if n := i - len(p.Addresses); n == len(p.Groups) {
+			key = "vip.controlPlane.address"
+			at = func(int) string { return key }
+		} else if n >= 0 {
 			key = fmt.Sprintf("vip.groups[%d]", n)
 			at = func(j int) string { return fmt.Sprintf("%s.addresses[%d]", key, j) }
 			iface = key + ".interface"

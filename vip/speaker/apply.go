@@ -214,7 +214,7 @@ func (m *machine) message(now time.Time) *message {
 	msg.Hardware = msg.Hardware[:min(len(msg.Hardware), maxHardware)]
 	for _, u := range m.vipStates {
 		msg.Impeded = msg.Impeded || u.impeded || u.lowered && m.unfit()
-		e := entry{ID: u.id, Claim: m.claim(u), Able: m.obstacle(u, now) == "", Priority: u.priority(), Term: u.highestTerm()}
+		e := entry{ID: u.id, Claim: m.claim(u), Able: m.able(u, m.obstacle(u, now)), Priority: u.priority(), Term: u.highestTerm()}
 		if u.state == Active {
 			e.Term = u.term
 			e.Manual = u.offer.manual

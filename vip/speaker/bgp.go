@@ -134,7 +134,7 @@ func (m *machine) extentOf(u *vipState, now time.Time) extent {
 		return everything
 	case !u.Mode.BGP(), u.state != Active && !now.Before(u.bgp.lingers):
 		return nothing
-	case m.health.Ready, m.health.Why == Silent && !m.servedAbove(u, unfit):
+	case m.healthFor(u).Ready, m.health.Why == Silent && !m.servedAbove(u, unfit):
 		return everything
 	case m.health.Why != Forbidden && u.bgp.path.KernelOnly:
 		return kernelOnly

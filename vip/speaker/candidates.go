@@ -70,7 +70,7 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 func (m *machine) self(u *vipState, now time.Time) election.Candidate {
 	return election.Candidate{
 		Host: m.Host, Priority: u.priority(), Draining: m.draining, Settled: true,
-		Ready: m.health.Ready && (u.state == Active || m.obstacle(u, now) == ""),
+		Ready: m.healthFor(u).Ready && (u.state == Active || m.obstacle(u, now) == ""),
 	}
 }
 

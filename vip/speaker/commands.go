@@ -78,7 +78,7 @@ func (m *machine) move(now time.Time, vip string, to election.Host) error {
 func (m *machine) canMoveTo(u *vipState, to election.Host, now time.Time) error {
 	if to == m.Host {
 		switch {
-		case !m.health.Ready:
+		case !m.healthFor(u).Ready:
 			return fmt.Errorf("its proxy is not ready: %s", m.health.Reason)
 		case m.draining:
 			return fmt.Errorf("it is draining: undrain it first")
@@ -100,7 +100,7 @@ func (m *machine) canMoveTo(u *vipState, to election.Host, now time.Time) error 
 		return fmt.Errorf("it does not have this VIP in its configuration")
 	case p.state.Draining || p.state.Leaving:
 		return fmt.Errorf("it is draining or stopping")
-	case !p.state.Ready:
+	case !p.readyFor(e):
 		return fmt.Errorf("its proxy is not ready")
 	}
 	// A host that released the VIP becomes able again when it hears that it is wanted.

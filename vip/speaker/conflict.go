@@ -111,7 +111,7 @@ func (m *machine) stillFree(u *vipState, now time.Time) bool {
 	u.probe.token = m.token
 	first := !m.claimedByOther(u, now)
 	u.probe.token = 0
-	return owner == nil && turn && first && m.health.Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
+	return owner == nil && turn && first && m.healthFor(u).Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
 }
 
 // refuse leaves a VIP to whoever answers for it, and asks again later.
@@ -162,7 +162,7 @@ func (m *machine) conflict(now time.Time, c Conflict) {
 			m.logConflict(u, now, p)
 		}
 		u.defend = later(now, u.announced.Add(defenceGap))
-		if p == nil && m.health.Ready || p != nil && p.alive {
+		if p == nil && m.healthFor(u).Ready || p != nil && p.alive {
 			continue
 		}
 		u.contest(now, conflictAnnounceFor) // both repeat their announcements until one gives way, in case frames are lost
@@ -223,10 +223,10 @@ func (m *machine) checked(u *vipState, now time.Time, r probeResult) {
 // VIP wins, then the better rank. Only a host that cannot serve gives way to an unknown machine, which may be a member that it never heard.
 func (m *machine) keeps(u *vipState, p *member) bool {
 	if p == nil {
-		return m.health.Ready
+		return m.healthFor(u).Ready
 	}
 	e := p.state.find(u.id)
-	return e == nil || m.health.Ready && !better(u, p, e, m.Host, u.priority())
+	return e == nil || m.healthFor(u).Ready && !better(u, p, e, m.Host, u.priority())
 }
 
 func later(a, b time.Time) time.Time {

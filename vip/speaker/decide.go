@@ -43,7 +43,7 @@ func (m *machine) decideActive(u *vipState, now time.Time) {
 		u.checkAt = time.Time{}
 		u.check = m.startProbe(u)
 	}
-	if !m.health.Ready {
+	if !m.healthFor(u).Ready {
 		u.outranked = time.Time{}
 		u.unsteady = time.Time{}
 		m.evacuate(u, now)
@@ -70,7 +70,7 @@ func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Ti
 	case claimed.Term == u.term && better:
 		return LowerRank
 	}
-	if m.health.Ready && !rival.state.Ready {
+	if m.healthFor(u).Ready && !rival.readyFor(claimed) {
 		u.contest(now, contestedEvery)
 		return "" // it will give the VIP up once it sees that we answer
 	}
@@ -208,7 +208,7 @@ func (m *machine) giveUp(u *vipState, now time.Time, c change) {
 // decideBackup takes the VIP when it is offered, or when it is free and this host is the best one for it.
 func (m *machine) decideBackup(u *vipState, now time.Time) {
 	owner, claimed := m.strongest(u)
-	able := m.health.Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
+	able := m.healthFor(u).Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
 	if owner != nil {
 		u.freeSince = time.Time{}
 		u.probe = probing{}
@@ -216,7 +216,7 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 		u.occupant = nil
 		if able && claimed.Offered == hostID(m.Host) && !declines(u, owner, claimed) {
 			c := change{to: Active, reason: HandedOver, member: owner.host}
-			if !owner.state.Ready {
+			if !owner.readyFor(claimed) {
 				c.reason = OwnerUnready
 			}
 			m.take(u, now, c)
@@ -259,7 +259,7 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 // ownerIgnoresUs reports that the owner cannot serve the VIP, and does not hear that this host, the next in rank, can.
 func (m *machine) ownerIgnoresUs(u *vipState, owner *member, now time.Time) bool {
 	wait, isCandidate := m.claimDelay(u, now)
-	if owner.state.Ready || !isCandidate {
+	if owner.readyFor(owner.state.find(u.id)) || !isCandidate {
 		u.ownerUnready = time.Time{}
 		return false
 	}

@@ -40,7 +40,7 @@ func (m *machine) standing() standing {
 func (m *machine) servedAbove(u *vipState, s standing) bool {
 	for _, p := range m.members {
 		e := p.state.find(u.id)
-		if p.alive && e != nil && e.Claim == claimActive && p.state.Ready && standingOf(p.state) > s {
+		if p.alive && e != nil && e.Claim == claimActive && p.readyFor(e) && standingOf(p.state) > s {
 			return true
 		}
 	}
@@ -62,7 +62,7 @@ func (m *machine) decideShared(u *vipState, now time.Time) {
 	case u.state == Active && !stays && (c.reason != HandedOver || now.Sub(u.bgp.leaving) >= leaveDelay):
 		u.bgp.gaveWay = m.givesWay(u, now)
 		m.giveUp(u, now, c)
-	case u.state == Backup && stays && m.stopping.IsZero() && (m.health.Ready || u.bgp.path.KernelOnly):
+	case u.state == Backup && stays && m.stopping.IsZero() && (m.healthFor(u).Ready || u.bgp.path.KernelOnly):
 		m.join(u, now)
 	default:
 		u.bgp.joining = time.Time{}
@@ -78,7 +78,7 @@ func (m *machine) withdrawal(u *vipState, now time.Time) (c change, stays bool) 
 	case why != "":
 		c.reason = LinkDown
 		c.detail = why
-	case !m.health.Ready && !m.servesUnready(u):
+	case !m.healthFor(u).Ready && !m.servesUnready(u):
 		c.reason = ProxyNotReady
 		c.detail = m.health.Reason
 	case m.servedAbove(u, m.standing()):
@@ -119,13 +119,13 @@ func (m *machine) wantsShared(u *vipState, now time.Time) string {
 	switch {
 	case u.state == Active && u.bgp.extent == kernelOnly:
 		return "announces only the addresses that need no proxy"
-	case u.state == Active && !m.health.Ready:
+	case u.state == Active && !m.healthFor(u).Ready:
 		return "announces it although its proxy is not ready, for no other host can serve it"
 	case u.state == Active:
 		return "announces it"
 	case !u.bgp.joining.IsZero():
 		return "is about to announce it"
-	case !m.health.Ready:
+	case !m.healthFor(u).Ready:
 		return "waits for the proxy: " + m.health.Reason
 	case c.reason == Released, c.reason == LinkDown:
 		return "cannot announce it: " + m.obstacle(u, now)

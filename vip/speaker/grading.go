@@ -161,6 +161,9 @@ func (m *machine) level(u *vipState) int {
 	if u.impeded {
 		return grade.Down.Level()
 	}
+	if u.Independent {
+		return grade.Current.Level()
+	}
 	return m.grade.Grade.Level()
 }
 
@@ -172,6 +175,8 @@ func (m *machine) levelOf(p *member, e *entry) int {
 	switch {
 	case e.Priority == election.MinPriority && (!p.state.Graded || p.state.Impeded):
 		return grade.Down.Level()
+	case e.independent:
+		return grade.Current.Level()
 	case !p.state.Graded:
 		return min(m.grade.Grade.Level(), grade.Stale.Level())
 	}
@@ -181,8 +186,8 @@ func (m *machine) levelOf(p *member, e *entry) int {
 // lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
 // understand, and keeps them from handing the VIP to this host.
 func (m *machine) lowersPriority(u *vipState, now time.Time) bool {
-	if u.impeded {
-		return true
+	if u.impeded || u.Independent {
+		return u.impeded
 	}
 	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade
 	standsBy := u.state != Active && (m.grade.Grade != grade.Current || m.holdsBack(now))

@@ -75,7 +75,7 @@ func note(since map[uint32]time.Time, id uint32, now time.Time, while func() boo
 
 // can reports that the host could own the VIP of e, wherever it is now.
 func (p *member) can(e *entry) bool {
-	return e != nil && p.state.Ready && !p.state.Leaving && e.Able
+	return e != nil && p.readyFor(e) && !p.state.Leaving && e.Able
 }
 
 func (p *member) markAlive(now time.Time) {

@@ -84,6 +84,7 @@ func (m *machine) heard(now time.Time, p *member, text []byte) {
 		p.err = err.Error()
 		return
 	}
+	m.markIndependent(state)
 	old, news := p.hear(now, state, bytes.Clone(text))
 	if !news {
 		return

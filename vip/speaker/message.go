@@ -55,6 +55,8 @@ type entry struct {
 	// draining its old connections.
 	Offered uint32
 	Manual  bool // the administrator asked for it: the successor keeps the VIP against a better candidate
+
+	independent bool // not sent: see markIndependent
 }
 
 // claiming reports that the host is about to take the VIP, if nothing speaks against it.

@@ -15,10 +15,16 @@ import (
 const giveWayToSteadier = 2 * time.Minute
 
 func (m *machine) ownHost(u *vipState) served.Host {
+	if u.Independent {
+		return served.Host{Level: m.level(u)}
+	}
 	return served.Host{Grade: m.grade, Level: m.level(u), State: m.serves}
 }
 
 func (m *machine) memberHost(p *member, e *entry) served.Host {
+	if e.independent {
+		return served.Host{Level: m.levelOf(p, e)}
+	}
 	return served.Host{Grade: p.grade, Level: m.levelOf(p, e), State: p.state.Serves}
 }
 
@@ -97,7 +103,7 @@ func (m *machine) preferredOwner(u *vipState, policy election.Policy, candidates
 	var better, rivals []election.Candidate
 	for _, c := range candidates {
 		if p := m.members[c.Host]; p != nil {
-			if !c.Ready || c.Draining || unchecked(p.state.Serves, m.serves) {
+			if !c.Ready || c.Draining || !u.Independent && unchecked(p.state.Serves, m.serves) {
 				continue
 			}
 			e := p.state.find(u.id)
@@ -125,7 +131,7 @@ func (m *machine) preferredOwner(u *vipState, policy election.Policy, candidates
 
 // mayPreempt reports whether a member that serves no worse may get the VIP by its priority. Nothing moves between faulty hosts.
 func (m *machine) mayPreempt(u *vipState, p *member, level int) bool {
-	return !u.impeded && !p.state.HoldsBack && (level == 0 || m.bothWithoutDaemon(p))
+	return !u.impeded && !p.state.HoldsBack && (level == 0 || !u.Independent && m.bothWithoutDaemon(p))
 }
 
 // bothWithoutDaemon recognizes hosts that run only the VIP process. They never get a better grade, so they elect as current hosts do.
@@ -167,7 +173,7 @@ func (m *machine) sharedView(u *vipState) sharedView {
 		if v == served.Unrelated || v > served.Equal && v != served.LessImpaired || unchecked(m.serves, p.state.Serves) {
 			view.risky = true
 		}
-		if !unchecked(p.state.Serves, m.serves) {
+		if u.Independent || !unchecked(p.state.Serves, m.serves) {
 			view.best = max(view.best, v)
 		}
 	}
@@ -188,6 +194,9 @@ func (m *machine) givesWay(u *vipState, now time.Time) bool {
 		return m.waitedOut(u, now)
 	}
 	v := m.sharedView(u)
+	if u.Independent {
+		return v.best > served.Equal
+	}
 	// Such a host may have an older state than the others, even if their grade is as bad. It joins only if too few of them are left.
 	doubtful := m.holdsBack(now) || m.booting() || u.bgp.gaveWay && m.level(u) > 0
 	return v.risky || v.announcing > 0 && m.unfit() || v.best > served.Equal || doubtful && v.asGood >= v.half()

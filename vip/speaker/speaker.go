@@ -136,6 +136,9 @@ type VIP struct {
 	NoPreempt bool
 	// PreemptDelay is how long a better host must have been ready; 0 is at once.
 	PreemptDelay time.Duration
+	// Independent is set if the kernel serves the VIP without the proxy and the cluster, as it does for the control plane. Neither the
+	// proxy's health nor the grade then affects its owner. It is the same on all hosts.
+	Independent bool
 }
 
 // Config is what a Speaker works with; Host, Kernel, Wire, Publisher and Log are required.

@@ -70,7 +70,7 @@ func (m *machine) settle(now time.Time) {
 
 func (m *machine) settleVIP(u *vipState, now time.Time) {
 	rival, _ := m.strongest(u)
-	if u.held && rival == nil && m.stopping.IsZero() && m.obstacle(u, now) == "" && (m.health.Ready || m.nobodyCan(u, now)) {
+	if u.held && rival == nil && m.stopping.IsZero() && m.obstacle(u, now) == "" && (m.healthFor(u).Ready || m.nobodyCan(u, now)) {
 		m.take(u, now, change{to: Active, reason: Adopted})
 		return
 	}

@@ -177,17 +177,17 @@ func (m *machine) wants(u *vipState, now time.Time) string {
 		return "keeps it, but has withdrawn what needs the proxy: " + m.health.Reason
 	case u.state == Active && u.offer.to != "":
 		return "gives it to " + string(u.offer.to)
-	case u.state == Active && !m.health.Ready:
+	case u.state == Active && !m.healthFor(u).Ready:
 		return "keeps it although its proxy is not ready, for no other host can serve it"
 	case u.state == Active && u.defend.IsZero() && u.conflictSince.IsZero():
 		return "serves it"
 	case u.state == Active:
 		return "serves it and defends it against " + text(u.rival)
-	case owner != nil && m.health.Ready && m.whyLowered() != "":
+	case owner != nil && !u.Independent && m.health.Ready && m.whyLowered() != "":
 		return "stands by, because this host is " + string(m.grade.Grade)
 	case owner != nil:
 		return "stands by"
-	case !m.health.Ready:
+	case !m.healthFor(u).Ready:
 		return "waits for the proxy: " + m.health.Reason
 	case m.obstacle(u, now) != "":
 		return "cannot take it: " + m.obstacle(u, now)

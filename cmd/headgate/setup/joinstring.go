@@ -31,6 +31,7 @@ type Join struct {
 	DirectReturn        bool
 	Secret              gossip.Secret
 	BGP                 config.BGP
+	ControlPlane        *config.ControlPlane // nil: none
 }
 
 // A join string is prefix, version, ".", payload, "." and a checksum: the start of the SHA-256 of what precedes it, in
@@ -57,6 +58,8 @@ type payload struct {
 	DirectReturn bool `json:"directReturn,omitempty"`
 	// BGP makes older releases refuse the string. They would announce the VIPs by ARP.
 	BGP *config.BGP `json:"bgp,omitempty"`
+	// ControlPlane makes release 0.4 and older refuse the string, too.
+	ControlPlane *config.ControlPlane `json:"controlPlane,omitempty"`
 }
 
 type group struct {
@@ -68,7 +71,7 @@ type group struct {
 func (j Join) Reveal() string {
 	p := payload{
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
-		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: shared(j.BGP),
+		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: shared(j.BGP), ControlPlane: j.ControlPlane,
 	}
 	for _, g := range j.Groups {
 		p.Groups = append(p.Groups, group{g.Name, g.Addresses})
@@ -158,7 +161,7 @@ func (p payload) join() (Join, error) {
 	}
 	j := Join{
 		Cluster: p.Cluster, Peers: p.Peers, Addresses: p.Addresses, GossipPort: p.GossipPort, VIPPort: p.VIPPort,
-		MTU: p.MTU, DirectReturn: p.DirectReturn, Secret: secret,
+		MTU: p.MTU, DirectReturn: p.DirectReturn, Secret: secret, ControlPlane: p.ControlPlane,
 	}
 	if p.BGP != nil {
 		j.BGP = *p.BGP
@@ -183,6 +186,7 @@ func (j Join) into(c *config.Config) {
 	c.Gossip.Listen = withPort(c.Gossip.Listen, j.GossipPort)
 	c.VIP.Addresses = j.Addresses
 	c.VIP.Groups = j.Groups
+	c.VIP = WithControlPlane(c.VIP, j.ControlPlane)
 	c.BGP = j.BGP
 	c.VIP.Listen = withPort(c.VIP.Listen, j.VIPPort)
 	c.LoadBalancer.DirectReturn = j.DirectReturn
@@ -190,9 +194,13 @@ func (j Join) into(c *config.Config) {
 
 // JoinOf is the join string's content for a host with that configuration and secret.
 func JoinOf(c config.Config, secret gossip.Secret) Join {
-	return Join{
+	j := Join{
 		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, Groups: c.VIP.Groups,
 		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn, Secret: secret,
 		BGP: c.BGP,
 	}
+	if c.VIP.ControlPlane.Enabled() {
+		j.ControlPlane = &c.VIP.ControlPlane
+	}
+	return j
 }

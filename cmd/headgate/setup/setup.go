@@ -23,6 +23,8 @@ type Answers struct {
 	Interface string
 	// VIPs are addresses, with or without the length of a prefix; none: this host shares nothing.
 	VIPs []string
+	// ControlPlane is nil unless the hosts balance the API servers.
+	ControlPlane *config.ControlPlane
 	// Own is the address by which the other hosts reach this one, Peers are theirs.
 	Own   string
 	Peers []string
@@ -48,11 +50,12 @@ func (a Answers) Compose() (config.Config, error) {
 	}
 	c.VIP.Interface = a.Interface
 	c.VIP.Addresses = a.VIPs
+	c.VIP = WithControlPlane(c.VIP, a.ControlPlane)
 	c.BGP = a.BGP
-	if len(a.VIPs) > 0 {
+	if c.SharesAddresses() {
 		c.Gossip.KeyFile = a.KeyFile
 	}
-	if len(a.VIPs) > 0 && a.Own != "" {
+	if c.SharesAddresses() && a.Own != "" {
 		c.Gossip.Peers = distinct(append([]string{a.Own}, a.Peers...))
 	} else {
 		c.Gossip.Peers = distinct(a.Peers)
@@ -83,7 +86,10 @@ func (a Answers) ComposeJoin(j Join) (config.Config, error) {
 }
 
 func (a Answers) finish(c config.Config) (config.Config, error) {
-	if c.Kubeconfig == "" && len(c.Manifests) == 0 && !c.Standalone {
+	if !c.HasSource() && c.VIP.ControlPlane.Enabled() {
+		c.Standalone = true // the cluster does not exist yet
+	}
+	if !c.HasSource() {
 		return c, errors.New("no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
 	if len(c.VIP.All()) == 0 && len(a.Peers) > 0 {
@@ -93,7 +99,7 @@ func (a Answers) finish(c config.Config) (config.Config, error) {
 		return c, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
 	}
 	c.ACME.Email = a.ACMEEmail
-	c.Publish.Addresses = published(c.VIP)
+	c.Publish.Addresses = published(c.VIP.WithoutControlPlane())
 	return c, explain(c.Check())
 }
 
@@ -205,6 +211,7 @@ func writeVIP(b *bytes.Buffer, v, usual config.VIP) {
 			fmt.Fprintf(b, "    - {name: %s, addresses: %s}\n", config.Quote(g.Name), config.QuoteList(g.Addresses))
 		}
 	}
+	writeControlPlane(b, v.ControlPlane)
 	if v.Listen != usual.Listen {
 		fmt.Fprintf(b, "  listen: %s\n", config.Quote(v.Listen.String()))
 	}

@@ -31,6 +31,9 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	if s.Routes != (vipclient.Routes{}) {
 		p.line("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
 	}
+	for i, e := range s.ControlPlane {
+		p.line(choose(i == 0, "API servers", ""), "%s: %s%s", e.Address, choose(e.Down, "DOWN: ", ""), e.Detail)
+	}
 	p.services(s.Services)
 	p.flows(s.Flows)
 	p.recent(s.Recent)

@@ -114,7 +114,7 @@ func (r *run) foreseeWays(ctx context.Context, client kubernetes.Interface, pods
 		return nil
 	}
 	o := assemble.Build(r.Config)
-	host, err := hostnet.Read(o.VIPs)
+	host, err := hostnet.Read(assemble.Reach(r.Config).VIPs)
 	if err != nil {
 		return pods
 	}

@@ -34,7 +34,7 @@ func without(all, unwanted []string) []string {
 
 func (s Status) deriveConditions() (list health.List) {
 	if !s.RoutesOnly {
-		list = slices.Concat(s.ownConditions(), s.memberConditions(), s.linkConditions())
+		list = slices.Concat(s.ownConditions(), s.memberConditions(), s.linkConditions(), s.controlPlaneConditions())
 	}
 	if s.Services != nil {
 		list = append(list, s.Services.conditions()...)

@@ -43,6 +43,8 @@ type Status struct {
 	Tunnel *flows.TunnelStatus `json:"tunnel,omitempty"`
 	// Services is nil without TCP and UDP services.
 	Services *Services `json:"services,omitempty"`
+	// ControlPlane lists the endpoints behind vip.controlPlane.
+	ControlPlane []ControlPlaneEndpoint `json:"controlPlane,omitempty"`
 	// BGP holds the sessions with routers.
 	BGP []peering.Session `json:"bgp,omitempty"`
 	// ChangedKeys are the keys of the configuration that a reload has found changed, and that need a restart of this process.

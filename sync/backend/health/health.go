@@ -2,7 +2,8 @@
 // down. It checks only the addresses that a build has admitted, follows no redirects, and decides nothing about traffic: the build sets
 // Peer.Down, and the proxy uses all peers of an upstream if all are down.
 //
-// sync/run/daemon runs the checker. The loop calls Want after a build, and puts Verdicts into the next snapshot.
+// sync/run/daemon runs the checker. The loop calls Want after a build, and puts Verdicts into the next snapshot. The VIP process runs
+// another one for the control plane (sync/backend/controlplane).
 package health
 
 import (
@@ -43,6 +44,8 @@ type Config struct {
 	Concurrency int
 	// Logger gets a line when a peer goes down or comes up; nil discards it.
 	Logger *slog.Logger
+	// Probe, if set, replaces the request that a check describes. It returns nil for a healthy peer, and must limit its own time.
+	Probe func(context.Context, netip.AddrPort) error
 }
 
 // Checker checks the wanted peers. Its methods may be called from any goroutine.
@@ -80,6 +83,15 @@ func New(config Config) *Checker {
 	c := &Checker{
 		concurrency: config.Concurrency, log: config.Logger, ask: newWire().check,
 		changed: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+	}
+	if config.Probe != nil {
+		c.ask = func(ctx context.Context, address netip.AddrPort, _ *policy) error {
+			err := config.Probe(ctx, address)
+			if ctx.Err() != nil {
+				return errShutdown
+			}
+			return StableError(err)
+		}
 	}
 	if c.concurrency <= 0 {
 		c.concurrency = defaultConcurrency

@@ -66,13 +66,18 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	return p, nil
 }
 
-// unverified does not verify the certificate: a check asks whether the peer works, and sends nothing secret. One X25519 key share costs a
+// UnverifiedTLS does not verify the certificate: a check asks whether the peer works, and sends nothing secret. One X25519 key share costs a
 // third of the hybrid one that Go offers by default.
-func (p *policy) unverified() *tls.Config {
-	c := &tls.Config{
+func UnverifiedTLS() *tls.Config {
+	return &tls.Config{
 		InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, //nolint:gosec // see above
 		CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384},
 	}
+}
+
+// unverified adds the host of the check as the server name.
+func (p *policy) unverified() *tls.Config {
+	c := UnverifiedTLS()
 	name := p.Host
 	if host, _, err := net.SplitHostPort(name); err == nil {
 		name = host

@@ -60,7 +60,7 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 	dialer := net.Dialer{Deadline: deadline, KeepAlive: -1}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, address)
 	if err != nil {
-		return stableError(err)
+		return StableError(err)
 	}
 	defer func() {
 		_ = conn.SetLinger(0) // a reset: thousands of checks a minute leave no TIME_WAIT behind
@@ -72,14 +72,14 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	if err := conn.SetDeadline(deadline); err != nil {
-		return stableError(err)
+		return StableError(err)
 	}
 	if p.tls == nil {
 		return w.exchange(conn, address, p)
 	}
 	secure := tls.Client(conn, p.tls)
 	if err := secure.HandshakeContext(ctx); err != nil {
-		return stableError(err)
+		return StableError(err)
 	}
 	return w.exchange(secure, address, p)
 }
@@ -87,7 +87,7 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 // exchange sends one request and judges the status of the final answer. Redirects are a status like any other.
 func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) error {
 	if _, err := io.WriteString(conn, p.request(address)); err != nil {
-		return stableError(err)
+		return StableError(err)
 	}
 	from, _ := w.readers.Get().(*bufio.Reader)
 	from.Reset(conn)
@@ -95,9 +95,14 @@ func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) e
 	from.Reset(nil)
 	w.readers.Put(from)
 	if err != nil {
-		return stableError(err)
+		return StableError(err)
 	}
 	return p.checkStatus(status)
+}
+
+// ReadStatus returns the status of an HTTP/1 response, for a Config.Probe. It reads a limited number of bytes.
+func ReadStatus(from io.Reader) (int, error) {
+	return readStatus(bufio.NewReaderSize(from, readBuffer))
 }
 
 // readStatus reads the head of an answer to its end. Interim ones are skipped (RFC 9110 section 15.2); 101 was not asked for and is final.
@@ -174,8 +179,8 @@ func parseStatusLine(line []byte) (int, bool) {
 	return status, err == nil && status >= 100
 }
 
-// stableError turns a network error into one whose text is the same each time.
-func stableError(err error) error {
+// StableError turns a network error into one whose text is the same each time.
+func StableError(err error) error {
 	var timed interface{ Timeout() bool }
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.As(err, &timed) && timed.Timeout():

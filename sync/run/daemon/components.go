@@ -49,6 +49,7 @@ func newComponents(h *component.Host, access home.Daemon, state servedstate.Daem
 		servedstate.Component(h, state, severalClusters),
 		resources.Component(h),
 		proxyupdate.Component(h),
+		controlPlaneCredentials(h),
 	)
 }
 

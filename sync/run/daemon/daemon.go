@@ -227,7 +227,8 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 		Control: timedControl{d.control, d.metrics.ObservePush}, AppliedFile: d.paths.Applied, Log: d.log.With("component", "reconcile"),
 	}
 	d.ways = podreach.New(podreach.Config{
-		Socket: builder.edge.socket, VIPs: f.options.VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval), Log: d.log.With("component", "reach"),
+		Socket: builder.edge.socket, VIPs: assemble.Reach(d.config).VIPs, ProbeInterval: time.Duration(d.config.Reach.ProbeInterval),
+		Log: d.log.With("component", "reach"),
 	})
 	d.kernel = forwarding.NewClient(builder.edge.socket, d.log.With("component", "forwarding"))
 	if !d.private { // a daemon that only explains leaves the network alone

@@ -148,7 +148,9 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		relist:     cluster.Relist,
 		secrets:    cluster,
 		configMaps: cluster.ConfigMaps(),
-		cluster:    &component.Cluster{Client: cluster.Client, Lookup: cluster.Lookup, APIServers: cluster.APIServers},
+		cluster: &component.Cluster{
+			Client: cluster.Client, Lookup: cluster.Lookup, APIServers: cluster.APIServers, Credentials: cluster.CheckCredentials,
+		},
 
 		setControllers: cluster.SetControllers,
 		setAdoption:    cluster.SetAdoption,

@@ -50,7 +50,7 @@ func configuredVIPs(c config.Config) (vips []speaker.VIP) {
 	for _, g := range c.VIP.All() {
 		v := speaker.VIP{
 			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt, //nolint:gosec // 1–254, validated
-			PreemptDelay: time.Duration(g.PreemptDelay), Mode: modeOf(g.Mode(plan)),
+			PreemptDelay: time.Duration(g.PreemptDelay), Mode: modeOf(g.Mode(plan)), Independent: c.VIP.IsControlPlane(g),
 		}
 		for _, text := range g.Addresses {
 			if prefix, err := config.ParseVIP(text); err == nil { // validated before

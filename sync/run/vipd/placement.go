@@ -90,6 +90,8 @@ type placement struct {
 	refused    map[netip.Addr]error
 	taken      map[netip.Addr]string // addresses that no service may have, and why
 	own        map[netip.Addr]bool   // of the edge hosts, shared or not
+
+	controlPlane netip.Addr // its VIP, or the zero value
 }
 
 func newPlacement(c config.Config, plan peering.Plan, s site, addresses map[netip.Addr]string) *placement {
@@ -126,6 +128,11 @@ func newPlacement(c config.Config, plan peering.Plan, s site, addresses map[neti
 		if err := p.add(c, configured, s, a, addresses[a]); err != nil {
 			p.refused[a] = fmt.Errorf("the service address %s is not served: %w", a, err)
 		}
+	}
+	if plane := c.VIP.ControlPlane; plane.Enabled() {
+		// As on a service address, all other ports are closed. Otherwise a Gateway on all addresses of the host would be served here, too.
+		p.controlPlane = plane.VIP()
+		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
 	p.network.Returns = s.returns(c.VIP.SNAT)
 	p.route(s, c.VIP.SNAT == config.SNATAuto)
@@ -256,4 +263,9 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	kept := *s
 	kept.Peers = slices.DeleteFunc(slices.Clone(s.Peers), barred)
 	return &kept, fmt.Errorf("the endpoint %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
+}
+
+// openVIPs returns the VIPs that lead to the listeners on all addresses of the host. The control plane's VIP does not.
+func (p *placement) openVIPs() []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(p.network.VIPs), func(a netip.Addr) bool { return a == p.controlPlane })
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"headgate/gateway/forward"
+	"headgate/sync/config"
 	"headgate/vip/nat"
 )
 
@@ -26,7 +27,7 @@ func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
 	for key, s := range v.services {
 		addresses := []netip.Addr{key.Address.Addr()}
 		if addresses[0].IsUnspecified() {
-			addresses = v.network.VIPs
+			addresses = v.openVIPs()
 		}
 		for _, a := range addresses {
 			if s.Local || v.vipOf[a] == "" || a.Is4() != key.Address.Addr().Is4() {
@@ -64,6 +65,9 @@ func (s *services) checkObstacles(ctx context.Context, v *served, refusal error)
 	}
 	old := s.impeded.Load()
 	next := findImpeded(v, s.rules.Paths(exits), refusal)
+	if s.controlPlane != nil && s.controlPlane.Unreachable() {
+		next.vips = append(next.vips, config.ControlPlaneVIP)
+	}
 	if !slices.Equal(old.vips, next.vips) {
 		if s.p.speaker != nil && s.p.speaker.SetImpeded(ctx, next.vips) != nil {
 			return // the next check tries again

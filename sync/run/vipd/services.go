@@ -19,6 +19,7 @@ import (
 	"headgate/gateway/peering"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
+	"headgate/sync/backend/controlplane"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/stream/forwarding"
 	"headgate/vip/direct"
@@ -42,6 +43,8 @@ type services struct {
 	server *forwarding.Server
 	copier *flowsync.Copier // nil: this host is alone, or copies are off
 	direct *direct.Keeper
+	// controlPlane is nil without vip.controlPlane.
+	controlPlane *controlplane.Balancer
 	// served is never nil, and never changed.
 	served    atomic.Pointer[served]
 	impeded   atomic.Pointer[impeded]  // likewise
@@ -92,8 +95,13 @@ func (p *Process) openServices(ctx context.Context) {
 	}
 	s.openDirect()
 	p.services = s
+	if plane := p.config.VIP.ControlPlane; plane.Enabled() {
+		s.controlPlane = controlplane.New(plane, p.log.With("component", "controlplane"))
+	}
 	if d := s.server.Stored(); d != nil {
 		s.Apply(ctx, *d)
+	} else if s.controlPlane != nil {
+		s.Apply(ctx, forward.Desired{})
 	}
 }
 
@@ -101,6 +109,9 @@ func (p *Process) openServices(ctx context.Context) {
 func (s *services) Apply(ctx context.Context, d forward.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.controlPlane != nil {
+		d = s.controlPlane.AddTo(d)
+	}
 	changed := s.desired == nil && !d.Peering.Empty() || s.desired != nil && !s.desired.Peering.Equal(d.Peering)
 	if s.desired = &d; changed {
 		s.replan()
@@ -286,6 +297,9 @@ func interfacesOf(groups []speaker.VIP) (names []string) {
 func (s *services) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.server.Run(ctx) })
+	if s.controlPlane != nil {
+		g.Go(func() error { return s.controlPlane.Run(ctx, s.applyControlPlane) })
+	}
 	select {
 	case <-ctx.Done():
 	case <-s.watching:

@@ -74,6 +74,7 @@ func (p *Process) handler() http.Handler {
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {
 		mux.Handle(forwarding.Path, p.services.server)
+		mux.HandleFunc("PUT "+vipclient.CredentialsPath, p.services.serveCredentials)
 	}
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)

@@ -58,6 +58,7 @@ func (p *Process) status() vipclient.Status {
 		s.Counts = p.transitionCounts.list()
 	}
 	s.Services = p.services.status(s)
+	s.ControlPlane = p.services.controlPlaneStatus()
 	s.Tunnel = p.rehash.status()
 	s.ConfigFaults = p.ConfigFaults
 	if keys := p.changedKeys.Load(); keys != nil {

@@ -39,7 +39,7 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 	add := func(at netip.AddrPort, s *forward.Service) {
 		addresses := []netip.Addr{at.Addr()}
 		if at.Addr().IsUnspecified() {
-			addresses = v.network.VIPs
+			addresses = v.openVIPs()
 		}
 		for _, a := range addresses {
 			t := target{vipclient.Target{Address: netip.AddrPortFrom(a, at.Port()), Use: vipclient.InProcess, Host: owners[v.vipOf[a]]}, s}
@@ -68,7 +68,7 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 		}
 	}
 	vipOwners := map[netip.Addr]string{}
-	for _, a := range v.network.VIPs {
+	for _, a := range v.openVIPs() {
 		vipOwners[a] = owners[v.vipOf[a]]
 	}
 	for _, t := range daemonTargets(p.config, p.host, p.hostAddresses(group), vipOwners) {

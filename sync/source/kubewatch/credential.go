@@ -44,13 +44,9 @@ func credentialOf(config *rest.Config) Credential {
 // Another program may renew a token file, usually after 80% of the token's lifetime, as the kubelet does. So a token in a file causes a
 // warning only in the last tenth of its lifetime: 6 minutes for a token of one hour, and the full 30 days for a token of one year.
 func TokenOf(config *rest.Config) (Credential, error) {
-	token := config.BearerToken
-	if config.BearerTokenFile != "" {
-		text, err := os.ReadFile(config.BearerTokenFile)
-		if err != nil {
-			return Credential{}, err
-		}
-		token = strings.TrimSpace(string(text))
+	token, err := bearerToken(config)
+	if err != nil {
+		return Credential{}, err
 	}
 	issued, expires := tokenLifetime(token)
 	if expires.IsZero() {
@@ -65,6 +61,15 @@ func TokenOf(config *rest.Config) (Credential, error) {
 		credential.Notice = min(ExpiryNotice, expires.Sub(issued)/10)
 	}
 	return credential, nil
+}
+
+// bearerToken returns the kubeconfig's token, or the current content of its token file.
+func bearerToken(config *rest.Config) (string, error) {
+	if config.BearerTokenFile == "" {
+		return config.BearerToken, nil
+	}
+	text, err := os.ReadFile(config.BearerTokenFile)
+	return strings.TrimSpace(string(text)), err
 }
 
 // tokenLifetime reads the claims iat and exp of a JSON Web Token (RFC 7519 section 4.1), without checking its signature. A time is zero

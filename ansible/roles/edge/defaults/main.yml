@@ -25,6 +25,7 @@ edge_api_token: ""
 
 edge_interface: ""
 edge_vips: []
+edge_control_plane: {}
 edge_pools: []
 edge_bgp: {}
 edge_bgp_passwords: {}

@@ -100,6 +100,12 @@ argument_specs:
         type: list
         elements: str
         default: []
+      edge_control_plane:
+        description: >-
+          The VIP for the cluster's API servers (C(vip.controlPlane)), with C(address), C(nodes), and optionally C(port) and C(extraPorts).
+          With it, the role also works before the cluster exists, without a kubeconfig.
+        type: dict
+        default: {}
       edge_pools:
         description: Address pools for Services of type LoadBalancer (C(loadBalancer.pools)), each with C(name) and C(addresses).
         type: list

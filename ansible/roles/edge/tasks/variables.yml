@@ -13,6 +13,8 @@
       say: "edge_cluster_kubeconfigs names a cluster that edge_clusters does not list: correct the name, or remove the entry."
     - so: "{{ not edge_vips or edge_settings.bgp is defined or edge_settings.vip.interface | length > 0 }}"
       say: "edge_vips needs edge_interface, the interface that clients reach."
+    - so: "{{ not edge_control_plane or edge_settings.bgp is defined or edge_settings.vip.interface | length > 0 }}"
+      say: "edge_control_plane needs edge_interface, the interface that the nodes reach."
     - so: "{{ not edge_shared or edge_hosts | length < 2 or edge_gossip_key | length > 0 }}"
       say: "Hosts that share addresses need edge_gossip_key: make one with 'headgate gossip genkey' and keep it in a vault."
     - so: "{{ not edge_metrics_token or edge_metrics_token | trim | length >= 32 }}"

@@ -27,11 +27,17 @@ edge_cluster_entries: >-
   {{ entries }}
 edge_settings_clusters: "{{ {'clusters': edge_cluster_entries} if edge_clusters else {} }}"
 edge_settings_vip: "{{ {'vip': {'interface': edge_interface, 'addresses': edge_vips, 'priority': edge_priority}} if edge_vips else {} }}"
+edge_settings_control_plane: >-
+  {{ {'vip': {'interface': edge_interface, 'controlPlane': edge_control_plane, 'priority': edge_priority}} if edge_control_plane else {} }}
+# Until the cluster exists, the hosts run without a source and only balance its control plane.
+edge_sources: "{{ ['kubeconfig', 'clusters', 'manifests'] | select('in', edge_config | combine(edge_settings_source, edge_settings_clusters)) | list }}"
+edge_settings_standalone: "{{ {'standalone': true} if edge_control_plane and not edge_sources else {} }}"
 edge_settings_pools: "{{ {'loadBalancer': {'pools': edge_pools}, 'vip': {'priority': edge_priority}} if edge_pools else {} }}"
 edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_config.loadBalancer.metallbNamespace | default('')) | length > 0 }}"
 # Release 0.2 only knows gossip.peers, the former name of gossip.members. The two must not differ, so edge_config decides.
 edge_members_key: "{{ 'members' if edge_config.gossip.members is defined else 'peers' }}"
-edge_settings_gossip: "{{ {'gossip': {edge_members_key: edge_peers or edge_addresses}} if (edge_vips or edge_pooled) and edge_gossip_key else {} }}"
+edge_settings_gossip: >-
+  {{ {'gossip': {edge_members_key: edge_peers or edge_addresses}} if (edge_vips or edge_pooled or edge_control_plane) and edge_gossip_key else {} }}
 edge_metrics_tokens: "{{ [{'name': 'edge-metrics', 'role': 'metrics', 'sha256': edge_metrics_token | trim | hash('sha256')}] if edge_metrics_token else [] }}"
 edge_tokens: "{{ edge_dashboard_tokens + edge_metrics_tokens }}"
 edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_tokens}} if edge_tokens else {} }}"
@@ -42,10 +48,13 @@ edge_settings_bgp: "{{ {'bgp': edge_bgp} if edge_bgp else {} }}"
 # The whole of headgate.yaml.
 edge_settings: >-
   {{ edge_settings_source | combine(edge_settings_vip, edge_settings_pools, edge_settings_gossip, edge_settings_tokens,
+  edge_settings_control_plane, edge_settings_standalone,
   edge_settings_remote, edge_settings_names, edge_settings_bgp, edge_settings_clusters, edge_config, recursive=True) }}
 
 # Whether there are addresses that the hosts share. (A condition must be true or false, and no list or string, since ansible-core 2.19.)
-edge_shared: "{{ edge_pooled or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0 }}"
+edge_shared: >-
+  {{ edge_pooled or edge_settings.vip.controlPlane.address is defined
+  or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0 }}
 edge_services: [headgate-proxy, headgate-vip, headgate]
 
 edge_wait_delay: 2

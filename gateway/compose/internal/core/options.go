@@ -29,6 +29,8 @@ type Options struct {
 	OwnAddresses []netip.Addr `json:"OwnAddresses"`
 	APIServers   []netip.Addr `json:"APIServers"`
 	VIPs         []netip.Addr `json:"VIPs"`
+	// ControlPlane is closed to the objects of the cluster. Its VIP is not among the VIPs.
+	ControlPlane reach.ControlPlane `json:"ControlPlane,omitzero"`
 	// EdgeAddresses are those of other edge hosts as they were found, PublicAddresses those of the configuration by which clients
 	// reach the gateway; both are refused at the GatewayPorts alone (see reach.Config).
 	EdgeAddresses   []netip.Addr `json:"EdgeAddresses"`
@@ -85,7 +87,7 @@ type Options struct {
 func (o Options) DenyList() *reach.List {
 	return reach.New(reach.Config{
 		AllowLoopback: o.AllowLoopback, Deny: o.Deny, Allow: o.Allow, Own: o.OwnAddresses, APIServers: o.APIServers,
-		VIPs: o.VIPs, Edge: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts,
+		VIPs: o.VIPs, Edge: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts, ControlPlane: o.ControlPlane,
 	})
 }
 

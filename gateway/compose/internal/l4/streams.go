@@ -151,6 +151,9 @@ func (s *streamBuild) compose(e *core.Entry, c *claim.Stream, sources []netip.Pr
 		}
 		if port != 0 && e.Closed == "" {
 			ref := upstream.StreamRef(service.Key, port, &stream)
+			if c.On == claim.OnAllocated && service.Applied() && s.Options.Addresses.ByStatus {
+				ref = ref.ForAppliedService()
+			}
 			stream.Upstream = ref.ID()
 			s.refs[ref] = struct{}{}
 		}

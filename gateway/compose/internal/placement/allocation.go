@@ -47,7 +47,7 @@ func (st *Stage) AllocateAddresses() {
 		}
 	}
 	leases, problems := ipam.Allocate(in)
-	if !in.ByStatus && !slices.EqualFunc(leases, in.Previous, ipam.Lease.Equal) {
+	if slices.ContainsFunc(in.Claims, in.ServesAtOnce) && !slices.EqualFunc(leases, in.Previous, ipam.Lease.Equal) {
 		in.Previous = leases // addresses that were given up are free now, and no change of a status will cause another build
 		leases, problems = ipam.Allocate(in)
 	}
@@ -95,7 +95,10 @@ func (st *Stage) reserved() map[netip.Addr]string {
 		}
 	}
 	reserve(edgeHost, slices.Concat(o.EdgeAddresses, o.PublicAddresses)...)
-	reserve("the API server", o.APIServers...)
+	reserve(ipam.APIServer, o.APIServers...)
+	for _, endpoint := range o.ControlPlane.Endpoints {
+		reserve("the control plane", o.ControlPlane.VIP, endpoint.Addr())
+	}
 	for _, n := range st.Inputs.Last.Nodes {
 		reserve("node "+n.Name, slices.Concat(n.InternalIPs, n.ExternalIPs)...)
 	}

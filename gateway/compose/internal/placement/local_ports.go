@@ -56,7 +56,8 @@ func kubernetesProgram(port uint16) string {
 // runsKubernetes reports whether this host has the address of a node or of the API server. VIPs come and go, and do not count.
 func (st *Stage) runsKubernetes() bool {
 	own := func(a netip.Addr) bool {
-		return a.IsLoopback() || slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a)
+		return a.IsLoopback() ||
+			slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a) && a != st.Options.ControlPlane.VIP
 	}
 	return slices.ContainsFunc(st.Options.APIServers, own) ||
 		slices.ContainsFunc(st.Inputs.Last.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, own) })

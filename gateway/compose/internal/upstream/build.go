@@ -202,7 +202,7 @@ func (u *upstreamBuild) fromSlices() {
 	if port == nil {
 		return
 	}
-	for _, slice := range u.cluster.slices[u.ref.Service] {
+	for _, slice := range u.endpointSlices() {
 		number, ok := slicePort(slice, port)
 		if !ok {
 			continue
@@ -231,6 +231,16 @@ func (u *upstreamBuild) fromSlices() {
 	u.choosePeers(port)
 }
 
+// endpointSlices returns the slices of the Service. The cluster cannot add to the endpoints of a load balancer that the administrator has
+// applied together with its own slices.
+func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
+	all := u.cluster.slices[u.ref.Service]
+	if !u.ref.ofAppliedService() || !slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied) {
+		return all
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(slice *snapshot.EndpointSlice) bool { return !slice.Applied() })
+}
+
 // addEndpoint takes ready endpoints, and those that still serve while they end. Of several addresses only the first has a
 // meaning (discovery/v1).
 func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused Refusals) {
@@ -243,7 +253,11 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 		return
 	}
 	address := e.Addresses[0]
-	if why := u.Denied.RefuseAt(netip.AddrPortFrom(address, port)); why != reach.Allowed {
+	why := u.Denied.RefuseAt(netip.AddrPortFrom(address, port))
+	if why == reach.APIServer && u.ref.ofAppliedService() && slice.Applied() {
+		why = reach.Allowed
+	}
+	if why != reach.Allowed {
 		refused[address] = why
 		return
 	}

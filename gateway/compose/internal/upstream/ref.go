@@ -77,3 +77,16 @@ func StreamRef(service snapshot.Key, port uint16, s *model.Stream) Ref {
 	}
 	return ref
 }
+
+// appliedMark follows the transport in a Variant, as in "tcp-applied4".
+const appliedMark = "-applied"
+
+// ForAppliedService turns the result of StreamRef into the upstream behind the address of an applied Service. No object of the cluster
+// can name that upstream, so it may lead to the API server.
+func (r Ref) ForAppliedService() Ref {
+	transport := strings.TrimRight(r.Variant, "46")
+	r.Variant = transport + appliedMark + r.Variant[len(transport):]
+	return r
+}
+
+func (r Ref) ofAppliedService() bool { return r.ofStream() && strings.Contains(r.Variant, appliedMark) }

@@ -1,0 +1,60 @@
+package vipclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/netip"
+
+	"headgate/internal/health"
+)
+
+// CredentialsPath is where the VIP process receives ClusterCredentials. Nobody can read them back.
+const CredentialsPath = "/v1/control-plane/credentials"
+
+// ClusterCredentials let the VIP process ask /readyz of API servers that refuse anonymous requests. The zero value means none.
+type ClusterCredentials struct {
+	// CA and ServerName must verify a server before it gets the token or the client certificate. CA, Certificate and Key are PEM.
+	CA          string `json:"ca"`
+	ServerName  string `json:"serverName"`
+	Token       string `json:"token"`
+	Certificate string `json:"certificate"`
+	Key         string `json:"key"`
+}
+
+// String hides the secrets, in case the value is printed by accident.
+func (ClusterCredentials) String() string { return "[redacted]" }
+
+// SendCredentials replaces the credentials of the VIP process, which keeps them only in memory.
+func SendCredentials(ctx context.Context, p Paths, c ClusterCredentials) error {
+	body, err := json.Marshal(c)
+	if err != nil {
+		return fmt.Errorf("encode the credentials: %w", err)
+	}
+	code, _, err := call(ctx, p, http.MethodPut, CredentialsPath, bytes.NewReader(body))
+	if err == nil && code != http.StatusNoContent {
+		return fmt.Errorf("%w: status %d", ErrRefused, code)
+	}
+	return err
+}
+
+// ControlPlaneEndpoint is the health of one port of one control-plane node, as this host sees it.
+type ControlPlaneEndpoint struct {
+	Address netip.AddrPort `json:"address"`
+	// Down is true if the endpoint fails its health check.
+	Down bool `json:"down"`
+	// Detail describes the last check, such as "ready" or "connection refused".
+	Detail string `json:"detail"`
+}
+
+func (s Status) controlPlaneConditions() (list health.List) {
+	for _, e := range s.ControlPlane {
+		if e.Down {
+			c := health.New(health.ControlPlaneNodeDown, "the control-plane endpoint %s fails its health check: %s", e.Address, e.Detail)
+			list = append(list, c.About(e.Address.String()))
+		}
+	}
+	return list
+}

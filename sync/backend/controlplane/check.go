@@ -1,0 +1,94 @@
+package controlplane
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+
+	"headgate/sync/backend/health"
+)
+
+// result is the outcome of one check. The zero value means that there has been none.
+type result struct {
+	err           error // nil if the endpoint is healthy
+	connected     bool
+	status        int  // of /readyz; 0 without a response, and for the extra ports
+	authenticated bool // the request carried the credentials
+}
+
+func (r result) refused() bool {
+	return r.status == http.StatusUnauthorized || r.status == http.StatusForbidden
+}
+
+func (r result) String() string {
+	switch {
+	case r.err != nil:
+		return health.StableError(r.err).Error()
+	case r.refused():
+		return fmt.Sprintf("alive, but its readiness is unknown: /readyz returns %d without valid credentials", r.status)
+	case r.status != 0:
+		return "ready"
+	case r.connected:
+		return "accepts connections"
+	}
+	return "not checked yet"
+}
+
+// check decides whether an endpoint is healthy. Distributions such as k3s refuse anonymous requests, so 401 and 403 count as alive
+// unless the credentials are known to be valid.
+func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) result {
+	c, provenValid := b.credentialsFor(endpoint)
+	r := b.request(ctx, endpoint, c)
+	mustBeReady := provenValid && r.authenticated
+	if r.authenticated && r.refused() {
+		r = b.request(ctx, endpoint, nil) // an expired token must not hide what the server tells everybody
+	}
+	alive := r.status == http.StatusOK || r.refused() && !mustBeReady
+	if r.status != 0 && !alive {
+		r.err = fmt.Errorf("/readyz returns %d", r.status)
+	}
+	return r
+}
+
+// credentialsFor returns the credentials, and whether another server has just accepted them.
+func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (c *credentials, provenValid bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for other, r := range b.results {
+		provenValid = provenValid || other != endpoint && r.authenticated && r.status == http.StatusOK
+	}
+	return b.credentials, provenValid
+}
+
+// request connects to an endpoint, and asks for /readyz if that is an API server. c may be nil.
+func (b *Balancer) request(ctx context.Context, endpoint netip.AddrPort, c *credentials) result {
+	conn, err := new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, endpoint)
+	if err != nil {
+		return result{err: err}
+	}
+	defer conn.Close()
+	r := result{connected: true}
+	if endpoint.Port() != b.apiPort {
+		return r
+	}
+	deadline, _ := ctx.Deadline()
+	if r.err = conn.SetDeadline(deadline); r.err != nil {
+		return r
+	}
+	secure := tls.Client(conn, c.tlsConfig(&r.authenticated))
+	if r.err = secure.HandshakeContext(ctx); r.err != nil {
+		return r
+	}
+	head := "GET /readyz HTTP/1.1\r\nHost: " + endpoint.String() + "\r\nUser-Agent: headgate-health\r\nConnection: close\r\n"
+	if r.authenticated && c.Token != "" {
+		head += "Authorization: Bearer " + c.Token + "\r\n"
+	}
+	if _, r.err = io.WriteString(secure, head+"\r\n"); r.err == nil {
+		r.status, r.err = health.ReadStatus(secure)
+	}
+	return r
+}

@@ -1,0 +1,69 @@
+package controlplane
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"strings"
+
+	"headgate/sync/api/vipclient"
+	"headgate/sync/backend/health"
+)
+
+// credentials are parsed vipclient.ClusterCredentials. They never change.
+type credentials struct {
+	vipclient.ClusterCredentials
+	roots       *x509.CertPool
+	certificate tls.Certificate // empty if there is only a token
+}
+
+// SetCredentials replaces the credentials of the checks. With incomplete ones, the checks are anonymous.
+func (b *Balancer) SetCredentials(given vipclient.ClusterCredentials) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.credentials == nil || b.credentials.ClusterCredentials != given {
+		b.credentials = parseCredentials(given)
+	}
+}
+
+// parseCredentials returns nil if there is nothing to send, or no way to verify a server. The daemon reports a faulty kubeconfig.
+func parseCredentials(given vipclient.ClusterCredentials) *credentials {
+	c := &credentials{ClusterCredentials: given, roots: x509.NewCertPool()}
+	if !c.roots.AppendCertsFromPEM([]byte(given.CA)) || given.ServerName == "" || strings.ContainsAny(given.Token, "\r\n") {
+		return nil
+	}
+	var err error
+	if c.certificate, err = tls.X509KeyPair([]byte(given.Certificate), []byte(given.Key)); err != nil && given.Token == "" {
+		return nil
+	}
+	return c
+}
+
+// tlsConfig accepts every server, because the CA is unknown before the cluster exists and after it was rebuilt. It sets verified if the
+// server belongs to the cluster, and only then offers the client certificate. c may be nil.
+func (c *credentials) tlsConfig(verified *bool) *tls.Config {
+	config := health.UnverifiedTLS()
+	if c == nil {
+		return config
+	}
+	config.ServerName = c.ServerName
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		*verified = c.verifies(state.PeerCertificates)
+		return nil
+	}
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if !*verified {
+			return &tls.Certificate{}, nil
+		}
+		return &c.certificate, nil
+	}
+	return config
+}
+
+func (c *credentials) verifies(chain []*x509.Certificate) bool {
+	options := x509.VerifyOptions{Roots: c.roots, DNSName: c.ServerName, Intermediates: x509.NewCertPool()}
+	for _, intermediate := range chain[1:] {
+		options.Intermediates.AddCert(intermediate)
+	}
+	_, err := chain[0].Verify(options)
+	return err == nil
+}

@@ -1,0 +1,42 @@
+package vipd
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+
+	"headgate/sync/api/vipclient"
+)
+
+// maxCredentialBytes leaves room for a large bundle of CAs.
+const maxCredentialBytes = 1 << 20
+
+// applyControlPlane gives the kernel the control-plane nodes that are healthy now.
+func (s *services) applyControlPlane(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.desired = new(s.controlPlane.AddTo(*s.desired))
+	s.pass(ctx, nil)
+}
+
+// serveCredentials receives the daemon's credentials for the health checks of the API servers.
+func (s *services) serveCredentials(w http.ResponseWriter, r *http.Request) {
+	if s.controlPlane == nil {
+		http.Error(w, "the VIP process was started without vip.controlPlane", http.StatusConflict)
+		return
+	}
+	var credentials vipclient.ClusterCredentials
+	if json.NewDecoder(http.MaxBytesReader(w, r.Body, maxCredentialBytes)).Decode(&credentials) != nil {
+		http.Error(w, "the credentials are not valid JSON", http.StatusBadRequest) // the decoder's error could quote them
+		return
+	}
+	s.controlPlane.SetCredentials(credentials)
+	w.WriteHeader(http.StatusNoContent)
+}
+
+func (s *services) controlPlaneStatus() []vipclient.ControlPlaneEndpoint {
+	if s == nil || s.controlPlane == nil {
+		return nil
+	}
+	return s.controlPlane.Status()
+}

@@ -1,0 +1,20 @@
+package kubewatch
+
+import "headgate/sync/api/vipclient"
+
+// CheckCredentials returns the newest credentials for health checks of the API servers. They are empty if the kubeconfig cannot verify
+// those servers. Credentials from an exec plugin are left out.
+func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
+	sessions := s.sessions()
+	if len(sessions) == 0 {
+		return vipclient.ClusterCredentials{}
+	}
+	config := sessions[len(sessions)-1].kubeconfig.config
+	token, err := bearerToken(config)
+	if err != nil || !canFailOver(config) {
+		return vipclient.ClusterCredentials{}
+	}
+	return vipclient.ClusterCredentials{
+		CA: string(config.CAData), ServerName: ServerName, Token: token, Certificate: string(config.CertData), Key: string(config.KeyData),
+	}
+}
