@@ -32,7 +32,7 @@ func TestGoodVIPs(t *testing.T) {
 			c.VIP = VIP{
 				Priority: 254, NoPreempt: true, Listen: netip.MustParseAddrPort("10.0.0.1:7000"), Heartbeat: Duration(10 * time.Millisecond), Misses: 2,
 				ProxyTimeout: Duration(time.Second), SNAT: SNATHost, Notify: []string{"/n", "a"}, HookTimeout: c.VIP.HookTimeout,
-				MoveByGrade: true,
+				MoveByGrade: true, ControlPlane: c.VIP.ControlPlane,
 			}
 		}},
 		{`vip: {groups: [{name: web, addresses: [192.0.2.10], interface: eth0.100, priority: 1, nopreempt: true, preemptDelay: 1s}]}`, func(c *Config) {

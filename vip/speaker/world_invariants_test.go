@@ -105,9 +105,9 @@ func (h *simHost) speaksFor(v VIP) bool {
 // serves reports that a client that sends to this host is served.
 func (h *simHost) serves(v VIP) bool {
 	if v.Mode.BGP() {
-		return h.announces(v.Addresses[0].IP) && h.fit()
+		return h.announces(v.Addresses[0].IP) && (v.Independent || h.fit())
 	}
-	return h.holds(v.Addresses[0].IP) && h.fit() && h.linkUp && !h.off && !h.vanished
+	return h.holds(v.Addresses[0].IP) && (v.Independent || h.fit()) && h.linkUp && !h.off && !h.vanished
 }
 
 func (h *simHost) observe(t Transition) {

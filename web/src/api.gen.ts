@@ -1645,6 +1645,12 @@ export interface ProcessBGP {
   addsToARP?: boolean;
 }
 
+export interface ProcessControlPlaneEndpoint {
+  address: string;
+  down: boolean;
+  detail: string;
+}
+
 export interface ProcessCount {
   vip: string;
   state: string;
@@ -1711,6 +1717,7 @@ export interface ProcessStatus {
   hook?: ProcessHook;
   tunnel?: FlowsTunnelStatus;
   services?: ProcessServices;
+  controlPlane?: ProcessControlPlaneEndpoint[];
   bgp?: PeeringSession[];
   changedKeys?: string[];
   configFaults?: string[];

@@ -66,8 +66,8 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	return p, nil
 }
 
-// UnverifiedTLS does not verify the certificate: a check asks whether the peer works, and sends nothing secret. One X25519 key share costs a
-// third of the hybrid one that Go offers by default.
+// UnverifiedTLS does not verify the certificate: a check asks whether the peer works, and sends nothing secret. One X25519 key share costs
+// a third of the hybrid one that Go offers by default.
 func UnverifiedTLS() *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, //nolint:gosec // see above

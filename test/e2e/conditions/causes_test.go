@@ -194,7 +194,9 @@ func vipCauses() []cause {
 			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingFirewalled, "ufw drops")}}
 		}},
 		{health.ForwardingIncomplete, noFailure, func(h *host) { h.vip.Services = &vipclient.Services{Problems: []string{"not copied"}} }},
-		{health.ControlPlaneNodeDown, noFailure, func(h *host) { h.vip.ControlPlane = []vipclient.ControlPlaneEndpoint{{Down: true}} }},
+		{health.ControlPlaneNodeDown, noFailure, func(h *host) {
+			h.vip.ControlPlane = []vipclient.ControlPlaneEndpoint{{Down: true, Detail: "connection refused"}}
+		}},
 		{health.HostGivesWay, noFailure, func(h *host) { h.vip.Lowered = "the daemon has stopped answering" }},
 		{health.HostDrained, noFailure, func(h *host) { h.vip.Draining = true }},
 	}

@@ -103,6 +103,21 @@ func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	}
 }
 
+func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
+	s := edge(t)
+	delete(s.vars, "edge_api_server")
+	delete(s.vars, "edge_vips")
+	s.vars["edge_control_plane"] = map[string]any{"address": "192.0.2.9", "nodes": []string{"192.0.2.21"}, "extraPorts": []int{9345}}
+	s.succeeds(s.play("configure.yml", "--limit", "edge1"))
+	s.accepted("edge1")
+	written := product.Read(t, filepath.Join(s.dir, "edge1", "headgate.yaml"))
+	for _, part := range []string{"standalone: true", "address: 192.0.2.9", "9345", "peers:"} {
+		if !strings.Contains(written, part) {
+			t.Errorf("no %q in:\n%s", part, written)
+		}
+	}
+}
+
 // accepted asks the binary: rbac for the configuration alone, check for what it says of it.
 func (s *site) accepted(host string) {
 	s.t.Helper()

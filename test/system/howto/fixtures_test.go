@@ -24,6 +24,7 @@ import (
 var fixtures = map[string]func(*host){
 	"authentication":      (*host).startAuthServers,
 	"certificates":        (*host).startCA,
+	"control-plane":       (*host).startFirstControlPlaneNode,
 	"floating-ips":        (*host).startHetznerMock,
 	"from-ingress-nginx":  (*host).startCluster,
 	"from-other-gateways": (*host).startClusterWithGatewayAPI,

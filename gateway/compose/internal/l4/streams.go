@@ -151,7 +151,8 @@ func (s *streamBuild) compose(e *core.Entry, c *claim.Stream, sources []netip.Pr
 		}
 		if port != 0 && e.Closed == "" {
 			ref := upstream.StreamRef(service.Key, port, &stream)
-			if c.On == claim.OnAllocated && service.Applied() && s.Options.Addresses.ByStatus {
+			readsCluster := !s.Options.Addresses.ByHash // ByStatus would not do: a preview turns it off
+			if c.On == claim.OnAllocated && service.Applied() && readsCluster {
 				ref = ref.ForAppliedService()
 			}
 			stream.Upstream = ref.ID()

@@ -1,0 +1,45 @@
+package setup
+
+import (
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+)
+
+func TestControlPlaneReachesTheSecondHostWithoutACluster(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	plane, err := ParseControlPlane("[2001:db8::9]:16443=2001:db8::21,2001:db8::22", []int{9345})
+	must(err)
+	first, err := Answers{ControlPlane: plane, Interface: "eth0", Own: "2001:db8::11", KeyFile: "/key"}.Compose()
+	must(err)
+	join, err := ParseJoin(JoinOf(first, gossip.NewSecret()).Reveal())
+	must(err)
+	second, err := Answers{Interface: "eth1", Own: "2001:db8::12", KeyFile: "/key"}.ComposeJoin(join)
+	must(err)
+	file := filepath.Join(t.TempDir(), "headgate.yaml")
+	must(os.WriteFile(file, Text(second), 0o600))
+	got, err := config.Load(file, nil, config.NoSource)
+	must(err)
+
+	want := config.ControlPlane{Address: "2001:db8::9", Nodes: []string{"2001:db8::21", "2001:db8::22"}, Port: 16443, ExtraPorts: []int{9345}}
+	if !reflect.DeepEqual(got.VIP.ControlPlane, want) || !got.Standalone || len(got.Publish.Addresses) > 0 {
+		t.Errorf("want a standalone host that has %+v, and publishes no address; got:\n%s", want, Text(second))
+	}
+}
+
+func TestControlPlaneOptionNeedsVIPAndNodes(t *testing.T) {
+	for _, value := range []string{"", "192.0.2.9", "192.0.2.9=", "=192.0.2.21"} {
+		if _, err := ParseControlPlane(value, []int{9345}); err == nil {
+			t.Errorf("%q was accepted", value)
+		}
+	}
+}

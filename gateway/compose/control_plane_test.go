@@ -1,0 +1,78 @@
+package compose_test
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/source/services"
+)
+
+func worldWithLoadBalancers() *composetest.World {
+	w := composetest.NewWorld()
+	w.Options.Sources = append(w.Options.Sources, services.LoadBalancers{WithoutClass: true})
+	return w
+}
+
+func addBalancer(w *composetest.World, name, address string) snapshot.Object {
+	return w.Spec("Service default/"+name, "type: LoadBalancer, ports: [{port: 6443}], loadBalancerIP: "+address)
+}
+
+func addEndpointTo(w *composetest.World, service, address string, port int) snapshot.Object {
+	return w.Apply(fmt.Sprintf("EndpointSlice default/%s-%s-%d", service, address, port), fmt.Sprintf(
+		`{metadata: {namespace: default, labels: {kubernetes.io/service-name: %s}},
+ addressType: IPv4, ports: [{port: %d}], endpoints: [{addresses: [%s]}]}`,
+		service, port, address))
+}
+
+// forwardedPorts lists each port with its endpoints, such as "192.0.2.10:6443 -> 10.0.0.1:6443;".
+func forwardedPorts(r *compose.Result) (text string) {
+	for _, s := range r.Model.Streams {
+		text += s.Address.String() + " ->"
+		for _, peer := range r.Model.UpstreamNamed(s.Upstream).Peers {
+			text += " " + peer.Address.String()
+		}
+		text += ";"
+	}
+	return text
+}
+
+func TestClusterObjectsCannotUseTheControlPlane(t *testing.T) {
+	w := worldWithLoadBalancers()
+	w.Options.Allow = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+	w.Options.ControlPlane = reach.ControlPlane{
+		VIP: netip.MustParseAddr("192.0.2.10"), Endpoints: []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:6443")},
+	}
+	addBalancer(w, "claims-the-vip", "192.0.2.10")
+	addBalancer(w, "tenant", "192.0.2.11")
+	addEndpointTo(w, "tenant", "192.0.2.10", 6443)
+	addEndpointTo(w, "tenant", "10.0.0.1", 6443)
+	addEndpointTo(w, "tenant", "10.0.0.1", 9100) // a pod in the network of a control-plane node
+
+	r := w.Build()
+	if got, want := forwardedPorts(r), "192.0.2.11:6443 -> 10.0.0.1:9100;"; got != want {
+		t.Errorf("got %q, want %q; problems: %v", got, want, r.Problems)
+	}
+}
+
+// The kubeconfig may name the applied Service's address, or its endpoint.
+func TestAppliedServiceBalancesTheAPIServerWithoutAStatus(t *testing.T) {
+	w := worldWithLoadBalancers()
+	w.Options.Addresses.ByStatus = true
+	w.Options.APIServers = []netip.Addr{netip.MustParseAddr("192.0.2.10"), netip.MustParseAddr("10.0.0.1")}
+	addBalancer(w, "api", "192.0.2.10").Metadata().Origin = "applied/api:1"
+	addEndpointTo(w, "api", "10.0.0.1", 6443).Metadata().Origin = "applied/api:9"
+	// A tenant tries to add an endpoint, and to reach the Service through tcp-services.
+	addEndpointTo(w, "api", "10.244.0.66", 6443)
+	w.Options.Sources = append(w.Options.Sources, services.PortMaps{TCP: snapshot.Key{Namespace: "default", Name: "tcp"}})
+	w.Apply("ConfigMap default/tcp", `{data: {"7000": "default/api:6443"}}`)
+
+	r := w.Build()
+	if got, want := forwardedPorts(r), "0.0.0.0:7000 -> 10.244.0.66:6443;192.0.2.10:6443 -> 10.0.0.1:6443;"; got != want {
+		t.Errorf("got %q, want %q; problems: %v", got, want, r.Problems)
+	}
+}

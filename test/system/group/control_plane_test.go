@@ -1,0 +1,110 @@
+package group_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/labhost"
+	"headgate/test/kit/product"
+)
+
+// controlPlaneNode responds with its name on the ports 6443 and 9345.
+type controlPlaneNode struct {
+	*labhost.Host
+	unready atomic.Bool
+}
+
+func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address netip.Addr) *controlPlaneNode {
+	n := &controlPlaneNode{Host: labhost.New(t, name)}
+	l.LAN.Join(t, n.Namespace, "eth0", netip.PrefixFrom(address, 24))
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/readyz" && n.unready.Load() {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+		_, _ = io.WriteString(w, name)
+	})}
+	t.Cleanup(func() { _ = server.Close() })
+	var api, supervisor net.Listener
+	secure := &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, nil, name, name)}}
+	product.Must(t, n.Namespace.Do(func() (err error) {
+		if api, err = tls.Listen("tcp", ":6443", secure); err == nil {
+			supervisor, err = net.Listen("tcp", ":9345")
+		}
+		return err
+	}))
+	for _, listener := range []net.Listener{api, supervisor} {
+		go func() { _ = server.Serve(listener) }() // until Close
+	}
+	return n
+}
+
+func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
+	t.Parallel()
+	l := hosts.New(t)
+	vip := l.Address(99).String()
+	first := startControlPlaneNode(t, l, "cp1", l.Address(21))
+	second := startControlPlaneNode(t, l, "cp2", l.Address(22))
+	l.VIP += fmt.Sprintf(", controlPlane: {address: %s, nodes: [%s, %s], extraPorts: [9345]}", vip, l.Address(21), l.Address(22))
+	edges := l.Start(2, "")
+	api := "https://" + vip + ":6443/"
+	// The client is on a control-plane node, so some of its connections lead back to that node.
+	client := httpclient.Client{Dial: first.Dial, Timeout: 2 * time.Second}
+	leadsTo := func(url, want string) {
+		t.Helper()
+		product.Eventually(t, func() error {
+			nodes := map[string]bool{}
+			for range 20 {
+				response := client.Get(t.Context(), url)
+				if response.Err != nil {
+					return response.Err
+				}
+				nodes[response.Body] = true
+			}
+			if got := strings.Join(slices.Sorted(maps.Keys(nodes)), " "); got != want {
+				return fmt.Errorf("%s leads to %q, want %q", url, got, want)
+			}
+			return nil
+		})
+	}
+	leadsTo(api, "cp1 cp2")
+	if response := client.Get(t.Context(), "http://"+vip+"/"); response.Err == nil {
+		t.Errorf("nginx responds on the control plane's VIP: %v", response)
+	}
+
+	for _, edge := range edges {
+		edge.StopVIP()
+		edge.StopProxy()
+		product.Replace(t, edge.RuntimeDir+"/nginx.pid", "") // the cleanup of the lab reads it
+	}
+	second.unready.Store(true)
+	edges[0].StartVIP()
+	leadsTo(api, "cp1")
+	leadsTo("http://"+vip+":9345/", "cp1 cp2")
+	product.Mentions(t, ".22:6443: DOWN: /readyz returns 500", func() string { return edges[0].Output("vip", "status") })
+
+	edges[1].StartVIP()
+	l.AwaitGroup()
+	l.LAN.Cut(t, edges[0].Namespace, "eth0")
+	second.unready.Store(false)
+	leadsTo(api, "cp1 cp2")
+
+	// No server is ready. The one that still accepts connections is better than the dead one.
+	first.unready.Store(true)
+	l.LAN.Cut(t, second.Namespace, "eth0")
+	product.Until(t, "both API servers count as down", func() bool {
+		return strings.Count(edges[1].Output("vip", "status"), ":6443: DOWN") == 2
+	})
+	leadsTo(api, "cp1")
+}

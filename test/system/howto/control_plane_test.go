@@ -1,0 +1,24 @@
+package howto
+
+import (
+	"net"
+
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
+)
+
+// startFirstControlPlaneNode gives the reader two empty hosts, and a cluster that kubectl reaches only through their VIP.
+func (h *host) startFirstControlPlaneNode() {
+	h.cluster = apiserver.Start(h.t)
+	h.save(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
+	h.mustRun(`source "$TESTDATA/quick-start.sh"
+		ip -n outside address add 192.0.2.21/24 dev lan
+		cluster=$(kubectl config view -o 'jsonpath={.clusters[0].name}')
+		kubectl config set-cluster "$cluster" --server https://192.0.2.9:6443 --tls-server-name kubernetes`)
+	var listener net.Listener
+	product.Must(h.t, h.outside.Do(func() (err error) {
+		listener, err = net.Listen("tcp", "192.0.2.21:6443")
+		return err
+	}))
+	h.cluster.Relay(h.t, listener)
+}
