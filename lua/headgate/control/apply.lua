@@ -2,6 +2,7 @@
 -- order: bodies, pointers, the commit, deletes, drops.
 local checksum = require "headgate.control.checksum"
 local dict_bytes = require "headgate.shared.dict_bytes"
+local preload_list = require "headgate.listener.preload_list"
 local record = require "headgate.control.record"
 local schema = require "headgate.control.schema"
 local span = require "headgate.ffi.span"
@@ -110,6 +111,7 @@ operations[record.POINTER] = function(self, key, value)
         return nil, "memory", err
     end
     count(self, 1, key, value)
+    preload_list.add(self.meta, key)
     self.pointed = true
     return true
 end
@@ -134,6 +136,7 @@ operations[record.DELETE] = function(self, key)
     end
     count(self, -1, key, self.dict:get(key))
     self.dict:delete(key)
+    preload_list.remove(self.meta, key)
     self.meta:incr("deletes", 1, 0) -- workers then look for what they hold and is gone (state.lua)
     return true
 end

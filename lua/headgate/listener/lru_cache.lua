@@ -38,6 +38,22 @@ function _M:get(key)
     return node.value
 end
 
+--- Can a value be stored for a key without evicting another key?
+function _M:has_room_for(key)
+    return self.count < self.size or self.nodes[key] ~= nil
+end
+
+--- Remove and release the value of a key, if it has one.
+function _M:delete(key)
+    local node = self.nodes[key]
+    if node then
+        unlink(node)
+        self.nodes[key] = nil
+        self.count = self.count - 1
+        self.release(node.value, key)
+    end
+end
+
 --- Get a node for a new key. A full cache evicts an entry for it.
 local function node_for(self, key)
     local node

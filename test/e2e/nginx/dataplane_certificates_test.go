@@ -16,7 +16,7 @@ import (
 // them gets it anyway, connections that were made with it go on, and nothing is freed twice.
 func TestMoreCertificatesThanAreHeld_Integration(t *testing.T) {
 	t.Parallel()
-	const held, all = 1024, 1100 // CERTIFICATES of lua/headgate/init/phases/tls.lua
+	const held, all = 1024, 1100 // CERTIFICATES of lua/headgate/init/parts/certificates.lua
 	settings := dpSettings()
 	settings.WorkerProcesses = 1
 	p := dpStart(t, settings)

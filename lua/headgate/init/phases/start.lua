@@ -2,6 +2,7 @@
 local base = require "resty.core.base"
 
 local balancing = require "headgate.init.parts.balancing"
+local certificates = require "headgate.init.parts.certificates"
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local crashes = require "headgate.control.crashes"
@@ -59,6 +60,9 @@ local function tick()
     resources.tick(pause)
     if config.listeners ~= 0 then -- the temporary gateway of `headgate explain` must call nobody
         filtering.filters.tick()
+        if ngx.worker.id() then -- nginx's cache manager and cache loader make no handshakes
+            certificates.preloader.tick()
+        end
     end
     load_number.claim(meta, config.load)
     own_peers:sweep(view:sweep() and pushed or nil, view.yield)

@@ -1,0 +1,85 @@
+--- Creates the objects that parse, cache, preload and choose TLS certificates.
+local ffi = require "ffi"
+local ssl = require "ngx.ssl"
+
+local certificate = require "headgate.listener.certificate"
+local config = require "headgate.init.config"
+local core = require "headgate.init.parts.core"
+local filter_counters = require "headgate.telemetry.filter_counters"
+local lru_cache = require "headgate.listener.lru_cache"
+local preload = require "headgate.listener.preload"
+local preload_list = require "headgate.listener.preload_list"
+local private_key = require "headgate.ffi.private_key"
+local reason_list = require "headgate.telemetry.reason_list"
+
+local ngx = ngx
+local view = core.state
+local has_host = core.has_host
+
+-- A parsed certificate takes 10 KiB (ECDSA) to 30 KiB (an RSA chain) in each of up to 64 workers. A
+-- cache miss makes a full handshake 2.6 times as expensive.
+local CERTIFICATES = 1024
+
+--- Free a parsed certificate. OpenSSL counts the references of open connections itself.
+local function free_certificate(parsed)
+    local chain, key = parsed.chain, parsed.key
+    parsed.chain, parsed.key = nil, nil
+    if chain then
+        ffi.C.ngx_http_lua_ffi_free_cert(ffi.gc(chain, nil))
+        ffi.C.ngx_http_lua_ffi_free_priv_key(ffi.gc(key, nil))
+    end
+end
+
+local certificates = view:kind("cert", certificate.build_certificate)
+local cache = lru_cache.new(CERTIFICATES, function(parsed, id)
+    free_certificate(parsed)
+    if id then
+        certificates:forget(id)
+    end
+end)
+
+local handshake_counters = {}
+for reason in pairs(reason_list.handshakes) do
+    handshake_counters[reason] =
+        filter_counters.new(ngx.shared.headgate_metrics, "tls_failures_total", reason)
+end
+
+--- Fail the handshake, and count it.
+local function reject(reason)
+    handshake_counters[reason]()
+    return ngx.exit(ngx.ERROR)
+end
+
+local certificate_of_host, parsed_certificate = certificate.new({
+    ssl = ssl, state = view, settings = core.settings, report = core.report,
+    sni = view:kind("sni", certificate.build_sni),
+    certificates = certificates, reject = reject,
+    has_host = function(name, suffix)
+        return not name:find("/", 1, true) and has_host(name .. suffix)
+    end,
+    cache = cache,
+    log = function(...) ngx.log(ngx.ERR, ...) end,
+})
+
+local preloader = preload.new({
+    meta = core.meta, parsed = parsed_certificate, cache = cache, warm_key = private_key.warm,
+    later = core.timers.later, exiting = ngx.worker.exiting,
+    sleep = function(seconds) ngx.sleep(seconds) end,
+    now = function()
+        ngx.update_time()
+        return core.now()
+    end,
+})
+
+preload_list.ensure(core.meta, core.dict)
+-- During a reload, the old workers serve while the master parses. At a start, clients would wait.
+if config.load > 1 then
+    preloader.in_master()
+end
+
+return {
+    of_host = certificate_of_host,
+    parsed = parsed_certificate,
+    reject = reject,
+    preloader = preloader,
+}

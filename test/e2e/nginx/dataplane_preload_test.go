@@ -1,0 +1,72 @@
+package nginx_test
+
+import (
+	"crypto"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/test/kit/product"
+)
+
+// A worker reports a broken certificate when it tries to parse it, which shows that it has done so without any client.
+func TestCertificatesAreParsedBeforeTheFirstClient(t *testing.T) {
+	t.Parallel()
+	p := dpStart(t, dpSettings())
+	rsaKey, err := rsa.GenerateKey(rand.Reader, 2048)
+	product.Must(t, err)
+	_, edwardsKey, err := ed25519.GenerateKey(rand.Reader)
+	product.Must(t, err)
+	keys := map[string]crypto.Signer{"rsa.test": rsaKey, "ed25519.test": edwardsKey, "ecdsa.test": nil}
+	for name, key := range keys {
+		c := product.Sign(t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}})
+		id := model.CertificateID("d/" + name)
+		p.model.Certificates = append(p.model.Certificates, &model.Certificate{ID: id, Chain: c.Certificate, Key: product.KeyDER(c)})
+		p.model.Hosts = append(p.model.Hosts, &model.Host{Name: model.HostName(name), TLS: true, Certificate: id})
+	}
+	pushBroken := func(id model.CertificateID) {
+		t.Helper()
+		broken := &model.Certificate{ID: id, Chain: [][]byte{[]byte("no DER")}, Key: model.Secret("none")}
+		p.model.Certificates = append(p.model.Certificates, broken)
+		p.push()
+		p.eventually("every worker has tried to parse "+string(id), func() error {
+			for _, worker := range p.state().Workers {
+				if !strings.Contains(strings.Join(worker.Errors, "\n"), "cert/"+string(id)) {
+					return fmt.Errorf("%+v", worker)
+				}
+			}
+			return nil
+		})
+	}
+	checkHandshakes := func() {
+		t.Helper()
+		for name := range keys {
+			if got := p.do(dpRequest{host: name, path: "/", tls: true, sni: name}).CommonName(); got != name {
+				t.Errorf("%s has the certificate of %s", name, got)
+			}
+		}
+	}
+
+	first := p.workerPIDs()
+	pushBroken("d/first")
+	pushBroken("d/second") // a worker starts its second pass only after the first, so all keys are prepared now
+	checkHandshakes()
+	if now := p.workerPIDs(); !slices.Equal(slices.Sorted(slices.Values(now)), slices.Sorted(slices.Values(first))) {
+		t.Fatalf("a worker has crashed: %v became %v", first, now)
+	}
+
+	// The master parses the certificates at each reload, and frees those of the reload before.
+	for range 2 {
+		old := p.workerPIDs()
+		p.reload()
+		p.settle(old)
+		checkHandshakes()
+	}
+}
