@@ -4,8 +4,7 @@ local json = require "headgate.control.json"
 
 local _M = {}
 
-local UPSTREAMS_PER_YIELD = 100
-local LARGE_PIECE = 2048 -- bytes
+local UPSTREAMS_PER_YIELD = 32
 
 --- @tparam table o as of control/api.lua
 -- @tparam table reply answer, refuse
@@ -37,23 +36,35 @@ function _M.new(o, reply)
         }), "peers", json.list(list, encode)))
     end
 
-    --- Describe the upstreams that are used, or have something to report.
-    local function used_upstreams()
-        local list = {}
-        for i, id in ipairs(o.peers:used(o.yield)) do
+    --- Describe an upstream without loading it into this worker, which may never serve it.
+    local function describe(id, has_ejection)
+        if o.peers.runtimes[id] then
             local upstream = o.upstreams:get(id, o.state:stamp())
-            if upstream then
-                list[#list + 1] = upstream.runtime:describe()
+            return upstream and upstream.runtime:describe()
+        end
+        local pushed = o.upstreams:read(id)
+        return pushed and o.peers:describe_unloaded(id, pushed, has_ejection)
+    end
+
+    --- Call visit with the description of each upstream that is used or has an ejected endpoint.
+    local function each_used(visit)
+        local ids, with_ejection = o.peers:used(o.yield)
+        for i, id in ipairs(ids) do
+            local description = describe(id, with_ejection[id])
+            if description then
+                visit(description)
             end
             if i % UPSTREAMS_PER_YIELD == 0 then
                 o.yield()
             end
         end
-        return list
     end
 
     local function all_upstreams()
-        local list = json.list(used_upstreams(), encode)
+        local used = {}
+        each_used(function(description) used[#used + 1] = description end)
+        table.sort(used, function(a, b) return a.upstream < b.upstream end)
+        local list = json.list(used, encode)
         return answer(200, json.with(encode({ revision = o.state:committed() }), "upstreams", list))
     end
 
@@ -69,15 +80,14 @@ function _M.new(o, reply)
         local summary = {
             dict = o.exposition.dict, dicts = o.exposition.dicts, get = o.exposition.get,
             counted = o.exposition.connections(),
-            used = used_upstreams(), revision = meta:get("revision") or 0,
+            each_used = each_used, revision = meta:get("revision") or 0,
             alive = o.siblings(),
         }
         ngx.header["Content-Type"] = "text/plain; version=0.0.4; charset=utf-8"
         exposition.write(summary, function(piece)
-            ngx.print(piece)
-            if #piece > LARGE_PIECE then
+            if piece ~= "" then
+                ngx.print(piece)
                 ngx.flush(true)
-                o.yield()
             end
         end, o.yield)
         return ngx.exit(200)

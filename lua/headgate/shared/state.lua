@@ -22,6 +22,8 @@ local WORD = 2 ^ 32
 -- How many hexadecimal digits of a hash fit into a Lua number.
 local DIGITS = 13
 local SWEPT_PER_YIELD = 250
+-- peek() keeps objects with more entries than this.
+local LARGE_OBJECT = 16
 
 --- @tparam table o dict, meta: the shared dicts; counters: see shared/counters.lua; decode:
 --   function(string) value or nil, err; report: see report.lua; yield: function() that lets others
@@ -239,6 +241,21 @@ function collection:held(name, stamp)
     return self.stamp == stamp and self.fresh[name] or nil
 end
 
+--- Get an object for background work, which must not fill a worker with objects that it does not
+-- serve. Only large objects are kept: the sweep of the metrics asks for a host once for each of its
+-- routes, and would decode a host of 1,000 routes 1,000 times.
+-- @tparam string name of an object whose value is a table
+-- @tparam number stamp as for get
+-- @treturn table|nil
+function collection:peek(name, stamp)
+    local was_loaded = self.values[name] ~= nil or self.deleted[name] ~= nil
+    local value = self:get(name, stamp)
+    if value and not was_loaded and #value <= LARGE_OBJECT then
+        self:forget(name)
+    end
+    return value
+end
+
 --- Drop an object from the cache.
 -- @tparam string name
 function collection:forget(name)
@@ -262,6 +279,7 @@ function collection:read(name)
     local hash = dict:get(pointer)
     local body = hash and read_body(dict, pointer, hash)
     local decoded = body and self.state.decode(body)
+    self.state.built = self.state.built + 1
     return type(decoded) == "table" and decoded or nil
 end
 

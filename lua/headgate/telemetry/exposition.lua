@@ -1,6 +1,9 @@
---- Writes the metrics in the text exposition format 0.0.4 of Prometheus, piece by piece. Its loops
--- run over some 300,000 lines for 10,000 hosts: what LuaJIT does not compile (string.format, gsub,
--- closures) stays out of them, and lines are put together in one buffer.
+--- Writes the proxy's metrics for the daemon, piece by piece.
+--
+-- Most of them are in Prometheus's text format 0.0.4. A route would take about 30 lines in that
+-- format, so each route and each upstream gets one compact line instead. The daemon expands those
+-- lines; the Go package sync/api/proxymetrics describes their fields. Nothing is kept from one
+-- route to the next, so a scrape does not make the worker grow.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -9,108 +12,90 @@ local filter_counters = require "headgate.telemetry.filter_counters"
 local metrics = require "headgate.telemetry.metrics"
 
 local escape = filter_counters.escape
-local floor, match, min = math.floor, string.match, math.min
-local ipairs, tostring = ipairs, tostring
+local floor, gsub, match, min = math.floor, string.gsub, string.match, math.min
+local ipairs = ipairs
 
 local _M = {}
 
--- One piece of output covers this many routes, upstreams or IDs: about 500 lines at most.
-local A_PIECE = 32
+-- One piece of output covers this many routes, upstreams or series.
+local A_PIECE = 64
 local BUCKETS, SERIES = metrics.BUCKETS, ffi.typeof("headgate_series")
--- What follows the labels of a bucket.
-local BOUND = {}
-for i = 1, BUCKETS do
-    BOUND[i] = tostring(metrics.BOUNDS[i] or "+Inf") .. '"} '
+-- Line feeds separate the parts of a route's label. In a compact line, tabs do.
+local SEPARATORS = { ["\n"] = "\t", ["\t"] = " " }
+
+--- Write the sum of a histogram in milliseconds, which is the resolution of nginx's clock, and then
+-- its buckets. Empty buckets at the end are left out.
+local function write_histogram(buf, series, first)
+    local slot, last = series.slot, BUCKETS
+    while last > 0 and slot[first + last - 1] == 0 do
+        last = last - 1
+    end
+    buf:put("\t", floor(slot[first - 1] * 1000 + 0.5))
+    for bucket = 1, last do
+        buf:put(" ", slot[first + bucket - 1])
+    end
 end
 
---- The labels of a route or upstream as they stand between braces.
-local function labels_of(label)
-    local upstream = metrics.upstream_of(label)
-    if upstream then
-        return 'upstream="' .. escape(upstream) .. '"', true
+local function write_route(buf, label, series, failures)
+    buf:put("#route\t", series.slot[metrics.RECEIVED - 1], "\t", series.slot[metrics.SENT - 1])
+    write_histogram(buf, series, metrics.DURATION)
+    write_histogram(buf, series, metrics.UPSTREAM)
+    buf:put("\t")
+    for k = 0, metrics.MAX_CODES do
+        if series.count[k] > 0 then
+            local status, method = metrics.decode(series, k)
+            buf:put(method, "/", status, "=", series.count[k], " ")
+        end
     end
-    local host, name, service, port, kind =
-        match(label, "^([^\n]*)\n([^\n]*)\n([^\n]*)\n([^\n]*)\n?([^\n]*)$")
-    if kind == "" and name ~= "" then
-        kind = "Ingress"
-    end
-    return 'host="' .. escape(host or "") .. '",kind="' .. escape(kind or "")
-        .. '",ingress="' .. escape(name or "")
-        .. '",service="' .. escape(service or "") .. '",port="' .. escape(port or "") .. '"', false
+    buf:put("\t", failures or "", "\t", (gsub(label, "[\n\t]", SEPARATORS)), "\n")
 end
 
---- List all series, each with its labels and current values.
-local function list(dict, yield)
-    local routes, upstreams = {}, {}
+--- Write the line of each route.
+-- @treturn table list of { labels, series } for the upstreams that have counted something, such as
+--   a retry. The dict holds them among the routes.
+local function write_routes(dict, buf, print, yield)
+    local upstreams, series = {}, SERIES()
     for id = 1, dict:get("next") or 0 do
         local label = dict:get("label/" .. id)
         if label then
-            local text, of_upstream = labels_of(label)
-            local to = of_upstream and upstreams or routes
-            -- One block for all would take a worker 10 ms to clear at 20,000 hosts.
-            local series = SERIES()
             metrics.read(dict, id, series)
-            to[#to + 1] = {
-                labels = text, series = series, failures = metrics.read_failures(dict, id),
-            }
+            local upstream = metrics.upstream_of(label)
+            if upstream then
+                local labels = 'upstream="' .. escape(upstream) .. '"'
+                upstreams[#upstreams + 1] = { labels = labels, series = SERIES(series) }
+            else
+                write_route(buf, label, series, metrics.failures_text(dict, id))
+            end
         end
         if id % A_PIECE == 0 then
+            print(buf:get())
             yield()
         end
     end
-    return routes, upstreams
+    print(buf:get())
+    return upstreams
+end
+
+local function write_used_upstreams(each_used, buf, print)
+    local count = 0
+    each_used(function(u)
+        buf:put("#upstream\t", u.peers, "\t", u.ejected, "\t", u.down, "\t", u.panic and 1 or 0)
+        buf:put("\t", u.inFlight or "", "\t", u.upstream, "\n")
+        count = count + 1
+        if count % A_PIECE == 0 then
+            print(buf:get())
+        end
+    end)
+    print(buf:get())
 end
 
 -- A writer puts the lines of one item into the buffer.
 
-local function write_requests(buf, _, r, name)
-    local series = r.series
-    for k = 0, metrics.MAX_CODES do
-        local n = series.count[k]
+local function counter(slot)
+    return "upstreams", function(buf, _, u, name)
+        local n = u.series.slot[slot - 1]
         if n > 0 then
-            local status, method = metrics.decode(series, k)
-            buf:put(name, "{", r.labels, ',method="', method, '",status="', status, '"} ', n, "\n")
-        end
-    end
-end
-
-local function write_failures(buf, _, route, name)
-    if route.failures then
-        for reason, count in pairs(route.failures) do
-            buf:put(name, "{", route.labels, ',reason="', reason, '"} ', count, "\n")
-        end
-    end
-end
-
-local function write_histogram(buf, r, name, first)
-    local slot, total = r.series.slot, 0
-    for b = 1, BUCKETS do
-        total = total + slot[first + b - 1]
-    end
-    if total == 0 then
-        return
-    end
-    total = 0
-    for b = 1, BUCKETS do
-        total = total + slot[first + b - 1]
-        buf:put(name, "_bucket{", r.labels, ',le="', BOUND[b], total, "\n")
-    end
-    -- nginx's clock counts milliseconds.
-    buf:put(name, "_sum{", r.labels, "} ", floor(slot[first - 1] * 1000 + 0.5) / 1000, "\n")
-    buf:put(name, "_count{", r.labels, "} ", total, "\n")
-end
-
-local function histogram(first)
-    return "routes", function(buf, _, r, name)
-        write_histogram(buf, r, name, first)
-    end
-end
-
-local function counter(of, slot)
-    return of, function(buf, _, r, name)
-        local n = r.series.slot[slot - 1]
-        if n > 0 then
-            buf:put(name, "{", r.labels, "} ", n, "\n")
+            buf:put(name, "{", u.labels, "} ", n, "\n")
         end
     end
 end
@@ -139,23 +124,6 @@ local function write_refusals(buf, _, u, name)
     end
 end
 
-local function write_peers(buf, _, u, name)
-    local id = escape(u.upstream)
-    buf:put(name, '{upstream="', id, '",state="all"} ', u.peers, "\n")
-    buf:put(name, '{upstream="', id, '",state="ejected"} ', u.ejected, "\n")
-    buf:put(name, '{upstream="', id, '",state="down"} ', u.down, "\n")
-end
-
-local function write_in_flight(buf, _, u, name)
-    if u.inFlight then
-        buf:put(name, '{upstream="', escape(u.upstream), '"} ', u.inFlight, "\n")
-    end
-end
-
-local function write_panic(buf, _, u, name)
-    buf:put(name, '{upstream="', escape(u.upstream), '"} ', u.panic and 1 or 0, "\n")
-end
-
 local function write_connections(buf, o, state, name)
     local n = o.get("connections_" .. state)
     if n then -- nginx may be built without stub_status
@@ -174,20 +142,11 @@ end
 
 -- By name: the list (a field of o) that a family is written from, and the writer of an item.
 local WRITERS = {
-    requests_total = { "routes", write_requests },
-    failures_total = { "routes", write_failures },
-    request_duration_seconds = { histogram(metrics.DURATION) },
-    upstream_duration_seconds = { histogram(metrics.UPSTREAM) },
-    received_bytes_total = { counter("routes", metrics.RECEIVED) },
-    sent_bytes_total = { counter("routes", metrics.SENT) },
-    retries_total = { counter("upstreams", SLOT.retries) },
-    retries_denied_total = { counter("upstreams", SLOT.refused) },
-    ejections_total = { counter("upstreams", SLOT.ejections) },
-    returns_total = { counter("upstreams", SLOT.returns) },
+    retries_total = { counter(SLOT.retries) },
+    retries_denied_total = { counter(SLOT.refused) },
+    ejections_total = { counter(SLOT.ejections) },
+    returns_total = { counter(SLOT.returns) },
     refusals_total = { "upstreams", write_refusals },
-    upstream_peers = { "used", write_peers },
-    upstream_requests = { "used", write_in_flight },
-    upstream_panic = { "used", write_panic },
     connections = { "states", write_connections },
     connections_accepted_total = { counted("accepted") },
     connections_dropped_total = { counted("dropped") },
@@ -204,8 +163,8 @@ local function write_line(buf, _, line)
 end
 
 --- Write one family. One without a series is not reported at all. One without a writer is a counter
--- of a filter.
-local function write_family(o, f, print)
+-- of a filter, or is part of the compact lines and has no series here.
+local function write_family(o, f, print, yield)
     local name, buf = f[1], o.buf
     local writer = WRITERS[match(name, "^headgate_proxy_(.*)$")]
     local items = writer and o[writer[1]] or filter_counters.lines(o.dict, name)
@@ -224,24 +183,29 @@ local function write_family(o, f, print)
             end
             print(piece)
         end
+        if #items > A_PIECE then
+            yield()
+        end
     end
 end
 
 --- Write all metrics.
 -- @tparam table o dict: of the metrics; dicts: list of {name, dict}; get: reads variables of nginx;
 --   counted: accepted and dropped connections, nil where nginx does not know;
---   used: list of descriptions of upstreams (peers.lua); revision; alive: function(pid)
+--   each_used: function(visit) calls visit with the description of each upstream in use;
+--   revision; alive: function(pid)
 -- @tparam function print takes a piece of text; it may yield
 -- @tparam function yield lets others run
 function _M.write(o, print, yield)
-    o.routes, o.upstreams = list(o.dict, yield)
+    o.buf = buffer.new()
+    write_used_upstreams(o.each_used, o.buf, print)
+    o.upstreams = write_routes(o.dict, o.buf, print, yield)
     o.workers, o.websockets = metrics.workers(o.dict, o.alive)
     o.dropped = o.dict:get("dropped") or 0
     o.states = { "active", "reading", "writing", "waiting" }
     o.once = { true }
-    o.buf = buffer.new()
     for _, f in ipairs(families) do
-        write_family(o, f, print)
+        write_family(o, f, print, yield)
     end
 end
 

@@ -1,5 +1,5 @@
 --- The metrics of the data plane, in the order of the answer: { name, type, labels, help }.
--- The one list: exposition.lua renders it, and lua.Families of Go reads it for the reference.
+-- exposition.lua renders this list. The daemon and the reference read it through lua.Families.
 return {
     { "headgate_proxy_requests_total", "counter",
         "host, kind, ingress, service, port, method, status",

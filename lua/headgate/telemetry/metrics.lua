@@ -287,21 +287,16 @@ local function add_code(series, code, n)
 end
 
 --- Read how many requests of a route have failed.
--- @treturn table|nil the counts by reason; nil if no request has failed
-function _M.read_failures(dict, id)
-    local text = dict:get("f/" .. id)
-    if not text then
-        return nil
-    end
-    local counts = {}
-    for reason, count in text:gmatch("(%S+)=(%d+)") do
-        counts[reason] = tonumber(count)
-    end
-    return counts
+-- @treturn string|nil a text like "no-route=3 forbidden=1"; nil if no request has failed
+function _M.failures_text(dict, id)
+    return (dict:get("f/" .. id))
 end
 
 local function add_failures(dict, id, failures)
-    local counts = _M.read_failures(dict, id) or {}
+    local counts = {}
+    for reason, count in (_M.failures_text(dict, id) or ""):gmatch("(%S+)=(%d+)") do
+        counts[reason] = tonumber(count)
+    end
     for reason, count in pairs(failures) do
         counts[reason] = (counts[reason] or 0) + count
     end

@@ -4,7 +4,7 @@ local BUDGET = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"
 require "headgate.upstream.runtime.describe"
-local find_counters = require("headgate.upstream.runtime.members").find_counters
+local members = require "headgate.upstream.runtime.members"
 local requests = require "headgate.upstream.runtime.requests"
 
 local find = string.find
@@ -64,6 +64,11 @@ function _M.new(o)
     return setmetatable(self, mt)
 end
 
+local function new_runtime(self, id)
+    -- The four fields that every upstream needs: a fifth would double the table.
+    return setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.class)
+end
+
 --- Get the runtime state of an upstream, and apply what was pushed.
 -- @tparam string id
 -- @tparam table decoded the pushed upstream
@@ -71,12 +76,27 @@ end
 function _M:runtime(id, decoded)
     local own = self.runtimes[id]
     if not own then
-        -- The four that every upstream needs: a fifth would double the table.
-        own = setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.class)
+        own = new_runtime(self, id)
         self.runtimes[id] = own
     end
     own:update(decoded)
     return own
+end
+
+--- Do what runtime:describe() does, for an upstream that has no runtime state in this worker.
+-- @tparam string id
+-- @tparam table decoded the pushed upstream
+-- @tparam boolean|nil has_ejection one of its peers is ejected; see used()
+-- @treturn table|nil nil if the pushed upstream is invalid
+function _M:describe_unloaded(id, decoded, has_ejection)
+    if has_ejection or decoded.down or members.tracks_requests(decoded) then
+        local temporary = new_runtime(self, id)
+        return pcall(temporary.update, temporary, decoded) and temporary:describe() or nil
+    end
+    return {
+        upstream = id, peers = #(decoded.peers or NONE) + #(decoded.draining or NONE),
+        down = 0, ejected = 0, panic = false, queued = 0,
+    }
 end
 
 --- Read the shared state of every peer again, because this worker has missed events.
@@ -135,7 +155,7 @@ local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local own = self.runtimes[id]
         if own then
-            find_counters(own)
+            members.find_counters(own)
         end
         if own and used(self, own) then
             self.reported[id] = own.requests
@@ -183,11 +203,13 @@ function _M:sweep(exists, yield)
     end
 end
 
---- The ids of the upstreams that some worker used recently, sorted.
+--- Find the upstreams that some worker has used recently, or that have an ejected peer.
 -- @tparam function|nil yield lets others run
+-- @treturn table list of their IDs. It is not sorted, because a sort cannot yield.
+-- @treturn table set of the IDs that have an ejected peer
 function _M:used(yield)
     yield = yield or nothing
-    local ids, list = {}, {}
+    local ids, list, with_ejection = {}, {}, {}
     for id, own in pairs(self.runtimes) do
         if used(self, own) then
             ids[id] = true
@@ -203,14 +225,15 @@ function _M:used(yield)
         end
         _, slash = find(key, "^ejected/")
         if slash and self.ejections:ejected(key:sub(slash + 1)) then
-            ids[ejections.split(key:sub(slash + 1)) or ""] = true
+            local id = ejections.split(key:sub(slash + 1)) or ""
+            ids[id] = true
+            with_ejection[id] = true
         end
     end
     for id in pairs(ids) do
         list[#list + 1] = id
     end
-    table.sort(list)
-    return list
+    return list, with_ejection
 end
 
 --- Report and reset what this worker has counted.

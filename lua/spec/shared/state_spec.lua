@@ -33,6 +33,23 @@ describe("state", function()
         commit(revision)
     end
 
+    it("keeps nothing for background work, except large objects and those in use", function()
+        function view.decode(text)
+            return { n = tonumber(text) }
+        end
+        local lists = view:kind("thing", function(decoded)
+            return { ("x"):rep(decoded.n):byte(1, -1) }
+        end)
+        push(1, "small", "a", "2")
+        push(1, "in use", "a")
+        push(1, "large", "b", "100")
+        local in_use = lists:get("in use", 1)
+        assert.equal(2, #lists:peek("small", 1))
+        assert.equal(in_use, lists:peek("in use", 1))
+        assert.is_nil(lists:peek("missing", 1))
+        assert.same({ ["in use"] = in_use, large = lists:peek("large", 1) }, lists.values)
+    end)
+
     it("ends similar bodies differently, so that their strings share no chain", function()
         local endings = {}
         function view.decode(text)

@@ -2,9 +2,12 @@ local exposition = require "headgate.telemetry.exposition"
 local families = require "headgate.telemetry.families"
 local fixture = require "spec.support.fixture"
 local metrics = require "headgate.telemetry.metrics"
+local read_compact = require "spec.support.compact_metrics"
 local work = require "spec.support.work"
 
 local SOURCE = { "Ingress", "shop", "web", "cart", "80" }
+
+local function nothing() end
 
 describe("metrics", function()
     local dict, vars, now, gone, yields, handed
@@ -57,11 +60,17 @@ describe("metrics", function()
         exposition.write({
             dict = dict, dicts = { { name = "state", dict = dict } },
             get = function(name) return ({ connections_active = "3" })[name] end,
-            used = o.used or {}, revision = 12, alive = o.alive or function() return true end,
+            each_used = function(visit)
+                for _, upstream in ipairs(o.used or {}) do
+                    visit(upstream)
+                end
+            end,
+            revision = 12, alive = o.alive or function() return true end,
             counted = o.counted or {},
         }, function(piece) text[#text + 1] = piece end, function() yields = yields + 1 end)
         local lines = {}
         for line in table.concat(text):gmatch("[^\n]+") do
+            read_compact(line, lines)
             local name, value = line:match("^([^#].*) (%S+)$")
             if name then
                 assert.is_nil(lines[name], name)
@@ -197,12 +206,11 @@ describe("metrics", function()
             .. ',method="OTHER",status="other"}'])
     end)
 
-    it("escapes what stands in labels", function()
-        local label = metrics.label('a"\\b', { "Ingress", "n\n", 'x"', "s", "p" })
-        request(one, label)
+    it("keeps the separators of a compact line out of its labels", function()
+        request(one, metrics.label("a\tb", { "Ingress", "n\n", "x", "s", "p" }))
         one:tick(false)
-        assert.equal(1, told()['headgate_proxy_requests_total{host="a\\"\\\\b",kind="Ingress",'
-            .. 'ingress="n /x\\"",service="s",port="p",method="GET",status="200"}'])
+        assert.equal(1, told()['headgate_proxy_requests_total{host="a b",kind="Ingress",'
+            .. 'ingress="n /x",service="s",port="p",method="GET",status="200"}'])
     end)
 
     it("counts objects of different kinds and the same name apart", function()
@@ -345,7 +353,7 @@ describe("metrics", function()
         yields = 0
         local pieces, longest = 0, 0
         exposition.write({
-            dict = dict, dicts = {}, get = function() end, used = {}, revision = 1,
+            dict = dict, dicts = {}, get = nothing, each_used = nothing, revision = 1,
             alive = function() return true end, counted = {},
         }, function(piece)
             local _, lines = piece:gsub("\n", "\n")
@@ -369,9 +377,9 @@ describe("metrics", function()
         end
         local function tell(pause)
             exposition.write({
-                dict = dict, dicts = {}, get = function() end, used = {}, revision = 1,
+                dict = dict, dicts = {}, get = nothing, each_used = nothing, revision = 1,
                 alive = function() return true end, counted = {},
-            }, pause, pause) -- control/api.lua pauses after each piece that is large
+            }, pause, pause)
         end
         for what, f in pairs({ adding = add, telling = tell }) do
             local few, many = turn(150, f), turn(900, f)

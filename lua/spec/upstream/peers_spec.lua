@@ -17,6 +17,12 @@ local function answered_by(address, seconds)
     })
 end
 
+local function used_by(worker)
+    local ids = worker:used()
+    table.sort(ids)
+    return ids
+end
+
 describe("peers", function()
     local proxy, clock
 
@@ -123,7 +129,7 @@ describe("peers", function()
             assert.equal(4, #open(runtime))
             assert.equal(4, #open(worker():runtime("u", FOUR)))
             assert.is_nil(w.ejections:ejected("u|b:1"))
-            assert.same({}, worker():used())
+            assert.same({}, used_by(worker()))
             -- How often it was out is remembered, and for no longer than it should be.
             eject(w, "b:1")
             assert.equal(10, runtime.ready[2].until_when - clock.at)
@@ -586,13 +592,13 @@ describe("peers", function()
         runtime:began()
         clock.at = clock.at + 61
         one:sweep()
-        assert.same({ "u" }, worker():used())
+        assert.same({ "u" }, used_by(worker()))
         clock.at = clock.at + 61
         one:sweep()
-        assert.same({ "u" }, one:used()) -- told at the sweep before
+        assert.same({ "u" }, used_by(one)) -- told at the sweep before
         clock.at = clock.at + 61
         one:sweep()
-        assert.same({}, one:used())
+        assert.same({}, used_by(one))
     end)
 
     it("let others run while many upstreams are renewed", function()
@@ -620,9 +626,30 @@ describe("peers", function()
         for _ = 1, 3 do
             one:finished("u", 502, failed_at("b:1"))
         end
-        assert.same({ "u", "v", "w" }, one:used())
-        assert.same({ "u", "v" }, worker():used())
+        assert.same({ "u", "v", "w" }, used_by(one))
+        assert.same({ "u", "v" }, used_by(worker()))
     end)
+
+    for name, case in pairs({
+        ["a healthy upstream"] = { pushed = { peers = { "a:1" }, draining = { "b:1" } } },
+        ["one without peers"] = { pushed = {} },
+        ["one with a peer that is down"] = { pushed = { peers = FOUR.peers, down = { "a:1" } } },
+        ["one that counts requests"] = { pushed = { peers = FOUR.peers, algorithm = "ewma" } },
+        ["one with limits"] = { pushed = { peers = FOUR.peers, limits = { peer = 5 } } },
+        ["one in panic mode"] = { pushed = FOUR, ejected = { "a:1", "b:1", "c:1" } },
+    }) do
+        it("describe " .. name .. " without loading it", function()
+            local serving, scraped = worker(), worker()
+            local runtime = serving:runtime("u", case.pushed)
+            for _, address in ipairs(case.ejected or {}) do
+                eject(serving, address)
+            end
+            local _, with_ejection = scraped:used()
+            local description = scraped:describe_unloaded("u", case.pushed, with_ejection.u)
+            assert.same(runtime:describe(), description)
+            assert.same({}, scraped.runtimes)
+        end)
+    end
 
     it("tell what they counted once", function()
         local w, seen = worker(), {}

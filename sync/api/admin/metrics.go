@@ -39,7 +39,7 @@ type Metrics struct {
 	ask        func(context.Context) ([]byte, error) // see Follow; may be nil
 	included   []func(context.Context) Collector
 	ofHost     []func(context.Context) Collector
-	translate  func(proxy []byte) []byte // see Translate; may be nil
+	translate  Translator // see Translate; may be nil
 
 	exemplars Exemplars
 }

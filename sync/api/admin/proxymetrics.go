@@ -1,8 +1,8 @@
 package admin
 
 import (
+	"bufio"
 	"bytes"
-	"compress/gzip"
 	"context"
 	"fmt"
 	"io"
@@ -12,24 +12,27 @@ import (
 	"sync"
 	"time"
 
+	"github.com/klauspost/compress/gzip"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"headgate/sync/api/proxymetrics"
 )
 
 const (
-	proxyPrefix = "headgate_proxy_"
+	proxyPrefix = proxymetrics.Prefix
 	proxyUp     = proxyPrefix + "up"
 	proxyUpHelp = "1 if the proxy reported its metrics for this scrape; otherwise only those of the daemon are included."
-	// proxyTimeout is below the time that Prometheus gives a scrape by default (10 s).
-	proxyTimeout = 6 * time.Second
+	// proxyTimeout is below the 10 s that Prometheus gives a scrape by default. The client of the control socket has the same limit.
+	proxyTimeout = 5 * time.Second
 	// maxParsedBytes are the metrics of about 4,000 routes. To parse and encode those of 20,000 takes longer than a scrape may.
 	maxParsedBytes = 16 << 20
 )
 
-// Follow adds the metrics of the proxy to each scrape. ask returns them in text exposition format 0.0.4. It must be called before Serve.
+// Follow adds the metrics of the proxy to each scrape. ask returns what proxymetrics.Parse reads. It must be called before Serve.
 func (m *Metrics) Follow(ask func(context.Context) ([]byte, error)) { m.ask = ask }
 
 // Collector is a set of metrics.
@@ -44,9 +47,11 @@ func (m *Metrics) IncludeForHost(ask func(context.Context) Collector) {
 	m.ofHost = append(m.ofHost, ask)
 }
 
-// Translate has each scrape include what translate makes of the proxy's metrics, which are nil if it gave none. Both are in the text
-// format. It must be called before Serve.
-func (m *Metrics) Translate(translate func(proxy []byte) []byte) { m.translate = translate }
+// Translator writes the proxy's metrics a second time, under other names. The report is empty if the proxy gave none.
+type Translator func(*proxymetrics.Writer, proxymetrics.Report)
+
+// Translate has each scrape include what translate writes. It must be called before Serve.
+func (m *Metrics) Translate(translate Translator) { m.translate = translate }
 
 // answer serves one scrape of the daemon and the proxy.
 func (m *Metrics) answer(w http.ResponseWriter, r *http.Request) { m.answerWith(w, r, m.included) }
@@ -71,29 +76,44 @@ func (m *Metrics) answerWith(w http.ResponseWriter, r *http.Request, included []
 			gatherers[1+i] = registry
 		})
 	}
-	families, unparsed := m.proxyFamilies(ctx)
-	m.exemplars.attach(families)
+	families, report := m.askProxy(ctx)
 	asking.Wait()
 	gatherers = append(gatherers, gathered(families, nil))
-	if unparsed != nil {
-		passOn(w, r, gatherers, unparsed)
-		return
+	if !m.wantsTextFormat(r) {
+		if expanded, ok := m.expandToFamilies(report); ok {
+			m.exemplars.attach(expanded)
+			// What is wrong with one family must not hide the others.
+			options := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}
+			promhttp.HandlerFor(append(gatherers, gathered(expanded, nil)), options).ServeHTTP(w, r)
+			return
+		}
 	}
-	// What is wrong with one family must not hide the others.
-	promhttp.HandlerFor(gatherers, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}).ServeHTTP(w, r)
+	m.streamText(w, r, gatherers, report)
+}
+
+// wantsTextFormat is false if the scraper prefers protobuf, or OpenMetrics while there are exemplars.
+func (m *Metrics) wantsTextFormat(r *http.Request) bool {
+	negotiate := expfmt.Negotiate
+	if m.exemplars.enabled() {
+		negotiate = expfmt.NegotiateIncludingOpenMetrics
+	}
+	return negotiate(r.Header).FormatType() == expfmt.TypeTextPlain
 }
 
 func gathered(families []*dto.MetricFamily, err error) prometheus.GathererFunc {
 	return func() ([]*dto.MetricFamily, error) { return families, err }
 }
 
-// passOn answers in the text format, with the unparsed texts behind the daemon's metrics.
-func passOn(w http.ResponseWriter, r *http.Request, daemon prometheus.Gatherer, texts [][]byte) {
+// streamText responds in the text format. The series of routes are written as they are expanded, and are never in memory together.
+func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prometheus.Gatherer, report proxymetrics.Report) {
 	w.Header().Set("Content-Type", string(expfmt.NewFormat(expfmt.TypeTextPlain)))
-	out := io.Writer(w)
+	buffered := bufio.NewWriterSize(w, 64<<10) // net/http would make a system call for every 4 KiB
+	defer func() { _ = buffered.Flush() }()
+	out := io.Writer(buffered)
 	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		w.Header().Set("Content-Encoding", "gzip")
-		packed, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
+		// With the standard library's gzip, compression took 40 % of a large scrape.
+		packed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
 		defer func() { _ = packed.Close() }()
 		out = packed
 	}
@@ -102,35 +122,60 @@ func passOn(w http.ResponseWriter, r *http.Request, daemon prometheus.Gatherer, 
 	for _, f := range families {
 		_, _ = expfmt.MetricFamilyToText(out, f)
 	}
-	for _, text := range texts {
-		_, _ = out.Write(text)
-	}
+	m.expand(out, report)
 }
 
-// proxyFamilies returns the proxy's metrics and their translation. If it gives no valid answer, headgate_proxy_up is 0. A large answer
-// is returned unparsed, beside that metric.
-func (m *Metrics) proxyFamilies(ctx context.Context) (families []*dto.MetricFamily, unparsed [][]byte) {
+// expand writes the text that was too large to parse, the series of routes and upstreams, and the translation.
+func (m *Metrics) expand(out io.Writer, report proxymetrics.Report) {
+	if len(report.Text) > maxParsedBytes {
+		_, _ = out.Write(report.Text)
+	}
+	samples := proxymetrics.NewWriter(out)
+	report.Expand(samples)
+	if m.translate != nil {
+		m.translate(samples, report)
+	}
+	samples.Flush()
+}
+
+// expandToFamilies is for the formats that only Prometheus's library can encode. It reports false if the site is too large for that.
+func (m *Metrics) expandToFamilies(report proxymetrics.Report) ([]*dto.MetricFamily, bool) {
+	var size byteCounter
+	if m.expand(&size, report); size > maxParsedBytes {
+		return nil, false
+	}
+	text := bytes.NewBuffer(make([]byte, 0, size))
+	m.expand(text, report)
+	families, err := parse(text.Bytes(), "")
+	return families, err == nil
+}
+
+type byteCounter int
+
+func (c *byteCounter) Write(text []byte) (int, error) {
+	*c += byteCounter(len(text))
+	return len(text), nil
+}
+
+// askProxy returns the proxy's report, and the families of its text with headgate_proxy_up. That metric is 0, and the report is empty,
+// if the proxy gives no valid response.
+func (m *Metrics) askProxy(ctx context.Context) (families []*dto.MetricFamily, report proxymetrics.Report) {
 	if m.ask == nil {
-		return nil, nil
+		return nil, report
 	}
 	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
 	defer cancel()
-	text, err := m.ask(ctx)
-	if err != nil {
-		text = nil
-	}
-	var translated []byte
-	if m.translate != nil {
-		translated = m.translate(text)
-	}
-	if len(text)+len(translated) > maxParsedBytes {
-		return []*dto.MetricFamily{upFamily(truth(err == nil))}, [][]byte{text, translated}
-	}
+	response, err := m.ask(ctx)
 	if err == nil {
-		families, err = parse(text, proxyPrefix)
+		report, err = proxymetrics.Parse(response)
 	}
-	more, _ := parse(translated, "") // it is invalid only if the proxy's text is
-	return append(append(families, more...), upFamily(truth(err == nil))), nil
+	if err == nil && len(report.Text) <= maxParsedBytes {
+		families, err = parse(report.Text, proxyPrefix)
+	}
+	if err != nil {
+		return []*dto.MetricFamily{upFamily(0)}, proxymetrics.Report{}
+	}
+	return append(families, upFamily(1)), report
 }
 
 func upFamily(up float64) *dto.MetricFamily {

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -12,8 +13,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"headgate/sync/api/proxymetrics"
 )
 
 // TestProxyMetrics: whatever the proxy says, the daemon's own metrics come; what is not a text exposition of its own
@@ -26,14 +30,16 @@ func TestProxyMetrics(t *testing.T) {
 		err  error
 		up   bool
 	}{
-		"an answer":        {text: good, up: true},
-		"nothing counted":  {text: "", up: true},
-		"no answer":        {err: errors.New("the control socket is gone")},
-		"garbage":          {text: "<html>503</html>"},
-		"cut in a line":    {text: good[:len(good)-10]},
-		"a foreign family": {text: good + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
-		"our own word":     {text: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
-		"twice the same":   {text: good + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", up: true},
+		"an answer":          {text: good, up: true},
+		"nothing counted":    {text: "", up: true},
+		"no answer":          {err: errors.New("the control socket is gone")},
+		"garbage":            {text: "<html>503</html>"},
+		"compact lines":      {text: string(routeLines(2)) + "#upstream\t1\t0\t0\t0\t\tshop/cart/80\n", up: true},
+		"a bad compact line": {text: "#route\tx\n"},
+		"cut in a line":      {text: good[:len(good)-10]},
+		"a foreign family":   {text: good + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
+		"our own word":       {text: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
+		"twice the same":     {text: good + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", up: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := NewMetrics(healthy)
@@ -105,16 +111,74 @@ func TestUnitsThatHangAreAskedTogether(t *testing.T) {
 		m.Include(hang)
 		m.IncludeForHost(hang)
 		m.Follow(func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
-		m.Translate(func([]byte) []byte { return []byte("translated 1\n") })
+		m.Translate(func(w *proxymetrics.Writer, _ proxymetrics.Report) { w.Sample("translated", 1) })
 		w, began := httptest.NewRecorder(), time.Now()
 		m.AnswerForHost(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 		if took := time.Since(began); took != proxyTimeout {
 			t.Errorf("the scrape took %s", took)
 		}
-		for _, line := range []string{"headgate_proxy_up 0", `headgate_unit_up{unit="vip"} 0`, "headgate_reconcile_ready 1", "translated 1"} {
+		for _, line := range []string{"headgate_proxy_up 0", `headgate_unit_up{unit="vip"} 0`, "headgate_reconcile_ready 1", "translated{} 1"} {
 			if !strings.Contains(w.Body.String(), "\n"+line+"\n") {
 				t.Errorf("no %s in:\n%s", line, w.Body)
 			}
 		}
 	})
+}
+
+// routeLines is the proxy's response for some routes that have had one request each.
+func routeLines(routes int) (text []byte) {
+	for i := range routes {
+		text = fmt.Appendf(text, "#route\t90\t1200\t2 1\t1 1\tGET/200=1 \t\th%d.test\tshop/h%[1]d\tcart\t80\n", i)
+	}
+	return text
+}
+
+func scrapeRoutes(tb testing.TB, response []byte, header http.Header) *httptest.ResponseRecorder {
+	m := NewMetrics(healthy)
+	m.Follow(func(context.Context) ([]byte, error) { return response, nil })
+	request := httptest.NewRequestWithContext(tb.Context(), http.MethodGet, "/metrics", nil)
+	request.Header = header
+	w := httptest.NewRecorder()
+	m.answer(w, request)
+	return w
+}
+
+func TestProtobufHasTheSameSeriesAsText(t *testing.T) {
+	protobuf := expfmt.NewFormat(expfmt.TypeProtoDelim)
+	accept := http.Header{"Accept": {string(protobuf)}}
+	text := scrapeRoutes(t, routeLines(3), nil).Body.String()
+	decoder := expfmt.NewDecoder(scrapeRoutes(t, routeLines(3), accept).Body, protobuf)
+	compared := 0
+	for family := new(dto.MetricFamily); decoder.Decode(family) == nil; {
+		if !strings.HasPrefix(family.GetName(), proxyPrefix) {
+			continue
+		}
+		compared++
+		var want strings.Builder
+		if _, err := expfmt.MetricFamilyToText(&want, family); err != nil || !strings.Contains(text, want.String()) {
+			t.Errorf("the text lacks this (%v):\n%s", err, &want)
+		}
+	}
+	if want := strings.Count(text, "# TYPE "+proxyPrefix); compared != want || compared < 6 {
+		t.Errorf("protobuf has %d families of the proxy, and the text %d", compared, want)
+	}
+	if large := scrapeRoutes(t, routeLines(5000), accept); expfmt.ResponseFormat(large.Header()).FormatType() != expfmt.TypeTextPlain {
+		t.Errorf("a site that is too large to parse gets %v", large.Header())
+	}
+}
+
+// A route has 31 series here. Parsing them would take about a thousand allocations.
+func TestAScrapeAllocatesLittleForEachRoute(t *testing.T) {
+	const routes = 2000
+	response := routeLines(routes)
+	if each := testing.AllocsPerRun(1, func() { scrapeRoutes(t, response, nil) }) / routes; each > 15 {
+		t.Errorf("%.0f allocations for each route, want at most 15", each)
+	}
+}
+
+func BenchmarkScrape(b *testing.B) {
+	response := routeLines(3000)
+	for b.Loop() {
+		scrapeRoutes(b, response, http.Header{"Accept-Encoding": {"gzip"}})
+	}
 }

@@ -1,16 +1,16 @@
 // Package nginxmetrics repeats metrics under the names and labels of ingress-nginx, for dashboards and alerts that were written for
-// it. It rewrites the proxy's text line by line during a scrape, so the proxy counts nothing more. sync/run/daemon calls it.
+// it. It writes the proxy's counters again during a scrape, so the proxy counts nothing more. sync/run/daemon calls it.
 package nginxmetrics
 
 import (
 	"bytes"
-	"fmt"
 	"hash/crc32"
 	"strconv"
 	"strings"
 
 	"headgate/gateway/model"
 	"headgate/sync/api/admin"
+	"headgate/sync/api/proxymetrics"
 )
 
 const prefix = "nginx_ingress_controller_"
@@ -18,7 +18,7 @@ const prefix = "nginx_ingress_controller_"
 // Family is a metric of ingress-nginx.
 type Family struct {
 	Name, Kind, Help string
-	// from is the sample of the proxy that it repeats, without headgate_proxy_. It is "" if the daemon knows the value.
+	// from is the metric of routes that it repeats, without headgate_proxy_. It is "" for a metric that is not about routes.
 	from string
 }
 
@@ -37,7 +37,7 @@ func Families() []Family {
 		{prefix + "request_size_count", "counter", "Answered requests, without method, status and tunnels (101).", "request_duration_seconds_count"},
 		{prefix + "response_size_sum", "counter", "Bytes of answers, with their headers.", "sent_bytes_total"},
 		{prefix + "response_size_count", "counter", "Answered requests, without method, status and tunnels (101).", "request_duration_seconds_count"},
-		{prefix + "nginx_process_connections", "gauge", "Connections of clients, by state.", "connections"},
+		{prefix + "nginx_process_connections", "gauge", "Connections of clients, by state.", ""},
 		{prefix + "nginx_process_num_procs", "gauge", "Processes of nginx.", ""},
 		{prefix + "nginx_process_resident_memory_bytes", "gauge", "Resident memory of all processes of nginx.", ""},
 		{prefix + "nginx_process_cpu_seconds_total", "counter", "CPU time of all processes of nginx.", ""},
@@ -52,88 +52,79 @@ func Families() []Family {
 // Controller has the values of the labels controller_namespace, controller_class and controller_pod.
 type Controller struct{ Namespace, Class, Pod string }
 
-// Translate returns the metrics of ingress-nginx in the text format. proxy is the text of the proxy, or nil if it gave none.
-func (c Controller) Translate(proxy []byte, s admin.Status, served *model.Model) []byte {
-	families := Families()
-	e := exposition{
-		labels:  label("controller_namespace", c.Namespace) + "," + label("controller_class", c.Class) + "," + label("controller_pod", c.Pod),
-		samples: map[string]*bytes.Buffer{},
-	}
-	copies := map[string][]string{}
-	for _, f := range families {
-		e.samples[f.Name] = new(bytes.Buffer)
-		if f.from != "" {
-			copies["headgate_proxy_"+f.from] = append(copies["headgate_proxy_"+f.from], f.Name)
-		}
-	}
-	e.repeat(proxy, copies, canariesOf(served))
+// Translate writes the metrics of ingress-nginx. The report is empty if the proxy gave none.
+func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report, s admin.Status, served *model.Model) {
+	controller := proxymetrics.Label("controller_class", c.Class) +
+		label("controller_namespace", c.Namespace) + label("controller_pod", c.Pod)
+	routes := relabel(proxy.Routes, controller, canariesOf(served))
+	e := exposition{}
+	e.connections(proxy.Text)
 	e.reloads(s)
 	e.processes(s.Proxy)
 	e.certificates(served)
-	var pieces [][]byte
-	for _, f := range families {
-		if samples := e.samples[f.Name].Bytes(); len(samples) > 0 {
-			pieces = append(pieces, fmt.Appendf(nil, "# HELP %s %s\n# TYPE %[1]s %[3]s\n", f.Name, f.Help, f.Kind), samples)
+	for _, f := range Families() {
+		w.Family(f.Name, f.Kind, f.Help)
+		for _, sample := range e[f.Name] {
+			w.Sample(f.Name, sample.value, controller, sample.labels)
+		}
+		if f.from != "" {
+			for _, route := range routes {
+				route.Write(w, f.from, f.Name, route.labels)
+			}
 		}
 	}
-	return bytes.Join(pieces, nil)
 }
 
-// exposition collects the lines of each family, which must stand together in the text format.
-type exposition struct {
-	labels  string // of every sample
-	samples map[string]*bytes.Buffer
+// label returns a label that follows another one, such as ,host="shop.test".
+func label(name, value string) string { return proxymetrics.Label(","+name, value) }
+
+type labeledRoute struct {
+	*proxymetrics.Route
+	labels proxymetrics.RouteLabels
 }
 
-// begin writes the start of a sample. Further labels, the closing brace and the value follow.
-func (e exposition) begin(name string) *bytes.Buffer {
-	b := e.samples[name]
-	b.WriteString(name)
-	b.WriteByte('{')
-	b.WriteString(e.labels)
-	return b
+// relabel gives routes the labels of ingress-nginx: ingress="namespace/name" becomes two labels. kind and port stay, because a sum over
+// them would seem to be reset whenever one of its series ends. Requests that matched no route are left out, as in ingress-nginx.
+func relabel(routes []*proxymetrics.Route, controller string, canaries canaries) []labeledRoute {
+	all := make([]labeledRoute, 0, len(routes))
+	for _, route := range routes {
+		namespace, name, matched := strings.Cut(route.Ingress, "/")
+		if !matched {
+			continue
+		}
+		key := route.RouteKey
+		key.Ingress = name
+		canary, isCanary := canaries[canaryRoute{route.Host, route.Ingress, route.Service}]
+		if isCanary {
+			key.Ingress = canary.mainIngress
+		}
+		labels := key.Labels()
+		labels.BeforeMethod = canary.labels + controller + "," + labels.BeforeMethod
+		labels.BeforeReason = label("namespace", namespace) + labels.BeforeReason
+		all = append(all, labeledRoute{route, labels})
+	}
+	return all
+}
+
+// exposition collects the samples that are not about routes, by the name of their family.
+type exposition map[string][]sample
+
+type sample struct {
+	labels string // those after the controller's
+	value  float64
 }
 
 func (e exposition) set(name string, value float64, labels ...string) {
-	b := e.begin(prefix + name)
-	for _, l := range labels {
-		b.WriteString("," + l)
-	}
-	b.WriteString("} " + strconv.FormatFloat(value, 'f', -1, 64) + "\n")
+	e[prefix+name] = append(e[prefix+name], sample{strings.Join(labels, ""), value})
 }
 
-// label takes a name of Kubernetes or of a host, for which the quotes of Go and of Prometheus are the same.
-func label(name, value string) string { return name + "=" + strconv.Quote(value) }
-
-// repeat writes each sample of the proxy under the names that copies has for it. Its label ingress="namespace/name" becomes two
-// labels. kind and port stay: a sum over them would seem to be reset whenever one of its series ends. Requests that matched no
-// route are left out, as in ingress-nginx.
-func (e exposition) repeat(proxy []byte, copies map[string][]string, canaries canaries) {
-	for line := range bytes.Lines(proxy) {
-		name, rest, _ := bytes.Cut(line, []byte("{"))
-		names := copies[string(name)]
-		if names == nil || !bytes.HasSuffix(rest, []byte("\n")) {
-			continue
-		}
-		// A quote within a value is escaped, so only the label itself can match.
-		before, after, ofRoute := bytes.Cut(rest, []byte(`",ingress="`))
-		slash := bytes.IndexAny(after, `/"`)
-		if ofRoute && (slash < 0 || after[slash] != '/') {
-			continue
-		}
-		ingress := after[slash+1:]
-		if ofCanary := canaries.relabel(before, after); ofCanary != nil {
-			ingress = ofCanary
-		}
-		for _, name := range names {
-			b := e.begin(name)
-			b.WriteByte(',')
-			b.Write(before)
-			if ofRoute {
-				b.WriteString(`",namespace="`)
-				b.Write(after[:slash])
-				b.WriteString(`",ingress="`)
-				b.Write(ingress)
+// connections repeats lines like headgate_proxy_connections{state="active"} 2.
+func (e exposition) connections(proxyText []byte) {
+	for line := range bytes.Lines(proxyText) {
+		if rest, found := bytes.CutPrefix(line, []byte(proxymetrics.Prefix+`connections{state="`)); found {
+			state, number, _ := strings.Cut(string(rest), `"}`)
+			if value, err := strconv.ParseFloat(strings.TrimSpace(number), 64); err == nil {
+				e.set("nginx_process_connections", value, label("state", state))
 			}
 		}
 	}

@@ -12,14 +12,23 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/sync/api/admin"
+	"headgate/sync/api/proxymetrics"
 )
 
-const controllerLabels = `controller_namespace="n",controller_class="c",controller_pod="p"`
+const controllerLabels = `controller_class="c",controller_namespace="n",controller_pod="p"`
 
-// translate returns the samples, without the prefix and the labels that all have.
+// translate returns the samples, without the prefix and the labels that all have. In the proxy's response, "|" stands for a tab.
 func translate(t *testing.T, proxy string, s admin.Status, m *model.Model) string {
 	t.Helper()
-	text := string(Controller{"n", "c", "p"}.Translate([]byte(proxy), s, m))
+	report, err := proxymetrics.Parse([]byte(strings.ReplaceAll(proxy, "|", "\t")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	w := proxymetrics.NewWriter(&out)
+	Controller{"n", "c", "p"}.Translate(w, report, s, m)
+	w.Flush()
+	text := out.String()
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
 	if _, err := parser.TextToMetricFamilies(strings.NewReader(text)); err != nil {
 		t.Fatalf("%v\n%s", err, text)
@@ -34,22 +43,20 @@ func translate(t *testing.T, proxy string, s admin.Status, m *model.Model) strin
 }
 
 func TestTranslate(t *testing.T) {
-	const proxy = `# TYPE headgate_proxy_requests_total counter
-headgate_proxy_requests_total{host="a\",ingress=\"x/y",kind="Ingress",ingress="shop/web",service="other/web",method="GET",status="200"} 7
-headgate_proxy_requests_total{host="",kind="",ingress="",service="a/b",method="GET",status="404"} 3
-headgate_proxy_request_duration_seconds_bucket{host="b",ingress="shop/web",le="+Inf"} 7
+	const proxy = `#route|0|0|0|0|GET/200=7||a",ingress="x/y|shop/web|other/web|80
+#route|0|0|0|0|GET/404=3||||a/b
 headgate_proxy_connections{state="active"} 2
 headgate_proxy_workers 2
-headgate_proxy_sent_bytes_total{host="cut`
+`
 	served := &model.Model{
 		Hosts: []*model.Host{
 			{Name: "a.test", Certificate: "shop/tls"}, {Name: "a.test", Certificate: "shop/tls"}, {Name: "b.test"}, {Name: "c.test", Certificate: "shop/broken"},
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", NotAfter: time.Unix(2e9, 0)}, {ID: "shop/broken", Keep: true}},
 	}
-	const route = `{…,host="a\",ingress=\"x/y",kind="Ingress",namespace="shop",ingress="web",service="other/web",method="GET",status="200"} 7`
+	const route = `{…,host="a\",ingress=\"x/y",ingress="web",kind="Ingress",method="GET",` +
+		`namespace="shop",port="80",service="other/web",status="200"} 7`
 	const want = `requests` + route + `
-request_duration_seconds_bucket{…,host="b",namespace="shop",ingress="web",le="+Inf"} 7
 request_duration_seconds_count` + route + `
 nginx_process_connections{…,state="active"} 2
 success{…} 3
@@ -69,5 +76,20 @@ func TestAFailedReloadAndTheProcesses(t *testing.T) {
 	got := translate(t, "", s, new(model.Model))
 	if !strings.Contains(got, "config_last_reload_successful{…} 0\n") || strings.Contains(got, "timestamp") || !strings.Contains(got, "num_procs{…} 1\n") {
 		t.Error(got)
+	}
+}
+
+func TestHistogramsAndSizes(t *testing.T) {
+	got := translate(t, "#route|10|20|30 3 4|25 6|||b|shop/web|s|80\n", admin.Status{}, new(model.Model))
+	got = strings.ReplaceAll(got, `…,host="b",ingress="web",kind="Ingress",namespace="shop",port="80",service="s"`, "…")
+	for _, want := range []string{
+		`request_duration_seconds_bucket{…,le="0.005"} 3`, `request_duration_seconds_bucket{…,le="+Inf"} 7`,
+		`request_duration_seconds_sum{…} 0.03`, `response_duration_seconds_bucket{…,le="+Inf"} 6`,
+		`response_duration_seconds_sum{…} 0.025`, `response_duration_seconds_count{…} 6`,
+		`request_size_sum{…} 10`, `request_size_count{…} 7`, `response_size_sum{…} 20`, `response_size_count{…} 7`,
+	} {
+		if !strings.Contains(got, want+"\n") {
+			t.Errorf("no %s in:\n%s", want, got)
+		}
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"net/http"
 )
 
-// maxMetricsBytes is far above what 10,000 hosts make (about 50 MiB).
+// maxMetricsBytes is far above what 10,000 hosts make (about 2 MiB, and 50 MiB with the proxy of release 0.4).
 const maxMetricsBytes = 512 << 20
 
-// Metrics asks for the data plane's metrics: the text exposition format of Prometheus, version 0.0.4.
+// Metrics asks for the proxy's metrics, in the format that sync/api/proxymetrics reads.
 func (c *Client) Metrics(ctx context.Context) ([]byte, error) {
 	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/metrics", limit: maxMetricsBytes})
 	if err != nil {

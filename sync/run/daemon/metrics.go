@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/nginxmetrics"
+	"headgate/sync/api/proxymetrics"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/api/vipmetrics"
 	"headgate/sync/component"
@@ -45,12 +46,12 @@ func (d *daemon) vipMetrics(ctx context.Context) admin.Collector {
 	return vipmetrics.Collector(func() vipclient.Status { return s })
 }
 
-// asIngressNginx is nil unless metrics.ingressNginx is on. The labels keep the values that they had with ingress-nginx, where
+// asIngressNginx writes nothing unless metrics.ingressNginx is on. The labels keep the values that they had with ingress-nginx, where
 // the configuration reveals them.
-func (d *daemon) asIngressNginx(proxy []byte) []byte {
+func (d *daemon) asIngressNginx(w *proxymetrics.Writer, proxy proxymetrics.Report) {
 	c := d.inForce.Load().config
 	if !c.Metrics.IngressNginx {
-		return nil
+		return
 	}
 	configMap, _ := config.ParseKey(c.Compat.IngressNginx.ConfigMap) // empty without one
 	controller := nginxmetrics.Controller{Namespace: cmp.Or(configMap.Namespace, "headgate"), Class: "k8s.io/ingress-nginx", Pod: d.hostName()}
@@ -62,5 +63,5 @@ func (d *daemon) asIngressNginx(proxy []byte) []byte {
 	if loop.Result != nil {
 		served = loop.Result.Model
 	}
-	return controller.Translate(proxy, d.statusAt(loop), served)
+	controller.Translate(w, proxy, d.statusAt(loop), served)
 }

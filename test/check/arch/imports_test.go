@@ -87,6 +87,7 @@ var libraries = map[string]string{
 	"github.com/yuin/gopher-lua/parse": "sync/source/pluginfile",
 	"github.com/vishvananda/netlink":   "sync/answers sync/backend sync/nginx/nginxproc vip",
 	"golang.org/x":                     "cmd migrate sync vip internal/rawio internal/tick",
+	"github.com/klauspost/compress":    "sync/api/admin",
 	"google.golang.org/protobuf":       "sync/telemetry/tracing sync/api/admin",
 }
 

@@ -22,6 +22,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
 	"headgate/lua"
+	"headgate/sync/api/proxymetrics"
 	"headgate/test/kit/product"
 )
 
@@ -42,15 +43,27 @@ func dpCounted(t *testing.T, settings model.Settings) (*dpProxy, *dpBackend) {
 	return p, a
 }
 
-// metrics gives what the proxy tells, parsed.
+// metricsText returns the proxy's metrics in the text format, expanded as the daemon does it.
+func (p *dpProxy) metricsText() string {
+	p.t.Helper()
+	response := p.must(http.MethodGet, "/v1/metrics", nil, nil)
+	report, err := proxymetrics.Parse([]byte(response.Body))
+	if err != nil || response.Status != http.StatusOK {
+		p.t.Fatalf("GET /v1/metrics: %d, %v\n%s", response.Status, err, response.Body)
+	}
+	var text strings.Builder
+	w := proxymetrics.NewWriter(&text)
+	report.Expand(w)
+	w.Flush()
+	return text.String() + string(report.Text)
+}
+
+// metrics returns the proxy's metrics, parsed.
 func (p *dpProxy) metrics() map[string]*dto.MetricFamily {
 	p.t.Helper()
-	a := p.must(http.MethodGet, "/v1/metrics", nil, nil)
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
-	families, err := parser.TextToMetricFamilies(strings.NewReader(a.Body))
-	if err != nil || a.Status != http.StatusOK {
-		p.t.Fatalf("GET /v1/metrics: %d, %v\n%s", a.Status, err, a.Body)
-	}
+	families, err := parser.TextToMetricFamilies(strings.NewReader(p.metricsText()))
+	product.Must(p.t, err)
 	return families
 }
 
@@ -176,7 +189,9 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 			for _, l := range m.GetLabel() {
 				labels = append(labels, l.GetName())
 			}
-			if got := strings.Join(labels, ", "); got != doc.Labels {
+			slices.Sort(labels)
+			sortedLabels := slices.Sorted(strings.SplitSeq(doc.Labels, ", "))
+			if got := strings.Join(labels, ", "); got != strings.Join(sortedLabels, ", ") {
 				p.t.Errorf("%s has the labels %q, documented are %q", name, got, doc.Labels)
 			}
 		}
@@ -192,7 +207,7 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 	if got := dpSeries(families["headgate_proxy_revision"])[""]; got != float64(p.revision) {
 		p.t.Errorf("revision %v, want %d", got, p.revision)
 	}
-	problems, err := promlint.New(strings.NewReader(p.must(http.MethodGet, "/v1/metrics", nil, nil).Body)).Lint()
+	problems, err := promlint.New(strings.NewReader(p.metricsText())).Lint()
 	if err != nil || len(problems) > 0 {
 		p.t.Errorf("promlint: %v %v", problems, err)
 	}
@@ -373,7 +388,7 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	}
 	p.eventually("all hosts are told", func() error {
 		a := p.must(http.MethodGet, "/v1/metrics", nil, nil)
-		if n := strings.Count(a.Body, "\nheadgate_proxy_request_duration_seconds_count{"); n < hosts {
+		if n := strings.Count(a.Body, "#route\t"); n < hosts {
 			return fmt.Errorf("%d hosts", n)
 		}
 		if !strings.HasSuffix(a.Body, "\nheadgate_proxy_metrics_dropped_total 0\n") {

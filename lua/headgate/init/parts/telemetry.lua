@@ -56,7 +56,7 @@ local on_a_listener = rule_hosts.label_finder({
 local function in_a_class(name, label)
     local stamp = view:stamp()
     for _, class in ipairs(routing.listeners:classes(stamp)) do
-        local host = hosts:get(name .. class_suffix(class.name), stamp)
+        local host = hosts:peek(name .. class_suffix(class.name), stamp)
         if host and metrics.has_label(host, label) then
             return true
         end
@@ -70,7 +70,7 @@ local function has_route(label)
     if id then
         return dict:get("upstream/" .. id) ~= nil
     end
-    local host = hosts:get(metrics.host_of(label), view:stamp())
+    local host = hosts:peek(metrics.host_of(label), view:stamp())
     return host ~= nil and metrics.has_label(host, label)
         or in_a_class(metrics.host_of(label), label)
         or on_a_listener(metrics.host_of(label), label)

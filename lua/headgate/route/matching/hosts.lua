@@ -268,7 +268,7 @@ function _M.label_finder(o)
         end
         local stamp = o.state:stamp()
         for id in pairs(o.listeners:covering(name, stamp)) do
-            local host = o.hosts:get(name .. "/" .. id, stamp)
+            local host = o.hosts:peek(name .. "/" .. id, stamp)
             if host then
                 host.labels = host.labels or labels_of(host)
                 if host.labels[wanted] then

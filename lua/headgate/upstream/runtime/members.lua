@@ -202,6 +202,11 @@ local function limit(self, limits)
     self.bounded = self.admission.bounded
 end
 
+--- Does a pushed upstream need to know how many requests each of its peers has in flight?
+function _M.tracks_requests(decoded)
+    return decoded.limits ~= nil or LOAD[decoded.algorithm] == true
+end
+
 function runtime:update(decoded)
     local known, kept = self.known or by_address(self), {}
     set(self, "pushed_budget", decoded.budget)
@@ -213,7 +218,7 @@ function runtime:update(decoded)
     set(self, "ejection", ejection)
     set(self, "alarm", alarm)
     set(self, "slow_start", decoded.slowStartMs and decoded.slowStartMs / 1000)
-    set(self, "tracked", decoded.limits ~= nil or LOAD[decoded.algorithm] == true)
+    set(self, "tracked", _M.tracks_requests(decoded))
     limit(self, decoded.limits)
     -- This is never reset, because a counted request may still be running.
     self.registry.any_counted = self.registry.any_counted or self.tracked or self.bounded

@@ -1,0 +1,130 @@
+package proxymetrics
+
+import (
+	"strings"
+	"sync"
+
+	"headgate/lua"
+)
+
+// Prefix begins the name of every metric of the proxy.
+const Prefix = "headgate_proxy_"
+
+var families = sync.OnceValue(lua.Families) //nolint:gochecknoglobals // a constant list, which is costly to read for each scrape
+
+// RouteLabels has the labels of a route in three pieces, so that a sample can insert its own labels in alphabetical order.
+type RouteLabels struct {
+	BeforeMethod string // such as host="shop.test",ingress="shop/web",kind="Ingress"
+	BeforeReason string // such as ,port="80"
+	BeforeStatus string // such as ,service="cart"
+}
+
+// Labels returns the labels that the route has in headgate's own metrics.
+func (k RouteKey) Labels() RouteLabels {
+	return RouteLabels{
+		BeforeMethod: `host="` + escape(k.Host) + `",ingress="` + escape(k.Ingress) + `",kind="` + escape(k.Kind) + `"`,
+		BeforeReason: Label(",port", k.Port),
+		BeforeStatus: Label(",service", k.Service),
+	}
+}
+
+// Expand writes the series of all routes and upstreams. It does not write r.Text.
+func (r Report) Expand(w *Writer) {
+	labels := make([]RouteLabels, len(r.Routes))
+	for i, route := range r.Routes {
+		labels[i] = route.Labels()
+	}
+	for _, family := range families() {
+		w.Family(family.Name, family.Kind, family.Help)
+		if !strings.HasPrefix(family.Labels, "host,") {
+			r.writeUpstreams(w, family.Name)
+			continue
+		}
+		names := []string{family.Name}
+		if family.Kind == "histogram" {
+			names = []string{family.Name + "_bucket", family.Name + "_sum", family.Name + "_count"}
+		}
+		for i, route := range r.Routes {
+			for _, name := range names {
+				route.Write(w, strings.TrimPrefix(name, Prefix), name, labels[i])
+			}
+		}
+	}
+}
+
+// writeUpstreams writes nothing for a family that is not part of the compact lines.
+func (r Report) writeUpstreams(w *Writer, name string) {
+	switch strings.TrimPrefix(name, Prefix) {
+	case "upstream_peers":
+		for _, u := range r.upstreams {
+			w.Sample(name, u.peers, `state="all",`, u.label)
+			w.Sample(name, u.down, `state="down",`, u.label)
+			w.Sample(name, u.ejected, `state="ejected",`, u.label)
+		}
+	case "upstream_requests":
+		for _, u := range r.upstreams {
+			if u.countsInFlight {
+				w.Sample(name, u.inFlight, u.label)
+			}
+		}
+	case "upstream_panic":
+		for _, u := range r.upstreams {
+			w.Sample(name, u.panicking, u.label)
+		}
+	}
+}
+
+// Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum", under any name and labels.
+// It leaves out counters and histograms that have counted nothing.
+func (r *Route) Write(w *Writer, metric, name string, l RouteLabels) {
+	switch metric {
+	case "requests_total":
+		for _, c := range r.requests {
+			method, status, _ := strings.Cut(c.name, "/")
+			w.Sample(name, c.count, l.BeforeMethod, `,method="`, method, `"`, l.BeforeReason, l.BeforeStatus, `,status="`, status, `"`)
+		}
+	case "failures_total":
+		for _, c := range r.failures {
+			w.Sample(name, c.count, l.BeforeMethod, l.BeforeReason, `,reason="`, c.name, `"`, l.BeforeStatus)
+		}
+	case "received_bytes_total":
+		writeCounter(w, name, r.received, l)
+	case "sent_bytes_total":
+		writeCounter(w, name, r.sent, l)
+	default:
+		if part, found := strings.CutPrefix(metric, "request_duration_seconds_"); found {
+			r.requestDuration.write(w, part, name, l)
+		} else if part, found := strings.CutPrefix(metric, "upstream_duration_seconds_"); found {
+			r.upstreamDuration.write(w, part, name, l)
+		}
+	}
+}
+
+func writeCounter(w *Writer, name string, value float64, l RouteLabels) {
+	if value > 0 {
+		w.Sample(name, value, l.BeforeMethod, l.BeforeReason, l.BeforeStatus)
+	}
+}
+
+func (h *histogram) write(w *Writer, part, name string, l RouteLabels) {
+	if h.count == 0 {
+		return
+	}
+	switch part {
+	case "bucket":
+		var cumulative float64
+		for i, bound := range bucketBounds() {
+			cumulative += h.buckets[i]
+			w.Sample(name, cumulative, l.BeforeMethod, l.BeforeReason, l.BeforeStatus, `,le="`, bound, `"`)
+		}
+	case "sum":
+		w.Sample(name, h.milliseconds/1000, l.BeforeMethod, l.BeforeReason, l.BeforeStatus)
+	case "count":
+		writeCounter(w, name, h.count, l)
+	}
+}
+
+// bucketBounds must equal BOUNDS in lua/headgate/telemetry/metrics.lua. A test checks that.
+func bucketBounds() [bucketCount]string {
+	return [...]string{"0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "+Inf"}
+}

@@ -1,0 +1,100 @@
+package proxymetrics
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// samples expands a response, in which "|" stands for a tab. It leaves out comments and the prefix of the names.
+func samples(t *testing.T, response string) string {
+	t.Helper()
+	report, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all, kept strings.Builder
+	w := NewWriter(&all)
+	report.Expand(w)
+	w.Flush()
+	for line := range strings.Lines(all.String()) {
+		if sample, found := strings.CutPrefix(line, Prefix); found {
+			kept.WriteString(sample)
+		}
+	}
+	return kept.String()
+}
+
+func TestExpand(t *testing.T) {
+	for name, c := range map[string]struct{ response, want string }{
+		"a route": {
+			"#route|300|1.5e+15|12027 2 0 1 0 0 0 0 0 0 0 0 1|0|POST/403=1 GET/200=3 |forbidden=1|a.test|shop/web|cart|80\n",
+			strings.ReplaceAll(`requests_total{…,method="GET",port="80",service="cart",status="200"} 3
+requests_total{…,method="POST",port="80",service="cart",status="403"} 1
+failures_total{…,port="80",reason="forbidden",service="cart"} 1
+request_duration_seconds_bucket{…,port="80",service="cart",le="0.005"} 2
+request_duration_seconds_bucket{…,port="80",service="cart",le="0.01"} 2
+request_duration_seconds_bucket{…,port="80",service="cart",le="0.025"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="0.05"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="0.1"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="0.25"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="0.5"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="1"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="2.5"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="5"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="10"} 3
+request_duration_seconds_bucket{…,port="80",service="cart",le="+Inf"} 4
+request_duration_seconds_sum{…,port="80",service="cart"} 12.027
+request_duration_seconds_count{…,port="80",service="cart"} 4
+received_bytes_total{…,port="80",service="cart"} 300
+sent_bytes_total{…,port="80",service="cart"} 1500000000000000
+`, "…", `host="a.test",ingress="shop/web",kind="Ingress"`),
+		},
+		"labels are escaped": {
+			"#route|1|0|0|0|||a\"\\b\xff|shop/web|||HTTPRoute\n",
+			`received_bytes_total{host="a\"\\b` + "\uFFFD" + `",ingress="shop/web",kind="HTTPRoute",port="",service=""} 1` + "\n",
+		},
+		"equal labels are added up": {
+			"#route|0|0|0|0|GET/404=1||\n#route|0|0|0|0|GET/404=2|||||\n",
+			`requests_total{host="",ingress="",kind="",method="GET",port="",service="",status="404"} 3` + "\n",
+		},
+		"upstreams": {
+			"#upstream|5|3|1|1|0|b\n#upstream|2|0|0|0||a\n",
+			`upstream_peers{state="all",upstream="a"} 2
+upstream_peers{state="down",upstream="a"} 0
+upstream_peers{state="ejected",upstream="a"} 0
+upstream_peers{state="all",upstream="b"} 5
+upstream_peers{state="down",upstream="b"} 1
+upstream_peers{state="ejected",upstream="b"} 3
+upstream_requests{upstream="b"} 0
+upstream_panic{upstream="a"} 0
+upstream_panic{upstream="b"} 1
+`,
+		},
+	} {
+		if diff := cmp.Diff(c.want, samples(t, c.response)); diff != "" {
+			t.Errorf("%s:\n%s", name, diff)
+		}
+	}
+}
+
+func TestMalformedLinesAreRefused(t *testing.T) {
+	for _, response := range []string{
+		"#route\n", "#route|x|0|0|0|||a\n", "#route|0|0|0|0|GET/200||a\n", "#route|0|0|0|0|||cut.of", "#upstream|1|0\n",
+		"#route|0|0|0" + strings.Repeat(" 1", bucketCount+1) + "|0|||a\n",
+	} {
+		if _, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t"))); err == nil {
+			t.Errorf("%q was accepted", response)
+		}
+	}
+}
+
+func TestTheBucketsAreThoseOfTheProxy(t *testing.T) {
+	source, err := os.ReadFile("../../../lua/headgate/telemetry/metrics.lua")
+	bounds := bucketBounds()
+	if want := "BOUNDS = { " + strings.Join(bounds[:bucketCount-1], ", ") + " }"; !strings.Contains(string(source), want) {
+		t.Errorf("metrics.lua has no %s (%v)", want, err)
+	}
+}

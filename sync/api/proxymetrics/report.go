@@ -1,0 +1,183 @@
+// Package proxymetrics reads the metrics that the proxy reports, and writes them in Prometheus's text format.
+//
+// A route has about 30 series, so the text for 10,000 routes takes over 40 MiB. No process ever holds that text. The proxy sends one
+// compact line for each route and upstream (lua/headgate/telemetry/exposition.lua), and this package expands the lines while the
+// daemon writes its response. Tabs separate the fields, which are shown with "|" here:
+//
+//	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
+//	#route|300|4096|27 2 0 1|0|GET/200=2 POST/403=1|forbidden=1|shop.test|shop/web|cart|80
+//
+//	#upstream|endpoints|ejected|down|panic|requests in flight|ID
+//	#upstream|3|1|0|0||shop/cart/80
+//
+// Durations are the sum in milliseconds, followed by the count of each bucket up to the last one that is not empty. The kind Ingress
+// is left out. To an older daemon, these lines are comments.
+package proxymetrics
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Report is one response of the proxy. The zero value has no metrics.
+type Report struct {
+	Routes    []*Route // sorted by their keys
+	upstreams []upstream
+	// Text has all other metrics, in the text format. Parse does not check it.
+	Text []byte
+}
+
+// RouteKey has the label values of a route. They are empty for requests that matched no route.
+type RouteKey struct{ Host, Ingress, Service, Port, Kind string }
+
+// Route has the counters of one route.
+type Route struct {
+	RouteKey
+	received, sent                    float64
+	requestDuration, upstreamDuration histogram
+	requests                          []namedCount // with names like "GET/200"
+	failures                          []namedCount // by reason
+}
+
+const bucketCount = 12
+
+type histogram struct {
+	milliseconds float64
+	count        float64
+	buckets      [bucketCount]float64 // not cumulative
+}
+
+type namedCount struct {
+	name  string
+	count float64
+}
+
+type upstream struct {
+	label                           string // such as upstream="shop/cart/80"
+	peers, ejected, down, panicking float64
+	inFlight                        float64
+	countsInFlight                  bool
+}
+
+// Parse reads a response of GET /v1/metrics. It fails if a compact line is malformed, or if the response is cut off within a line.
+func Parse(response []byte) (Report, error) {
+	p := parser{routes: map[RouteKey]*Route{}}
+	for line := range strings.Lines(strings.ToValidUTF8(string(response), "\uFFFD")) {
+		content, complete := strings.CutSuffix(line, "\n")
+		switch kind, fields, _ := strings.Cut(content, "\t"); {
+		case !complete:
+			p.err = errors.New("it is cut off")
+		case kind == "#route":
+			p.addRoute(fields)
+		case kind == "#upstream":
+			p.addUpstream(fields)
+		default:
+			p.report.Text = append(p.report.Text, line...)
+		}
+		if p.err != nil {
+			return Report{}, fmt.Errorf("read the line %.200q of the proxy's metrics: %w", line, p.err)
+		}
+	}
+	slices.SortFunc(p.report.Routes, compareRoutes)
+	slices.SortFunc(p.report.upstreams, func(a, b upstream) int { return strings.Compare(a.label, b.label) })
+	return p.report, nil
+}
+
+func compareRoutes(a, b *Route) int {
+	if a.Host != b.Host {
+		return strings.Compare(a.Host, b.Host)
+	}
+	return slices.Compare([]string{a.Ingress, a.Kind, a.Port, a.Service}, []string{b.Ingress, b.Kind, b.Port, b.Service})
+}
+
+type parser struct {
+	report Report
+	routes map[RouteKey]*Route
+	err    error // the first error
+}
+
+// addRoute adds up lines with equal keys, because Prometheus rejects duplicate series. For example, the proxy has one line for
+// requests that matched no host, and one for those that matched no path of the catch-all host.
+func (p *parser) addRoute(line string) {
+	var fields [11]string
+	splitInto(fields[:], line)
+	key := RouteKey{Host: fields[6], Ingress: fields[7], Service: fields[8], Port: fields[9], Kind: fields[10]}
+	if key.Ingress != "" {
+		key.Kind = cmp.Or(key.Kind, "Ingress")
+	}
+	route := p.routes[key]
+	if route == nil {
+		route = &Route{RouteKey: key}
+		p.routes[key] = route
+		p.report.Routes = append(p.report.Routes, route)
+	}
+	route.received += p.number(fields[0])
+	route.sent += p.number(fields[1])
+	p.addHistogram(&route.requestDuration, fields[2])
+	p.addHistogram(&route.upstreamDuration, fields[3])
+	route.requests = p.addCounts(route.requests, fields[4])
+	route.failures = p.addCounts(route.failures, fields[5])
+}
+
+func (p *parser) addHistogram(h *histogram, field string) {
+	sum, buckets, _ := strings.Cut(field, " ")
+	h.milliseconds += p.number(sum)
+	bucket := 0
+	for word := range strings.FieldsSeq(buckets) {
+		if bucket == bucketCount {
+			p.err = errors.New("a histogram has too many buckets")
+			return
+		}
+		count := p.number(word)
+		h.buckets[bucket] += count
+		h.count += count
+		bucket++
+	}
+}
+
+// addCounts keeps the counts sorted by name.
+func (p *parser) addCounts(counts []namedCount, field string) []namedCount {
+	for word := range strings.FieldsSeq(field) {
+		name, value, _ := strings.Cut(word, "=")
+		name = escape(name)
+		i, found := slices.BinarySearchFunc(counts, name, func(c namedCount, name string) int { return strings.Compare(c.name, name) })
+		if !found {
+			counts = slices.Insert(counts, i, namedCount{name: name})
+		}
+		counts[i].count += p.number(value)
+	}
+	return counts
+}
+
+func (p *parser) addUpstream(line string) {
+	var fields [6]string
+	splitInto(fields[:], line)
+	p.report.upstreams = append(p.report.upstreams, upstream{
+		peers:          p.number(fields[0]),
+		ejected:        p.number(fields[1]),
+		down:           p.number(fields[2]),
+		panicking:      p.number(fields[3]),
+		inFlight:       p.number(cmp.Or(fields[4], "0")),
+		countsInFlight: fields[4] != "",
+		label:          Label("upstream", fields[5]),
+	})
+}
+
+func (p *parser) number(text string) float64 {
+	value, err := strconv.ParseFloat(text, 64)
+	if p.err == nil {
+		p.err = err
+	}
+	return value
+}
+
+// splitInto splits a line at its tabs. Missing fields stay empty, and extra ones are ignored.
+func splitInto(fields []string, line string) {
+	for i := range fields {
+		fields[i], line, _ = strings.Cut(line, "\t")
+	}
+}

@@ -1,0 +1,64 @@
+package proxymetrics
+
+import (
+	"io"
+	"strconv"
+	"strings"
+)
+
+// flushBytes is how much text a Writer collects before it passes it on.
+const flushBytes = 32 << 10
+
+// Writer writes samples in the text format. It ignores write errors, which only mean that the scraper has gone.
+type Writer struct {
+	out     io.Writer
+	buffer  []byte
+	heading string // of the current family, until its first sample
+}
+
+// NewWriter returns a Writer. The caller must call Flush at the end.
+func NewWriter(out io.Writer) *Writer {
+	return &Writer{out: out, buffer: make([]byte, 0, 2*flushBytes)}
+}
+
+// Family starts a family of metrics. It appears in the output only if a sample follows.
+func (w *Writer) Family(name, kind, help string) {
+	w.heading = "# HELP " + name + " " + help + "\n# TYPE " + name + " " + kind + "\n"
+}
+
+// Sample writes one line. The pieces of the labels are joined as they are, so they must include their commas.
+func (w *Writer) Sample(name string, value float64, labels ...string) {
+	text := append(w.buffer, w.heading...)
+	w.heading = ""
+	text = append(append(text, name...), '{')
+	for _, piece := range labels {
+		text = append(text, piece...)
+	}
+	w.buffer = append(appendNumber(append(text, "} "...), value), '\n')
+	if len(w.buffer) >= flushBytes {
+		w.Flush()
+	}
+}
+
+// Flush passes on the text that the Writer has collected.
+func (w *Writer) Flush() {
+	_, _ = w.out.Write(w.buffer)
+	w.buffer = w.buffer[:0]
+}
+
+// appendNumber has a faster way for whole numbers, which nearly all values are.
+func appendNumber(text []byte, value float64) []byte {
+	if whole := int64(value); float64(whole) == value {
+		return strconv.AppendInt(text, whole, 10)
+	}
+	return strconv.AppendFloat(text, value, 'g', -1, 64)
+}
+
+// Label returns a text like host="shop.test", with the value escaped.
+func Label(name, value string) string { return name + `="` + escape(value) + `"` }
+
+func escape(value string) string {
+	value = strings.ReplaceAll(value, `\`, `\\`)
+	value = strings.ReplaceAll(value, `"`, `\"`)
+	return strings.ReplaceAll(value, "\n", `\n`)
+}
