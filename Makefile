@@ -29,7 +29,7 @@ UNIT_PACKAGES = $$($(GO_ENV) go run ./test/tiers -list-units)
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-overload bench-regex bench-bouncer bench-webhook bench-policies
-.PHONY: bench-clusters bench-transfers
+.PHONY: bench-clusters bench-transfers bench-failover-storm bench-tail-latency bench-scrape bench-memory
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -227,7 +227,7 @@ REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 res
 
 bench-programs: ## build everything that bench-report runs
 	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster testflannel
+	@$(MAKE) build testcluster testflannel bin/headgate-0.4
 	$(GO_ENV) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
 	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
 
@@ -239,6 +239,33 @@ bench-cpu: ## measure CPU time and latency a request beside static nginx and HAP
 	@$(MAKE) build
 	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu $(if $(FEATURES),-features)
+
+bench-failover-storm: ## measure a storm of TLS clients on a standby host, beside HAProxy (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
+	@bin/bench-cpu -scenario failover-storm
+
+bench-tail-latency: ## measure p99.9 during scrapes and endpoint changes, beside HAProxy (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
+	@bin/bench-cpu -scenario tail-latency
+
+bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 0.4 (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build bin/headgate-0.4
+	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
+	@bin/bench-cpu -scenario scrape
+
+bin/headgate-0.4:
+	@scripts/build-release.sh a82aa044fea0012c72f7a8571683eddbc4bef510 0.4.0 $@
+
+bench-memory: ## measure the memory of all processes for 200 routes, with 4 and 32 workers (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(GO_ENV) go build -o bin/bench-idle ./bench/idle
+	@bin/bench-idle -memory
 
 bench-propagation: ## measure how fast a change in a real API server is served (root; QUICK=1: short)
 	@scripts/install-deps.sh bench

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -94,4 +95,23 @@ func fetch(ctx context.Context, address, path string) (string, error) {
 	var body strings.Builder
 	_, err := c.send(ctx, request{path: path}, 0, &body)
 	return body.String(), err
+}
+
+// exchange requests the path / over an open HTTP/1.1 connection. It costs much less than http.Transport, which matters where the clients
+// must keep up with a proxy. It reports whether the connection can be used again.
+func exchange(conn io.Writer, responses *bufio.Reader, host string) (reusable bool, err error) {
+	if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: "+host+"\r\n\r\n"); err != nil {
+		return false, err
+	}
+	response, err := http.ReadResponse(responses, nil)
+	if err != nil {
+		return false, err
+	}
+	if _, err := io.Copy(io.Discard, response.Body); err != nil {
+		return false, err
+	}
+	if response.StatusCode != http.StatusOK {
+		return false, fmt.Errorf("%s responds with %s", host, response.Status)
+	}
+	return !response.Close, nil
 }

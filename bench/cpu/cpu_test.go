@@ -122,6 +122,7 @@ func TestChoiceOfRows(t *testing.T) {
 		{plan{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
 		{plan{quick: true}, "static_1 answer_16k_haproxy answer_128k_haproxy short_path long_path", "long_cookie instructions_1"},
 		{plan{quick: true, only: "long_cookie,cors_nginx"}, "short_cookie long_cookie cors_nginx", "static_1"},
+		{plan{only: "site_traefik?,site_caddy?"}, "site_traefik", "site_caddy"},
 		{plan{instructions: true}, "haproxy_1", "traefik_1 workers_32"},
 		{plan{features: true, only: "tracing"}, "tracing", "cors"},
 	} {
@@ -162,5 +163,42 @@ func TestLongValuesDifferOnlyNearTheEnd(t *testing.T) {
 	a, b := numbered(longValue(), 1), numbered(longValue(), 987654)
 	if len(a) != 200 || len(b) != 200 || a == b || a[:150] != b[:150] {
 		t.Errorf("the values are\n%s\n%s", a, b)
+	}
+}
+
+func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
+	sections := map[string]bool{}
+	for _, r := range mixedRow(nil).site.requests {
+		sections[strings.Split(r.path, "/")[1]] = true
+	}
+	if len(sections) != 12 {
+		t.Errorf("the requests go to %v", sections)
+	}
+}
+
+func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
+	f := findings{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
+	for _, ours := range []time.Duration{100, 900, 200} {
+		f.compare("cpu", "CPU time", "haproxy", ours, 100)
+	}
+	var out strings.Builder
+	err := f.write(&out)
+	for _, want := range []string{"1.5 MISSED", `"cpu_haproxy":2,`, `"failed":3`} {
+		if err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("no %s (%v) in:\n%s", want, err, &out)
+		}
+	}
+}
+
+func TestScrapesAreComparedBySeries(t *testing.T) {
+	release := seriesOf([]byte(`sent{host="a",ingress="b"} 1e+06`))
+	for text, same := range map[string]bool{
+		`sent{ingress="b",host="a"} 1000000`: true,
+		`sent{host="a",ingress="b"} 7`:       false,
+		`sent{host="c",ingress="b"} 1e+06`:   false,
+	} {
+		if err := sameSeries(seriesOf([]byte(text)), release); (err == nil) != same {
+			t.Errorf("%s: %v", text, err)
+		}
 	}
 }

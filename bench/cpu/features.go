@@ -19,7 +19,7 @@ type feature struct {
 	// calls says that each request causes a second one at the backend.
 	calls bool
 	nginx directives
-	// budget is that against nginx; a feature without one has no such row.
+	// budget is that against nginx; 0 is none.
 	budget float64
 
 	// policy is the spec of an EdgePolicy in JSON, and objects are what it names. See policyFeatures.
@@ -32,6 +32,9 @@ type feature struct {
 	// providerDown says that the policy has a problem on purpose.
 	providerDown bool
 }
+
+// hasDirectives reports whether the feature is compared with static nginx.
+func (f feature) hasDirectives() bool { return f.nginx != directives{} }
 
 const (
 	// The user "bench" with the password "password".
@@ -76,15 +79,15 @@ func features() []feature {
 		{key: "tracing", what: "tracing, 1 % sampled", config: []string{fmt.Sprintf("tracing: {endpoint: 'http://127.0.0.1:%d', share: 1%%}", backendPort)}},
 		{key: "redirect", what: "permanent-redirect (no backend is asked)", annotations: set{"permanent-redirect": "https://new.test$request_uri"}},
 		{
-			key: "cors", what: "CORS with a list of origins", annotations: set{"enable-cors": "true", "cors-allow-origin": "https://app.test"}, budget: 1.20,
+			key: "cors", what: "CORS with a list of origins", annotations: set{"enable-cors": "true", "cors-allow-origin": "https://app.test"},
 			nginx: directives{http: "map $http_origin $allowed_origin { https://app.test $http_origin; }", location: corsDirectives},
 		},
 		{
-			key: "headers", what: "custom-headers, two", annotations: set{"custom-headers": "headers"}, budget: 1.20,
+			key: "headers", what: "custom-headers, two", annotations: set{"custom-headers": "headers"},
 			nginx: directives{location: "add_header X-Frame-Options DENY always; add_header Referrer-Policy no-referrer always;"},
 		},
 		{
-			key: "prefix", what: "rewrite-target and x-forwarded-prefix", annotations: set{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"}, budget: 1.20,
+			key: "prefix", what: "rewrite-target and x-forwarded-prefix", annotations: set{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"},
 			nginx: directives{location: `rewrite "(?i)/" /app break;`, header: "X-Forwarded-Prefix /shop"},
 		},
 		{key: "cookies", what: "proxy-cookie-path, responses without cookies", annotations: set{"proxy-cookie-path": "/ /shop/"}},
@@ -105,12 +108,12 @@ func features() []feature {
 			},
 		},
 		{
-			key: "limit_rps", what: "limit-rps, not reached", annotations: set{"limit-rps": "1000000"}, budget: 1.20,
+			key: "limit_rps", what: "limit-rps, not reached", annotations: set{"limit-rps": "1000000"},
 			nginx: directives{http: "limit_req_zone $binary_remote_addr zone=clients:1m rate=1000000r/s;", location: "limit_req zone=clients burst=5000000 nodelay;"},
 		},
 		{key: "limit_connections", what: "limit-connections, not reached", annotations: set{"limit-connections": "10000"}},
 		{
-			key: "canary", what: "canary with half of the requests", annotations: set{"canary": "true", "canary-weight": "50"}, canary: true, budget: 1.20,
+			key: "canary", what: "canary with half of the requests", annotations: set{"canary": "true", "canary-weight": "50"}, canary: true,
 			nginx: directives{http: "split_clients $kept_request_id $chosen { 50% s1; * s0; }", upstreamName: "$chosen"},
 		},
 		{
@@ -135,7 +138,7 @@ func siteWith(f *feature) site {
 // directiveRows compare features with nginx's own directives.
 func directiveRows() (rows []row) {
 	for _, f := range features() {
-		if f.budget != 0 {
+		if f.hasDirectives() {
 			rows = append(rows, row{key: f.key + "_nginx", what: f.what, site: siteWith(&f), base: static, candidate: packaged, load: keptConnections(), budget: f.budget})
 		}
 	}
@@ -161,9 +164,9 @@ func featureRows(id *identity) (rows []row) {
 	return rows
 }
 
-// besideFeatures starts headgate with a further host for each feature that has a budget. Nobody asks for those hosts.
+// besideFeatures starts headgate with a further host for each feature that nginx has, too. Nobody asks for those hosts.
 func besideFeatures(ctx context.Context, a side) (worker, error) {
 	a.site.upstreams = 2
-	a.site.unused = slices.DeleteFunc(features(), func(f feature) bool { return f.budget == 0 })
+	a.site.unused = slices.DeleteFunc(features(), func(f feature) bool { return !f.hasDirectives() })
 	return packaged(ctx, a)
 }

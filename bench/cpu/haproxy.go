@@ -39,10 +39,12 @@ frontend in
     http-request del-header Proxy
 %[3]s`
 
-// haproxyTuning is for the web site. It takes the client's cipher, AES-128, and sends the log in batches through a ring.
+// haproxyTLSTuning takes the client's cipher, AES-128.
+const haproxyTLSTuning = "    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers\n"
+
+// haproxyTuning is for the web site. It also sends the log in batches through a ring.
 // The buffers keep their 16 KiB, because 32, 64 and 256 KiB all cost this load more.
-const haproxyTuning = `    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers
-ring access
+const haproxyTuning = haproxyTLSTuning + `ring access
     format raw
     maxlen 4096
     size 1048576
@@ -99,8 +101,11 @@ func haproxyWith(ctx context.Context, a side, settings string, command ...string
 	var b strings.Builder
 	files := set{}
 	if id := a.site.tls; id != nil {
-		files["tls.pem"] = string(id.certificate) + string(id.key)
-		fmt.Fprintf(&b, "    bind %s ssl crt tls.pem alpn h2,http/1.1\n", a.address)
+		files["certificates/h0.pem"] = string(id.certificate) + string(id.key)
+		for i, chain := range a.site.chains {
+			files[fmt.Sprintf("certificates/h%d.pem", i)] = string(chain.Certificates) + string(chain.Key)
+		}
+		fmt.Fprintf(&b, "    bind %s ssl crt certificates alpn h2,http/1.1\n", a.address)
 		b.WriteString("    http-response set-header Strict-Transport-Security \"max-age=31536000; includeSubDomains\"\n")
 	} else {
 		fmt.Fprintf(&b, "    bind %s\n", a.address)
@@ -108,15 +113,7 @@ func haproxyWith(ctx context.Context, a side, settings string, command ...string
 	if a.site.accessLog {
 		b.WriteString(haproxyLog)
 	}
-	for i := range a.site.hosts {
-		for _, r := range a.site.routesOf(i) {
-			fmt.Fprintf(&b, "    use_backend s%d if ", r.upstream)
-			if r.path != "/" {
-				fmt.Fprintf(&b, "{ path_beg %s/ } ", r.path)
-			}
-			fmt.Fprintf(&b, "{ req.hdr(host) -m str %s }\n", a.site.host(i))
-		}
-	}
+	b.WriteString(haproxyRouting(a.site, files))
 	for u := range a.site.upstreams {
 		fmt.Fprintf(&b, "backend s%d\n", u)
 		for i := range a.site.peers {
@@ -138,6 +135,28 @@ func haproxyWith(ctx context.Context, a side, settings string, command ...string
 	w := itself(p)
 	w.accessLog = log
 	return w, err
+}
+
+// haproxyRouting returns the rules that choose a backend. For many hosts it adds a map to the files, which is faster than many rules.
+func haproxyRouting(s site, files set) string {
+	var b strings.Builder
+	if s.hosts > 1 && len(s.routes) == 0 {
+		for i := range s.hosts {
+			fmt.Fprintf(&b, "%s s%d\n", s.host(i), i%s.upstreams)
+		}
+		files["hosts.map"] = b.String()
+		return "    use_backend %[req.hdr(host),map_str(hosts.map)]\n"
+	}
+	for i := range s.hosts {
+		for _, r := range s.routesOf(i) {
+			fmt.Fprintf(&b, "    use_backend s%d if ", r.upstream)
+			if r.path != "/" {
+				fmt.Fprintf(&b, "{ path_beg %s/ } ", r.path)
+			}
+			fmt.Fprintf(&b, "{ req.hdr(host) -m str %s }\n", s.host(i))
+		}
+	}
+	return b.String()
 }
 
 // receiveLog stands in for a syslog daemon, because HAProxy opens no files. Its work is not charged to HAProxy. It ends when HAProxy

@@ -13,8 +13,7 @@ import (
 
 // packaged starts headgate as it is installed, with metrics and passive health checks.
 func packaged(ctx context.Context, a side) (worker, error) {
-	// Without a listener for metrics nothing is counted.
-	return headgate(ctx, a, edge.Config{Metrics: fmt.Sprint("127.0.0.3:", a.port())})
+	return headgate(ctx, a, edge.Config{})
 }
 
 // bare starts headgate without what static nginx does not do either: it counts no requests and ejects no peers.
@@ -34,6 +33,7 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	}
 	config.Name, config.Binary, config.Proxy, config.Workers = a.name, a.plan.binary, a.plan.nginx, a.site.workerCount()
 	config.Manifests = filepath.Join(dir, "manifests")
+	config.Metrics = fmt.Sprint("127.0.0.3:", a.port())
 	config.HTTP, config.HTTPS = a.listeners()
 	w := worker{accessLog: filepath.Join(dir, "access.log")}
 	if a.site.accessLog {
@@ -67,14 +67,26 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	if err != nil {
 		return worker{}, err
 	}
-	if has := strings.Contains(conf, "metrics = true"); has != (config.Metrics != "") {
+	if has := strings.Contains(conf, "metrics = true"); has != (config.MetricsOfRequests != edge.Off) {
 		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", has)
 	}
 	w.pids = func(ctx context.Context) ([]int, error) { return a.workersAmong(g.Workers(ctx)) }
 	if a.counted {
 		return recount(ctx, a, g, w)
 	}
-	return w, nil
+	status, err := g.Status(ctx)
+	w.gateway = g
+	w.master = status.Proxy.MasterPID
+	return w, err
+}
+
+// replaceManifest changes a file of a running headgate in one step, so that the daemon never reads half of it.
+func (a side) replaceManifest(name string, text []byte) error {
+	dir, err := a.write(set{name: string(text)})
+	if err != nil {
+		return err
+	}
+	return os.Rename(filepath.Join(dir, name), filepath.Join(dir, "manifests", name))
 }
 
 // listeners returns those for HTTP and HTTPS. One that the site does not use stands aside.

@@ -28,6 +28,13 @@ func (s site) manifests() ([]byte, error) {
 	for i, f := range s.unused {
 		items = append(items, s.ingresses(s.hosts+i, &f)...)
 	}
+	items = append(items, s.sectionIngresses()...)
+	for i, chain := range s.chains {
+		items = append(items, object{
+			"apiVersion": "v1", "kind": "Secret", "metadata": meta(s.secretOf(i)), "type": "kubernetes.io/tls",
+			"data": object{"tls.crt": chain.Certificates, "tls.key": chain.Key},
+		})
+	}
 	if s.hasFeatures() {
 		items = append(items,
 			object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta("headers"), "data": object{"X-Frame-Options": "DENY", "Referrer-Policy": "no-referrer"}},
@@ -46,6 +53,14 @@ func (s site) manifests() ([]byte, error) {
 		return nil, fmt.Errorf("encode manifests: %w", err)
 	}
 	return b, nil
+}
+
+// secretOf names the TLS Secret of a host.
+func (s site) secretOf(host int) string {
+	if s.chains == nil {
+		return "tls"
+	}
+	return fmt.Sprint("tls-", host)
 }
 
 func (s site) service(u int) []object {
@@ -88,7 +103,7 @@ func (s site) ingress(name string, host int, routes []route, annotations set) ob
 	}
 	spec := object{"ingressClassName": "headgate", "rules": []object{{"host": s.host(host), "http": object{"paths": paths}}}}
 	if s.tls != nil {
-		spec["tls"] = []object{{"hosts": []string{s.host(host)}, "secretName": "tls"}}
+		spec["tls"] = []object{{"hosts": []string{s.host(host)}, "secretName": s.secretOf(host)}}
 	}
 	metadata, prefixed := meta(name), set{}
 	for key, value := range annotations {

@@ -20,6 +20,8 @@ type outcome struct {
 	latency *latency     // may be nil
 	// dropped is the share of a feature's calls that the candidate did not make, as a mirror may when it falls behind.
 	dropped float64
+	// memory is that of all processes of base and candidate after the last pair, in bytes.
+	memory [2]int64
 }
 
 // measure runs one row at a time, so that no idle proxy of another row takes part.
@@ -73,10 +75,26 @@ func (o *outcome) add(ctx context.Context, s *stage.Stage, p plan) error {
 	if err := o.addPairs(ctx, sides, p.pairs); err != nil {
 		return err
 	}
+	if err := o.readMemory(ctx, sides); err != nil {
+		return err
+	}
 	if o.key == latencyRow && o.latency == nil && p.fixed > 0 {
 		o.latency, err = atFixedRate(ctx, sides, p.fixed)
 	}
 	return err
+}
+
+func (o *outcome) readMemory(ctx context.Context, sides [2]side) error {
+	for i, a := range sides {
+		pids, err := a.worker.processes(ctx)
+		if err != nil {
+			return err
+		}
+		if o.memory[i], err = stage.ProportionalMemory(pids...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (o *outcome) addCounts(ctx context.Context, sides [2]side) (err error) {

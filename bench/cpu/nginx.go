@@ -178,9 +178,12 @@ func runNginx(ctx context.Context, a side, dir, conf string) (worker, error) {
 		return itself(p), err
 	}
 	p, err := a.run(ctx, argv...)
-	return worker{pids: func(context.Context) ([]int, error) {
+	if err != nil {
+		return worker{}, err
+	}
+	return worker{master: p.PID(), pids: func(context.Context) ([]int, error) {
 		return a.workersAmong(netns.Children(p.PID()))
-	}}, err
+	}}, nil
 }
 
 func managesCache(pid int) bool {

@@ -23,55 +23,117 @@ func installed(program string) bool {
 // idleConnections is what nginx keeps open to an upstream. With Caddy's default of 32 it would reconnect all the time.
 const idleConnections = 320
 
-// traefik starts Traefik with a router for each host, from a file. It runs no middleware and contacts nobody.
+const hsts = "max-age=31536000; includeSubDomains"
+
+// traefik starts Traefik with a router for each route, from a file. It uses the faster, experimental proxy implementation, and contacts
+// nobody. Traefik cannot add a request ID without a plugin.
 func traefik(ctx context.Context, a side) (worker, error) {
-	routers, services := object{}, object{}
-	for i := range a.site.hosts {
-		routers[fmt.Sprintf("h%d", i)] = object{"rule": "Host(`" + a.site.host(i) + "`)", "service": fmt.Sprintf("s%d", i%a.site.upstreams)}
-	}
-	for u := range a.site.upstreams {
-		services[fmt.Sprintf("s%d", u)] = object{"loadBalancer": object{"servers": a.site.servers(u, "url", "http://")}}
-	}
-	routes, err := writeJSON(a, "routes.yaml", object{"http": object{"routers": routers, "services": services}})
+	routes, err := writeJSON(a, "routes.yaml", traefikRoutes(a.site))
 	if err != nil {
 		return worker{}, err
 	}
-	// A file, not flags: Traefik ignores flags if it finds a file in one of its default places.
-	file, err := writeJSON(a, "traefik.yaml", object{
+	config := object{
 		"global":           object{"checkNewVersion": false, "sendAnonymousUsage": false},
 		"entryPoints":      object{"web": object{"address": a.address}},
 		"providers":        object{"file": object{"filename": routes, "watch": false}},
 		"serversTransport": object{"maxIdleConnsPerHost": idleConnections},
-	})
+		"experimental":     object{"fastProxy": object{}},
+	}
+	if a.site.accessLog {
+		headers := object{"names": object{"User-Agent": "keep", "Referer": "keep"}}
+		config["accessLog"] = object{"filePath": a.accessLogFile(), "bufferingSize": 256, "fields": object{"headers": headers}}
+	}
+	// A file, not flags: Traefik ignores flags if it finds a file in one of its default places.
+	file, err := writeJSON(a, "traefik.yaml", config)
 	if err != nil {
 		return worker{}, err
 	}
 	return startOnOneCore(ctx, a, "traefik", "--configFile="+file)
 }
 
-// caddy starts Caddy with a route for each host, without its admin API and without ACME.
-func caddy(ctx context.Context, a side) (worker, error) {
-	var routes []object
-	for i := range a.site.hosts {
-		routes = append(routes, object{
-			"match": []object{{"host": []string{a.site.host(i)}}},
-			"handle": []object{{
-				"handler": "reverse_proxy", "upstreams": a.site.servers(i%a.site.upstreams, "dial", ""),
-				"transport": object{"protocol": "http", "compression": false, "keep_alive": object{"max_idle_conns_per_host": idleConnections}},
-			}},
-		})
+func traefikRoutes(s site) object {
+	routers, services := object{}, object{}
+	for i := range s.hosts {
+		for j, r := range s.routesOf(i) {
+			rule := "Host(`" + s.host(i) + "`)"
+			if r.path != "/" {
+				rule += " && PathPrefix(`" + r.path + "/`)"
+			}
+			router := object{"rule": rule, "service": fmt.Sprint("s", r.upstream)}
+			if s.tls != nil {
+				router["tls"] = object{}
+				router["middlewares"] = []string{"hsts"}
+			}
+			routers[fmt.Sprintf("h%d-%d", i, j)] = router
+		}
 	}
-	server := object{"listen": []string{a.address}, "automatic_https": object{"disable": true}, "routes": routes}
+	for u := range s.upstreams {
+		services[fmt.Sprint("s", u)] = object{"loadBalancer": object{"servers": s.servers(u, "url", "http://")}}
+	}
+	middlewares := object{"hsts": object{"headers": object{"customResponseHeaders": object{"Strict-Transport-Security": hsts}}}}
+	config := object{"http": object{"routers": routers, "services": services, "middlewares": middlewares}}
+	if s.tls != nil {
+		config["tls"] = object{"certificates": []object{{"certFile": string(s.tls.certificate), "keyFile": string(s.tls.key)}}}
+	}
+	return config
+}
+
+// caddy starts Caddy without its admin API, ACME and HTTP/3.
+func caddy(ctx context.Context, a side) (worker, error) {
+	server := object{
+		"listen": []string{a.address}, "automatic_https": object{"disable": true}, "protocols": []string{"h1", "h2"},
+		"routes": caddyRoutes(a.site),
+	}
+	apps := object{"http": object{"servers": object{"web": server}}}
+	if id := a.site.tls; id != nil {
+		server["tls_connection_policies"] = []object{{}}
+		apps["tls"] = object{"certificates": object{"load_pem": []object{{"certificate": string(id.certificate), "key": string(id.key)}}}}
+	}
+	logs := object{"default": object{"level": "ERROR", "exclude": []string{"http.log.access"}}}
+	if a.site.accessLog {
+		server["logs"] = object{}
+		writer := object{"output": "file", "filename": a.accessLogFile(), "roll": false}
+		// By default, Caddy logs all headers. caddyRoutes adds the two that the other proxies log.
+		omit := object{"filter": "delete"}
+		encoder := object{"format": "filter", "fields": object{"request>headers": omit, "request>tls": omit, "resp_headers": omit}}
+		logs["access"] = object{"include": []string{"http.log.access"}, "writer": writer, "encoder": encoder}
+	}
 	file, err := writeJSON(a, "caddy.json", object{
-		"admin":   object{"disabled": true, "config": object{"persist": false}},
-		"logging": object{"logs": object{"default": object{"level": "ERROR"}}},
-		"apps":    object{"http": object{"servers": object{"web": server}}},
+		"admin": object{"disabled": true, "config": object{"persist": false}}, "logging": object{"logs": logs}, "apps": apps,
 	})
 	if err != nil {
 		return worker{}, err
 	}
 	return startOnOneCore(ctx, a, "env", "XDG_DATA_HOME="+a.stage.Dir, "XDG_CONFIG_HOME="+a.stage.Dir, "caddy", "run", "--config", file)
 }
+
+func caddyRoutes(s site) (routes []object) {
+	if s.accessLog {
+		routes = append(routes, object{"handle": []object{
+			{"handler": "log_append", "key": "referer", "value": "{http.request.header.Referer}"},
+			{"handler": "log_append", "key": "agent", "value": "{http.request.header.User-Agent}"},
+		}})
+	}
+	headers := object{"request": object{"set": object{"X-Request-ID": []string{"{http.request.uuid}"}}}}
+	if s.tls != nil {
+		headers["response"] = object{"set": object{"Strict-Transport-Security": []string{hsts}}}
+	}
+	transport := object{"protocol": "http", "compression": false, "keep_alive": object{"max_idle_conns_per_host": idleConnections}}
+	for i := range s.hosts {
+		for _, r := range s.routesOf(i) {
+			match := object{"host": []string{s.host(i)}}
+			if r.path != "/" {
+				match["path"] = []string{r.path + "/*"}
+			}
+			routes = append(routes, object{"match": []object{match}, "handle": []object{{
+				"handler": "reverse_proxy", "upstreams": s.servers(r.upstream, "dial", ""), "headers": headers, "transport": transport,
+			}}})
+		}
+	}
+	return routes
+}
+
+func (a side) accessLogFile() string { return filepath.Join(a.stage.Dir, a.name+"-access.log") }
 
 // servers lists the peers of an upstream as {field: prefix + address}.
 func (s site) servers(upstream int, field, prefix string) []object {
@@ -93,18 +155,20 @@ func writeJSON(a side, name string, content object) (string, error) {
 }
 
 // startOnOneCore starts a Go program on the measured core, so that all its threads stay there and its runtime plans for
-// one core. It waits for an answer, because Traefik listens before it has routes.
+// one core. It waits for an answer, because Traefik listens before it has routes. GOGC trades some memory for less CPU time.
 func startOnOneCore(ctx context.Context, a side, argv ...string) (worker, error) {
 	core, _, err := stage.Cores()
 	if err != nil {
 		return worker{}, err
 	}
-	p, err := a.stage.Start(ctx, a.name, nil, append([]string{"taskset", "-c", strconv.Itoa(core)}, argv...)...)
+	p, err := a.stage.Start(ctx, a.name, nil, append([]string{"env", "GOGC=400", "taskset", "-c", strconv.Itoa(core)}, argv...)...)
 	if err != nil {
 		return worker{}, err
 	}
 	err = p.Await(ctx, waitTimeout, func(ctx context.Context) error {
 		return keptConnections().exactly(ctx, a, 1)
 	})
-	return itself(p), err
+	w := itself(p)
+	w.accessLog = a.accessLogFile()
+	return w, err
 }

@@ -18,8 +18,8 @@ func protectedRow(id *identity) row {
 		loggedIn.requests[i].headers = withCookie(r.headers, cookie)
 	}
 	return row{
-		key: "site_protected", what: "a web site with login, rate limit and headers / without", site: loggedIn, load: visits(),
-		base: packaged,
+		key: "site_protected", what: "a web site with login, rate limit and headers / without", site: loggedIn, load: visitsAfterWarmUp(),
+		base: packaged, budget: 1.25,
 		candidate: func(ctx context.Context, a side) (worker, error) {
 			a.site.feature = &protection
 			return packaged(ctx, a)

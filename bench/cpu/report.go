@@ -41,7 +41,8 @@ func report(ctx context.Context, out io.Writer, p plan, outcomes []outcome) erro
 		base = "Ingress"
 	}
 	var timed, counted, delays figure.Table
-	timed.Row("key", "CPU time", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms")
+	timed.Row("key", "CPU time", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms",
+		base+" MiB", "its MiB")
 	counted.Row("key", "instructions", "min", "median", "max", "budget", base, "its")
 	var tables []*figure.Table
 	add := func(t *figure.Table, cells ...string) {
@@ -56,7 +57,7 @@ func report(ctx context.Context, out io.Writer, p plan, outcomes []outcome) erro
 			n := o.instructions()
 			add(&counted, append(cells, fmt.Sprint(n.Base), fmt.Sprint(n.Candidate))...)
 		} else {
-			add(&timed, append(cells, o.times()...)...)
+			add(&timed, slices.Concat(cells, o.times(), []string{fmt.Sprint(o.memory[0] >> 20), fmt.Sprint(o.memory[1] >> 20)})...)
 		}
 	}
 	for _, o := range outcomes {
@@ -86,6 +87,9 @@ func result(p plan, outcomes []outcome) object {
 			r[row.key] = nil
 		}
 	}
+	if missing := slices.DeleteFunc(optionalPrograms(), installed); len(missing) > 0 {
+		r["not_installed"] = missing
+	}
 	features, counts := object{}, object{}
 	for _, o := range outcomes {
 		if p.counts(o.row) {
@@ -97,6 +101,9 @@ func result(p plan, outcomes []outcome) object {
 			features[o.key], r["features"] = o.spread(), features
 		default:
 			r[o.key] = o.spread()
+		}
+		if strings.HasPrefix(o.key, "site_") && !p.instructions {
+			r[o.key+"_mib"] = object{"base": o.memory[0] >> 20, "candidate": o.memory[1] >> 20}
 		}
 		if o.site.workers > 1 {
 			r[o.key+"_busy"] = object{"base": o.fewestBusy(0), "candidate": o.fewestBusy(1)}
@@ -142,12 +149,12 @@ func heading(ctx context.Context, p plan) figure.Heading {
 	)
 	for _, program := range optionalPrograms() {
 		if !installed(program) {
-			h.Notes = append(h.Notes, program+" is not on the PATH and is not measured")
+			h.Notes = append(h.Notes, program+" is not on the PATH and is not measured; conda-forge has a package of that name")
 			continue
 		}
 		version := strings.TrimSpace(strings.TrimPrefix(stage.Versions(ctx, []string{program, "version"}), "Version:"))
 		h.Versions += ", " + program + " " + version
-		h.Notes = append(h.Notes, program+" sets only its default headers and no request ID; all its threads are counted")
+		h.Notes = append(h.Notes, program+" sets fewer request headers than headgate; all its threads are counted")
 	}
 	return h
 }

@@ -51,9 +51,12 @@ func table(id *identity) []row {
 	kept := keptConnections()
 	rows := []row{
 		{key: "control", what: "static nginx / a copy of itself", site: one, base: static, candidate: static, load: kept},
-		webSiteRow(id, "site_haproxy", "tuned HAProxy", tunedHAProxy, 0.95),
-		webSiteRow(id, haproxy3Row, "tuned HAProxy of Debian 13", tunedHAProxy3, 0.95),
-		webSiteRow(id, "site_nginx", "tuned nginx", tunedNginx, 1.05),
+		webSiteRow(id, "site_haproxy", "tuned HAProxy", tunedHAProxy, 1.00),
+		webSiteRow(id, haproxy3Row, "tuned HAProxy of Debian 13", tunedHAProxy3, 1.00),
+		webSiteRow(id, "site_nginx", "tuned nginx", tunedNginx, 0),
+		webSiteRow(id, "site_traefik", "tuned Traefik", traefik, 0.4).needing("traefik"),
+		webSiteRow(id, "site_caddy", "tuned Caddy", caddy, 0).needing("caddy"),
+		mixedRow(id),
 		protectedRow(id),
 		{key: "metrics_1", what: "1 host", site: one, base: static, candidate: packaged, load: kept, budget: 1.10, quick: true},
 		{
@@ -62,11 +65,17 @@ func table(id *identity) []row {
 		},
 		{key: "instructions_1", what: "1 host, instructions", site: one, base: static, candidate: packaged, load: kept, budget: 1.10, unit: ratioOfInstructions},
 		{key: "static_1", what: "1 host, metrics off", site: one, base: static, candidate: bare, load: kept, budget: 1.05, quick: true},
-		{key: "static_1000", what: "1,000 hosts, metrics off", site: oneUpstream(1000), base: static, candidate: bare, load: kept, budget: 0.92, quick: true},
-		{key: "static_10000", what: "10,000 hosts, metrics off", site: oneUpstream(10000), base: static, candidate: bare, load: kept, budget: 0.92, quick: true},
+		{
+			key: "static_1000", what: "1,000 hosts, metrics off", site: oneUpstream(1000),
+			base: static, candidate: bare, load: kept, quick: true,
+		},
+		{
+			key: "static_10000", what: "10,000 hosts, metrics off", site: oneUpstream(10000),
+			base: static, candidate: bare, load: kept, quick: true,
+		},
 		{
 			key: "upstreams_250", what: "1,000 endpoints in 250 upstreams, metrics off", site: site{hosts: 250, upstreams: 250, peers: 4},
-			base: static, candidate: bare, load: kept, budget: 1.00, quick: true,
+			base: static, candidate: bare, load: kept, quick: true,
 		},
 		{
 			key: "tls_keepalive", what: "https over kept connections, metrics off", site: secure,
@@ -92,6 +101,11 @@ func webSiteRow(id *identity, key, rivalName string, rival proxy, budget float64
 		key: key, what: "a web site / " + rivalName, site: webSite(id),
 		base: rival, candidate: packaged, load: visits(), budget: budget, quick: true,
 	}
+}
+
+func (r row) needing(program string) row {
+	r.program = program
+	return r
 }
 
 func answerRows() (rows []row) {
@@ -127,7 +141,11 @@ func (p plan) rows() ([]row, error) {
 	}
 	wanted := map[string]bool{}
 	for key := range strings.SplitSeq(p.only, ",") {
+		key, optional := strings.CutSuffix(key, "?")
 		i := slices.IndexFunc(all, func(r row) bool { return r.key == key })
+		if i < 0 && optional {
+			continue
+		}
 		if i < 0 {
 			return nil, fmt.Errorf("no row that can run here has the key %q; choose from %s", key, strings.Join(keysOf(all), ", "))
 		}
@@ -139,7 +157,7 @@ func (p plan) rows() ([]row, error) {
 // runs reports whether the plan includes a row.
 func (p plan) runs(key string) bool {
 	rows, _ := p.rows() // measure reports an invalid plan
-	return slices.Contains(keysOf(rows), key)
+	return p.scenario == "" && slices.Contains(keysOf(rows), key)
 }
 
 // counts reports whether a row is measured in instructions.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"headgate/bench/edge"
 	"headgate/bench/stage"
 )
 
@@ -37,6 +38,22 @@ type worker struct {
 	accessLog string
 	// collector is the address at which a counted worker collects the garbage of Lua; "" if it runs no Lua.
 	collector string
+	// master is the process ID of nginx's master; 0 for other proxies.
+	master int
+	// gateway is nil unless the proxy is headgate.
+	gateway *edge.Gateway
+}
+
+// processes lists the workers, and the master and the daemon if the proxy has them.
+func (w worker) processes(ctx context.Context) ([]int, error) {
+	pids, err := w.pids(ctx)
+	if w.master != 0 {
+		pids = append(pids, w.master)
+	}
+	if w.gateway != nil {
+		pids = append(pids, w.gateway.PID())
+	}
+	return pids, err
 }
 
 func (a side) port() uint16 { return netip.MustParseAddrPort(a.address).Port() }

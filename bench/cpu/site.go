@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"headgate/bench/rsachain"
 )
 
 // site is what both sides serve, and what is asked of them: hosts h0.test, h1.test, …; the path / of host i leads to upstream
@@ -15,6 +17,10 @@ type site struct {
 	routes    []route // of each host, besides /
 	tls       *identity
 	feature   *feature // may be nil
+	// chains gives each host its own certificate, in place of tls; it may be nil.
+	chains []rsachain.Chain
+	// sections are further Ingresses of the first host, one for each feature. See mixed.go.
+	sections []feature
 	// unused are the features of further hosts, one each.
 	unused    []feature
 	accessLog bool
@@ -95,7 +101,7 @@ func (s site) asked() []request {
 
 func (s site) workerCount() int { return max(1, s.workers) }
 
-func (s site) hasFeatures() bool { return s.feature != nil || len(s.unused) > 0 }
+func (s site) hasFeatures() bool { return s.feature != nil || len(s.unused)+len(s.sections) > 0 }
 
 func (s site) scheme() string {
 	if s.tls != nil {

@@ -117,6 +117,13 @@ func visits() load {
 	return load{connect: connect, requests: visitors * views * len(page()), warm: 3, counted: 2}.inParallel(1, 1)
 }
 
+// visitsAfterWarmUp is for sites with filters, whose code LuaJIT compiles only after some thousand requests.
+func visitsAfterWarmUp() load {
+	l := visits()
+	l.warm *= 12
+	return l
+}
+
 // visit asks for the document of each view first, and then for the rest. Its requests share one serial number, as they share cookies.
 func visit(ctx context.Context, clients [lanes]client, n int64) error {
 	for _, c := range clients {

@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/bench/load"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
 	"headgate/test/kit/netns"
@@ -52,8 +53,10 @@ type Config struct {
 	Workers int
 	// KeepProxy leaves the proxy when the daemon ends, as on an edge host.
 	KeepProxy bool
-	// Metrics is metrics.listen, "address:port"; "" turns it off.
+	// Metrics is metrics.listen, "address:port"; "" means 127.0.0.1:9790.
 	Metrics string
+	// IngressNginxMetrics is metrics.ingressNginx.
+	IngressNginxMetrics bool
 	// MetricsOfRequests is metrics.requests; "" is the default, on.
 	MetricsOfRequests Switch
 	// More are further lines of the configuration.
@@ -70,6 +73,9 @@ const Off Switch = "off"
 
 // Gateway is a running headgate.
 type Gateway struct {
+	// Scraper runs as long as the daemon does, because real sites are monitored.
+	Scraper *load.Scraper
+
 	config  Config
 	dir     string
 	stage   *stage.Stage
@@ -95,7 +101,8 @@ func New(s *stage.Stage, c Config) (*Gateway, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Gateway{config: c, dir: dir, stage: s}
+	c.Metrics = cmp.Or(c.Metrics, "127.0.0.1:9790")
+	g := &Gateway{Scraper: &load.Scraper{Address: c.Metrics}, config: c, dir: dir, stage: s}
 	return g, g.Configure(c.More...)
 }
 
@@ -115,6 +122,9 @@ func (g *Gateway) Run(ctx context.Context) (err error) {
 	// Asked when the stage closes: then ctx has perhaps ended.
 	leaves := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
 	g.process, err = g.stage.StartAt(ctx, daemonRank, g.config.Name, leaves, g.config.Binary, "run", "--config", g.file())
+	if err == nil {
+		go g.Scraper.Run(g.process.WhileRunning(ctx))
+	}
 	return err
 }
 
@@ -187,7 +197,8 @@ func (g *Gateway) text() []byte {
 		fmt.Sprintf("listeners: {http: [%q], https: [%q]}", g.config.HTTP, g.config.HTTPS),
 		fmt.Sprintf("proxy: {mode: managed, binary: %q, stopWithDaemon: %t, workerProcesses: %d}", g.config.Proxy, !g.config.KeepProxy, g.config.Workers),
 		"status: {enabled: false}",
-		fmt.Sprintf("metrics: {listen: %q, requests: %t}", g.config.Metrics, g.config.MetricsOfRequests != Off),
+		fmt.Sprintf("metrics: {listen: %q, requests: %t, ingressNginx: %t}",
+			g.config.Metrics, g.config.MetricsOfRequests != Off, g.config.IngressNginxMetrics),
 		fmt.Sprintf("stateDir: %q", filepath.Join(g.dir, "state")),
 		fmt.Sprintf("runtimeDir: %q", g.runtimeDir()),
 	}

@@ -30,7 +30,7 @@ vip: {interface: %q, addresses: [%q]}
 loadBalancer: {pools: [{name: pool, addresses: [192.0.2.120-192.0.2.129]}]}
 `
 
-const workers = 2
+const idleWorkers = 2
 
 const ingress = `---
 apiVersion: networking.k8s.io/v1
@@ -51,7 +51,7 @@ type host struct {
 }
 
 // start starts the units, with a socket in place of systemd.
-func start(t testing.TB, binary string, on *viplab.Host) *host {
+func start(t testing.TB, binary string, on *viplab.Host, workers int) *host {
 	t.Helper()
 	h := &host{Host: on, paths: config.Default()}
 	h.paths.StateDir, h.paths.RuntimeDir = h.path("state"), h.path("run")

@@ -1,9 +1,13 @@
 // Command idle is `make bench-idle`: the CPU time and the wake-ups of the four units of a host that shares a VIP with another one and gets
 // no request. Hosts are network namespaces with the real binary and a real nginx (test/kit/viplab). See docs/performance.md.
+//
+// With -memory it is `make bench-memory`: the memory of the same four units for a usual site.
 package main
 
 import (
+	"context"
 	"flag"
+	"io"
 	"os"
 	"time"
 
@@ -16,6 +20,7 @@ type plan struct {
 	settle   time.Duration // between the start and the first window
 	window   time.Duration
 	windows  int
+	memory   bool
 }
 
 func main() {
@@ -27,8 +32,14 @@ func main() {
 		Name: "bench-idle", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
 		Flags: func(flags *flag.FlagSet) {
 			flags.DurationVar(&p.window, "window", p.window, "`time` of one measurement")
+			flags.BoolVar(&p.memory, "memory", false, "measure the memory for a usual site instead")
 			flags.IntVar(&p.windows, "windows", p.windows, "`number` of measurements")
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: func(ctx context.Context, s *stage.Stage, out io.Writer) error {
+			if p.memory {
+				return reportMemory(ctx, out, p)
+			}
+			return stage.Told(&p, measure, report)(ctx, s, out)
+		},
 	}.Main())
 }

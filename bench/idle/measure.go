@@ -28,7 +28,7 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (f figures, err error)
 	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
 		l := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}})
 		l.NewPods(t, podNumber)
-		hosts := []*host{start(t, p.headgate, l.Hosts[0]), start(t, p.headgate, l.Hosts[1])}
+		hosts := []*host{start(t, p.headgate, l.Hosts[0], idleWorkers), start(t, p.headgate, l.Hosts[1], idleWorkers)}
 		f.plain = p.watch(t, hosts, 1)
 		service := product.Service{Name: "database", Port: 5432, Spec: "type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer"}
 		for _, h := range hosts {

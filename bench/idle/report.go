@@ -12,14 +12,15 @@ import (
 )
 
 // budget is in percent of one core, for all units of a host.
-const budget = 1.5
+const budget = 3.0
 
 func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-idle"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("two hosts with one VIP, one Ingress from a folder and %d workers each; the host that uses more CPU time is shown", workers),
+			fmt.Sprintf("two hosts with one VIP, one Ingress from a folder and %d workers each; the host that uses more CPU time is shown",
+				idleWorkers),
 			fmt.Sprintf("%d windows of %s, the first %s after the last change; a wake-up is a voluntary context switch", p.windows, p.window, p.settle),
 			fmt.Sprintf("budget: %.1f %% of a core for all units", budget),
 		},

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"headgate/bench/edge"
+	"headgate/bench/load"
 	"headgate/bench/stage"
 	"headgate/test/kit/flood"
 	"headgate/test/kit/hosts"
@@ -33,6 +34,7 @@ func (b *bench) startHeadgate(t testing.TB) {
 	b.pair = b.lab.Start(2, "")
 	for _, host := range b.pair {
 		host.Write("site.yaml", b.site.Manifests(), application.Manifests())
+		load.ScrapeDuring(t, &load.Scraper{Address: host.Metrics, Dial: host.Namespace.Dial})
 		// Give the proxy the priority that its systemd unit gives it. HAProxy inherits the same from this process.
 		master := host.Settle(t).Proxy.MasterPID
 		for _, pid := range append(product.Children(t, master), master) {

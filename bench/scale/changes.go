@@ -45,6 +45,8 @@ func changeEndpoints(ctx context.Context, g *edge.Gateway, site *bed, p plan, f 
 // cpuOfChange makes changes one at a time, and gives the daemon's CPU time for each. The pause is longer than the daemon waits for further
 // changes. On a busy machine two of them may still meet in one pass, so passes are counted and not changes.
 func cpuOfChange(ctx context.Context, g *edge.Gateway, f *figures, changes int, pause time.Duration, change func(int) error) (time.Duration, error) {
+	resume := g.Scraper.Pause() // a scrape would count as the cost of the changes
+	defer resume()
 	status, err := g.Status(ctx)
 	if err != nil {
 		return 0, err //nolint:wrapcheck // it says what it did

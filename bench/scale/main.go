@@ -22,6 +22,7 @@ const (
 type plan struct {
 	headgate, testcluster string
 	changes               int
+	memoryOnly            bool
 	part                  string // "" for both
 	only                  int    // Ingresses of the one size that is measured; 0 for all
 }
@@ -40,7 +41,7 @@ func (p plan) sizes() (usual, tenfold []int) {
 	if p.part != tenfoldPart {
 		usual = []int{200, 2000, 6000, 10000}
 	}
-	if p.part != usualPart {
+	if p.part != usualPart && !p.memoryOnly {
 		tenfold = []int{2000, 20000}
 	}
 	return usual, tenfold
@@ -66,6 +67,7 @@ func main() {
 			flags.IntVar(&p.changes, "changes", p.changes,
 				"`Ingresses` that are changed, one at a time, at each size; 30 times as many endpoints are")
 			flags.IntVar(&p.only, "ingresses", 0, "measure one size, of so many `Ingresses`")
+			flags.BoolVar(&p.memoryOnly, "memory", false, "measure only the memory of the usual site, which a busy machine does not disturb")
 			flags.Func("part", "measure one `site`: usual or tenfold", p.setPart)
 		},
 		Run: stage.Told(&p, measure, report),

@@ -16,13 +16,11 @@ import (
 	"headgate/bench/edge"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
-	"headgate/test/kit/netns"
 )
 
 const (
-	httpAddress    = "127.0.0.1:8000"
-	httpsAddress   = "127.0.0.1:8443"
-	metricsAddress = "127.0.0.1:9790"
+	httpAddress  = "127.0.0.1:8000"
+	httpsAddress = "127.0.0.1:8443"
 	// settle is for the daemon to have read what was written to the API server.
 	settle = 2 * time.Minute
 	// clients ask at a time when every host is touched.
@@ -40,8 +38,10 @@ type figures struct {
 	endpoint  time.Duration // the same for a changed endpoint
 	cold      time.Duration // from the start of daemon and proxy, API server stopped, until the first answer
 
-	daemon int64        // bytes that are resident
-	worker stage.Memory // with every host and certificate touched
+	daemon          int64        // bytes that are resident
+	worker          stage.Memory // with every host and certificate touched
+	daemonAnonymous int64        // resident bytes without the mapped binary
+	workerOfFew     stage.Memory // of a worker that serves only fewHosts
 
 	// The stalls of the worker: in the first load, while endpoints change, and in the steps of underLoad.
 	loading, churning, changing, scraping, pushing edge.Stalls
@@ -61,8 +61,11 @@ func measure(ctx context.Context, s *stage.Stage, p plan) (all sites, err error)
 		return all, err //nolint:wrapcheck // it says what it did
 	}
 	usual, tenfold := p.sizes()
-	all.usual, err = measureSite(ctx, s, p, shape{perService: 2, perCertificate: 2}, usual,
-		touchAll, changeIngresses, changeEndpoints, watchChurn, memory, rebuild, coldStart)
+	steps := []step{touchAll, changeIngresses, changeEndpoints, watchChurn, memory, memoryWithFewHosts, rebuild, coldStart}
+	if p.memoryOnly {
+		steps = []step{touchAll, watchChurn, awaitSweep, memory, memoryWithFewHosts}
+	}
+	all.usual, err = measureSite(ctx, s, p, shape{perService: 2, perCertificate: 2}, usual, steps...)
 	if err != nil {
 		return all, err
 	}
@@ -100,7 +103,7 @@ func measureSize(ctx context.Context, s *stage.Stage, p plan, site *bed, steps [
 	f := figures{ingresses: site.ingresses, routes: site.ingresses * cluster.PathsPerIngress, endpoints: site.services() * endpointsPerService}
 	g, err := edge.New(s, edge.Config{
 		Name: fmt.Sprintf("edge%d-%d", site.perService, site.ingresses), Binary: p.headgate, Kubeconfig: site.Kubeconfig,
-		HTTP: httpAddress, HTTPS: httpsAddress, Metrics: metricsAddress, Workers: 1, KeepProxy: true, Within: settle,
+		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, KeepProxy: true, Within: settle,
 	})
 	if err != nil {
 		return f, err //nolint:wrapcheck // it says what it did
@@ -124,7 +127,7 @@ func firstLoad(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures)
 		return g.Await(ctx, holds(f.routes))
 	})
 	if err == nil {
-		f.push, err = longest(ctx, "headgate_nginx_push_duration_seconds")
+		f.push, err = longest(ctx, g, "headgate_nginx_push_duration_seconds")
 	}
 	return err
 }
@@ -140,6 +143,12 @@ func holds(routes int) func(admin.Status) error {
 
 // touchAll asks for every host and, by SNI, every certificate: the worker has decoded and parsed all then.
 func touchAll(ctx context.Context, _ *edge.Gateway, site *bed, _ plan, f *figures) error {
+	f.certificates = (site.ingresses + site.perCertificate - 1) / site.perCertificate
+	return touchFirst(ctx, site, site.ingresses)
+}
+
+// touchFirst does that for the first hosts of the site.
+func touchFirst(ctx context.Context, site *bed, hosts int) error {
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
 		MaxIdleConnsPerHost: clients,
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -149,10 +158,9 @@ func touchAll(ctx context.Context, _ *edge.Gateway, site *bed, _ plan, f *figure
 	defer client.CloseIdleConnections()
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(clients)
-	for i := range site.ingresses {
+	for i := range hosts {
 		g.Go(func() error { return touch(ctx, client, host(i)+".test") })
 		if site.hasCertificate(i) {
-			f.certificates++
 			g.Go(func() error { return handshake(ctx, host(i)+".test") })
 		}
 	}
@@ -189,31 +197,13 @@ func handshake(ctx context.Context, name string) error {
 	return nil
 }
 
-func memory(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) error {
-	status, err := g.Status(ctx)
-	if err != nil {
-		return err //nolint:wrapcheck // it says what it did
-	}
-	workers, err := netns.Children(status.Proxy.MasterPID)
-	if err != nil || len(workers) != 1 {
-		return fmt.Errorf("the workers are %v: %w", workers, err)
-	}
-	daemon, err := stage.MemoryOf(g.PID())
-	if err != nil {
-		return err //nolint:wrapcheck // it says what it did
-	}
-	f.daemon = daemon.Resident()
-	f.worker, err = stage.MemoryOf(workers[0])
-	return err //nolint:wrapcheck // it says what it did
-}
-
 // rebuild restarts the daemon: its first build is of everything.
 func rebuild(ctx context.Context, g *edge.Gateway, _ *bed, _ plan, f *figures) error {
 	if err := restart(ctx, g, f); err != nil {
 		return err
 	}
 	var err error
-	f.build, err = longest(ctx, "headgate_build_duration_seconds")
+	f.build, err = longest(ctx, g, "headgate_build_duration_seconds")
 	return err
 }
 

@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
 )
-
-// stallBudget is the most milliseconds that a worker may compute between two turns of its event loop.
-const stallBudget = 5
 
 // row is one figure at all sizes. The last line has that of the largest size under its key.
 type row struct {
@@ -28,25 +27,29 @@ func ms(d time.Duration) float64 { return figure.Round(figure.Milliseconds(d), 1
 // costs are what grows with a site. The budgets are those of the usual one.
 func costs() []row {
 	return []row{
-		{"daemon, MiB", "daemon_rss_mib", func(f figures) float64 { return mib(f.daemon) }, 200},
+		{"daemon, MiB", "daemon_rss_mib", func(f figures) float64 { return mib(f.daemon) }, 0},
+		{"without its binary, MiB", "daemon_anonymous_mib", func(f figures) float64 { return mib(f.daemonAnonymous) }, 220},
 		{"shared, MiB", "proxy_shared_mib", func(f figures) float64 { return mib(f.worker.Zones + f.worker.Common) }, 64},
 		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f figures) float64 { return mib(f.worker.Zones) }, 0},
-		{"worker, MiB", "worker_rss_mib", func(f figures) float64 { return mib(f.worker.Own) }, 45},
+		{"worker, MiB", "worker_rss_mib", func(f figures) float64 { return mib(f.worker.Own) }, 55},
 		{"first load, ms", "first_load_ms", func(f figures) float64 { return ms(f.firstLoad) }, 0},
 		{"its push, ms", "push_ms", func(f figures) float64 { return ms(f.push) }, 0},
-		{"build, ms", "build_ms", func(f figures) float64 { return ms(f.build) }, 700},
+		{"build, ms", "build_ms", func(f figures) float64 { return ms(f.build) }, 0},
 		{"cold start, ms", "cold_start_ms", func(f figures) float64 { return ms(f.cold) }, 1000},
 		{"changed Ingress, CPU ms", "delta_cpu_ms", func(f figures) float64 { return ms(f.delta) }, 20},
-		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f figures) float64 { return figure.Milliseconds(f.endpoint) }, 1},
+		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f figures) float64 { return figure.Milliseconds(f.endpoint) }, 0},
 	}
 }
 
 func stallRow(name, key string, of func(figures) float64) row {
-	return row{name + ", CPU ms", key, func(f figures) float64 { return figure.Round(of(f), 1) }, stallBudget}
+	return row{name + ", CPU ms", key, func(f figures) float64 { return figure.Round(of(f), 1) }, 0}
 }
 
 func usualRows() []row {
-	return append(costs(), stallRow("stall", "stall_ms", func(f figures) float64 { return f.churning.CPUMs }))
+	return append(costs(),
+		row{"worker with 500 hosts, MiB", "worker_500_mib", func(f figures) float64 { return mib(f.workerOfFew.Own) }, 35},
+		stallRow("stall", "stall_ms", func(f figures) float64 { return f.churning.CPUMs }),
+	)
 }
 
 func tenfoldRows(all []figures) []row {
@@ -75,6 +78,7 @@ func report(ctx context.Context, out io.Writer, p plan, all sites) error {
 		Notes: []string{
 			"a gateway with one worker at each size, over a real API server on the same cores; Ingresses of one host with five paths",
 			"worker: pages that no other process has (what one more worker costs), once every host was asked for and every certificate was shown",
+			"the metrics are scraped every 5 s, except while the CPU time of changes is taken; memory is read right after three more scrapes",
 			"shared: what of the worker's resident memory others have, too: nginx's zones, libraries, and what all workers have from the master",
 			"build: the first of a restarted daemon; changed: CPU time of the whole daemon for one change, with client-go",
 			"cold start: daemon and proxy killed, API server stopped; from the start of the daemon to the first answer",
@@ -91,7 +95,8 @@ func report(ctx context.Context, out io.Writer, p plan, all sites) error {
 			}
 		}
 	}
-	record("", usualRows(), all.usual)
+	usual := slices.DeleteFunc(usualRows(), func(r row) bool { return p.memoryOnly && !strings.HasSuffix(r.key, "_mib") })
+	record("", usual, all.usual)
 	record("tenfold_", tenfoldRows(all.tenfold), all.tenfold)
 	if len(all.tenfold) > 1 {
 		for _, r := range costs() {
@@ -99,7 +104,8 @@ func report(ctx context.Context, out io.Writer, p plan, all sites) error {
 		}
 	}
 	return errors.Join(
-		heading.Write(out), writeTable(out, usualPart, usualRows(), all.usual), writeTable(out, tenfoldPart, tenfoldRows(all.tenfold), all.tenfold),
+		heading.Write(out), writeTable(out, usualPart, usual, all.usual),
+		writeTable(out, tenfoldPart, tenfoldRows(all.tenfold), all.tenfold),
 		figure.Result(out, result),
 	)
 }

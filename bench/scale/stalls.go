@@ -31,7 +31,7 @@ func underLoad(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figur
 			return errors.Join(comeAndGo(ctx, g, site, f), change(ctx, site, p.changes), site.churn(ctx))
 		}),
 		f.scraping.Watch(ctx, g, func() error {
-			_, err := scrape(ctx)
+			_, err := g.Scraper.Scrape(ctx)
 			return err
 		}),
 		f.pushing.Watch(ctx, g, func() error {

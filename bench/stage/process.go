@@ -62,6 +62,31 @@ func memoryIn(smaps string) (Memory, error) {
 	return m, nil
 }
 
+// ProportionalMemory adds up the PSS of processes, in bytes. A page that they share, such as one of their binary, counts once.
+func ProportionalMemory(pids ...int) (int64, error) {
+	var sum int64
+	for _, pid := range pids {
+		size, err := memoryField(pid, "Pss")
+		if err != nil {
+			return 0, err
+		}
+		sum += size
+	}
+	return sum, nil
+}
+
+// AnonymousMemory is the resident memory of a process without its mapped files, such as its binary, in bytes.
+func AnonymousMemory(pid int) (int64, error) { return memoryField(pid, "Anonymous") }
+
+func memoryField(pid int, name string) (int64, error) {
+	text := field(fmt.Sprintf("/proc/%d/smaps_rollup", pid), name)
+	kib, err := strconv.ParseInt(strings.TrimSuffix(text, " kB"), 10, 64)
+	if err != nil {
+		return 0, fmt.Errorf("read the memory (%s) of process %d: %w", name, pid, err)
+	}
+	return kib << 10, nil
+}
+
 // ProcessCPU is the time that all threads of a process have spent on a core so far.
 func ProcessCPU(pid int) (time.Duration, error) {
 	const scheduler = 2 // CPUCLOCK_SCHED; the ID is made as clock_getcpuclockid(3) makes it

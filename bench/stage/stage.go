@@ -121,6 +121,16 @@ func (p *Process) Kill(ctx context.Context, sig syscall.Signal) error {
 	}
 }
 
+// WhileRunning returns a context that also ends when the process does.
+func (p *Process) WhileRunning(ctx context.Context) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		<-p.done
+		cancel()
+	}()
+	return ctx
+}
+
 // PID is the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	headload "headgate/bench/load"
 	"headgate/bench/stage"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/product"
@@ -30,6 +31,7 @@ proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, found.Feature
 		product.Route{Kind: "HTTPRoute", Namespace: "files"}.Manifest(), product.Service{Name: "web", Namespace: "files"}.At(backend.address),
 		product.Route{Kind: "GRPCRoute", Namespace: "grpc"}.Manifest(), product.Service{Name: "web", Namespace: "grpc"}.At(backend.address))
 	g.Start()
+	headload.ScrapeDuring(t, &headload.Scraper{Address: g.Metrics})
 	master := g.Settle(t).Proxy.MasterPID
 	product.Until(t, "only one worker runs", func() bool { return len(product.Children(t, master)) == 1 })
 	p := &proxy{name: "headgate", workerPID: product.Children(t, master)[0], protocols: []string{overHTTP1, overHTTP2}}

@@ -46,12 +46,13 @@ func (g headgate) Settled(t testing.TB) {
 	until(t, "the first host owns the VIP again", func() bool { return g.lab.Settled(t) == g.lab.Hosts[0] })
 }
 
-// keepalived is Debian's, with one VRRP instance: advertisements each second, and a script that looks each second
+// keepalived is Debian's, with one VRRP instance: advertisements at an interval, and a script that looks each second
 // whether nginx lives.
 type keepalived struct {
-	lab     *viplab.Lab
-	kernel  *viplab.Kernel
-	running map[*viplab.Host]*labhost.Process
+	lab      *viplab.Lab
+	kernel   *viplab.Kernel
+	interval time.Duration
+	running  map[*viplab.Host]*labhost.Process
 }
 
 const keepalivedText = `global_defs {
@@ -69,7 +70,8 @@ vrrp_instance web {
   interface %[3]s
   virtual_router_id 51
   priority %[4]d
-  advert_int 1
+  version %[7]d
+  advert_int %[8]g
   track_script { proxy }
   virtual_ipaddress { %[5]s/32 dev %[3]s }
   virtual_ipaddress_excluded { %[6]s/128 dev %[3]s }
@@ -93,7 +95,12 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 	}
 	text := fmt.Sprintf("#!/bin/sh\nkill -0 \"$(cat %s)\"\n", filepath.Join(h.Dir(), "run", "nginx.pid"))
 	write(t, script, text, 0o700)
-	write(t, file, fmt.Sprintf(keepalivedText, h.Name, script, viplab.Interface, priority, viplab.Web4(), viplab.Web6()), 0o600)
+	version := 2
+	if k.interval%time.Second != 0 {
+		version = 3 // VRRP 2 has only whole seconds
+	}
+	write(t, file, fmt.Sprintf(keepalivedText, h.Name, script, viplab.Interface, priority, viplab.Web4(), viplab.Web6(),
+		version, k.interval.Seconds()), 0o600)
 	k.running[h] = h.Run(t, "keepalived", "/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--log-detail", "-f", file,
 		"-p", pid, "-r", vrrp)
 }

@@ -20,20 +20,21 @@ import (
 
 // plan is how much is measured.
 type plan struct {
-	headgate   string
-	repeats    int // of each event
-	rivals     int // the same for keepalived
-	events     string
-	longPause  time.Duration // of the process that is stopped
-	load       load
-	flows      int // open connections of each family
-	starts     int // of a cluster
-	takeovers  int // of 1,000 addresses
-	moves      int // planned ones in a row
-	keepalived bool
-	router     string        // "" for no BGP
-	sizes      []int         // of groups
-	groupTime  time.Duration // for which a group is idle; its load lasts twice as long
+	headgate       string
+	repeats        int // of each event
+	rivals         int // the same for keepalived
+	events         string
+	longPause      time.Duration // of the process that is stopped
+	load           load
+	flows          int // open connections of each family
+	starts         int // of a cluster
+	takeovers      int // of 1,000 addresses
+	moves          int // planned ones in a row
+	keepalived     bool
+	advertInterval time.Duration // keepalived's advert_int
+	router         string        // "" for no BGP
+	sizes          []int         // of groups
+	groupTime      time.Duration // for which a group is idle; its load lasts twice as long
 }
 
 func (p *plan) setSizes(text string) error {
@@ -65,6 +66,7 @@ func main() {
 			flags.IntVar(&p.rivals, "rivals", p.rivals, "`times` for keepalived")
 			flags.IntVar(&p.moves, "moves", p.moves, "`number` of moves in planned_moves, with 5,000 requests for each")
 			flags.BoolVar(&p.keepalived, "keepalived", p.keepalived, "measure keepalived, too")
+			flags.DurationVar(&p.advertInterval, "advert-interval", time.Second, "keepalived's advert_int, a `time` in steps of 10ms")
 			flags.DurationVar(&p.load.lasts, "load", p.load.lasts, "`time` under load in which nothing may move")
 			flags.IntVar(&p.load.hogs, "hogs", p.load.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")
 			flags.IntVar(&p.load.quota, "quota", p.load.quota, "`percent` of one CPU that the first host gets meanwhile; 0: no limit")

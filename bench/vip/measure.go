@@ -145,7 +145,8 @@ func (b *bench) keepalived(t testing.TB) {
 	t.Helper()
 	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	b.figures.theirs = &side{name: "keepalived"}
-	b.playEvents(t, l, &keepalived{lab: l, running: map[*viplab.Host]*labhost.Process{}}, b.figures.theirs, b.plan.rivals)
+	rival := &keepalived{lab: l, interval: b.plan.advertInterval, running: map[*viplab.Host]*labhost.Process{}}
+	b.playEvents(t, l, rival, b.figures.theirs, b.plan.rivals)
 }
 
 func (b *bench) playEvents(t testing.TB, l *viplab.Lab, c contender, into *side, repeats int) {

@@ -54,7 +54,8 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 		Notes: []string{
 			fmt.Sprintf("each event %d times (keepalived %d); a new connection each 1 ms by IPv4 and 2 ms by IPv6, 300 ms for each", p.repeats, p.rivals),
 			"outage: from the first failure to the first success after the last one, min/median/max in ms; dual: the longest time in which both hosts had the address",
-			fmt.Sprintf("keepalived: advert_int 1, a script each second; its outages are looked at for %s and then count as they are", limit),
+			fmt.Sprintf("keepalived: advert_int %g, a script each second; its outages are looked at for %s and then count as they are",
+				p.advertInterval.Seconds(), limit),
 			fmt.Sprintf("bgp_all, bgp_owner: both hosts or the owner announce the VIP to a router (%s), with BFD at 50 ms × 3", p.router),
 			"kill_daemon: both hosts have the address of a keepalived that was killed until it is started again, here after 4 s",
 		},

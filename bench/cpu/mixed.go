@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// mixedRow spreads the requests of the web site over twelve kinds of routes, so that one worker runs many different filters.
+// The base is the plain web site, which gets the same requests.
+func mixedRow(id *identity) row {
+	kinds := routeKinds()
+	mixed := webSite(id)
+	for i, r := range mixed.requests {
+		mixed.requests[i].path = sectionPath(i%len(kinds)) + r.path
+		mixed.requests[i].headers = slices.Concat(r.headers, siteWith(nil).requests[0].headers)
+	}
+	return row{
+		key: "site_mixed", what: "a web site with twelve kinds of routes / with plain ones", site: mixed, load: visitsAfterWarmUp(),
+		base: packaged, budget: 1.15,
+		candidate: func(ctx context.Context, a side) (worker, error) {
+			a.site.sections = kinds
+			return packaged(ctx, a)
+		},
+		differs: []string{
+			"authorization", "set-cookie", "vary", "x-frame-options", "referrer-policy", "access-control-allow-origin",
+			"access-control-allow-credentials", "access-control-allow-methods", "access-control-allow-headers", "access-control-max-age",
+			"upstream 0", "upstream 1", // the canary chooses at random
+		},
+	}
+}
+
+// routeKinds has only features that cause no second request to a backend, because the base would not do that work.
+func routeKinds() []feature {
+	keys := []string{"none", "cors", "headers", "cookies", "errors", "basic_auth", "auth_cached", "limit_rps", "limit_connections", "canary"}
+	return append(
+		slices.DeleteFunc(features(), func(f feature) bool { return !slices.Contains(keys, f.key) }),
+		feature{key: "allow_list", annotations: set{"whitelist-source-range": "127.0.0.0/8,192.0.2.0/24"}},
+		feature{key: "sticky", annotations: set{"affinity": "cookie"}},
+	)
+}
+
+func sectionPath(section int) string { return fmt.Sprint("/section", section) }
+
+// sectionIngresses returns an Ingress for each section, and a second one if its feature is a canary.
+func (s site) sectionIngresses() (all []object) {
+	for i, f := range s.sections {
+		name := fmt.Sprint("section", i)
+		routes := []route{{sectionPath(i), prefix, 0}}
+		if f.canary {
+			all = append(all, s.ingress(name+"-main", 0, routes, nil))
+			routes[0].upstream = 1
+		}
+		all = append(all, s.ingress(name, 0, routes, f.annotations))
+	}
+	return all
+}

@@ -1,0 +1,116 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/bench/edge"
+	"headgate/bench/stage"
+)
+
+const scrapedHosts = 3000
+
+// scrapeCost compares the CPU time of a scrape with that of release 0.4, and checks that both report the same series.
+func scrapeCost(ctx context.Context, p plan, f *findings) error {
+	f.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
+	f.notes = []string{
+		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
+		"the peer is " + stage.Versions(ctx, []string{p.release, "version"}),
+	}
+	return errors.Join(
+		compareScrapes(ctx, p, edge.Config{}, func(ours, theirs time.Duration) {
+			f.compare("cpu", "CPU time of a scrape", "release", ours, theirs)
+		}),
+		compareScrapes(ctx, p, edge.Config{IngressNginxMetrics: true}, func(ours, theirs time.Duration) {
+			f.compare("ingress_nginx_cpu", "with metrics.ingressNginx", "release", ours, theirs)
+		}),
+	)
+}
+
+func compareScrapes(ctx context.Context, p plan, config edge.Config, record func(ours, theirs time.Duration)) error {
+	running := func(binary string) proxy {
+		return func(ctx context.Context, a side) (worker, error) {
+			a.plan.binary = binary
+			w, err := headgate(ctx, a, config)
+			if err != nil {
+				return w, err
+			}
+			w.gateway.Scraper.Pause() // only the measured scrapes may run
+			return w, keptConnections().exactly(ctx, a, scrapedHosts)
+		}
+	}
+	r := row{site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, peers: 2}, base: running(p.release), candidate: running(p.binary)}
+	return r.with(ctx, p, func(peer, ours side) error {
+		if err := stage.Wait(ctx, 2*time.Second); err != nil { // a worker publishes its counts once a second
+			return err
+		}
+		for round := range 1 + p.pairs {
+			theirText, theirCPU, theirErr := timedScrape(ctx, peer)
+			ourText, ourCPU, ourErr := timedScrape(ctx, ours)
+			if err := errors.Join(theirErr, ourErr); err != nil {
+				return err
+			}
+			if round > 0 { // the first round warms up
+				record(ourCPU, theirCPU)
+			} else if err := sameSeries(seriesOf(ourText), seriesOf(theirText)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func timedScrape(ctx context.Context, a side) (text []byte, cpu time.Duration, err error) {
+	pids, err := a.worker.processes(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	cpu, err = cpuDuring(pids, func() (err error) {
+		text, err = a.worker.gateway.Scraper.Scrape(ctx)
+		return err
+	})
+	if counted := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); err == nil && counted < scrapedHosts {
+		err = fmt.Errorf("the scrape of the %s has only %d of %d hosts", a.name, counted, scrapedHosts)
+	}
+	return text, cpu, err
+}
+
+// timing matches the metrics whose values depend on how long the requests took.
+var timing = regexp.MustCompile(`_seconds_(bucket|sum)$`)
+
+// seriesOf returns the values of the series of routes and upstreams, by name and sorted labels. Values that depend on timing are 0.
+func seriesOf(text []byte) map[string]float64 {
+	all := map[string]float64{}
+	for line := range strings.Lines(string(text)) {
+		name, rest, _ := strings.Cut(line, "{")
+		labels, number, _ := strings.Cut(rest, "} ")
+		if !strings.Contains(labels, `ingress="`) && !strings.Contains(labels, `upstream="`) {
+			continue
+		}
+		var value float64
+		if !timing.MatchString(name) || strings.Contains(labels, "+Inf") {
+			value, _ = strconv.ParseFloat(strings.TrimSpace(number), 64) // a malformed number differs from the peer's
+		}
+		all[fmt.Sprint(name, slices.Sorted(strings.SplitSeq(labels, ",")))] = value
+	}
+	return all
+}
+
+func sameSeries(ours, theirs map[string]float64) error {
+	for series, want := range theirs {
+		if got, found := ours[series]; !found || got != want {
+			return fmt.Errorf("the series %s is %v in the release, but %v here (present: %t)", series, want, got, found)
+		}
+	}
+	if len(ours) != len(theirs) {
+		return fmt.Errorf("routes and upstreams have %d series here, but %d in the release", len(ours), len(theirs))
+	}
+	return nil
+}

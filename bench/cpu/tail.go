@@ -1,0 +1,154 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"runtime"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"headgate/bench/figure"
+	headload "headgate/bench/load"
+	"headgate/bench/stage"
+)
+
+const (
+	endpointChangesPerSecond = 10
+	// tailRoundTime makes each round include one scrape.
+	tailRoundTime = headload.ScrapeInterval
+)
+
+// tailLatency compares the slowest requests of a headgate that is scraped and reconfigured with those of an HAProxy that only serves.
+func tailLatency(ctx context.Context, p plan, f *findings) error {
+	f.budgets = map[string]float64{"p999_haproxy": 2}
+	f.notes = []string{
+		"200 hosts, responses of 1 KiB, one worker; the peer is a static HAProxy",
+		fmt.Sprintf("the proxies take turns of %s on one core, at half the capacity of the slower one", tailRoundTime),
+		"latency counts from when a request was due; each turn of headgate has one scrape",
+	}
+	r := row{site: site{hosts: 200, upstreams: 50, peers: 4}, base: haproxy, candidate: packaged}
+	return r.with(ctx, p, func(peer, ours side) error {
+		rate, err := halfCapacity(ctx, peer, ours)
+		f.add("rate", "requests a second", float64(rate))
+		for round := 0; round < p.pairs && err == nil; round++ {
+			err = tailRound(ctx, f, peer, ours, rate)
+		}
+		return err
+	})
+}
+
+// halfCapacity returns the requests a second at which the slower proxy needs half a core. It also warms up and pins both.
+func halfCapacity(ctx context.Context, sides ...side) (int, error) {
+	var highest time.Duration
+	for _, a := range sides {
+		_, warmUpErr := costOf(ctx, keptConnections(), a)
+		c, err := costOf(ctx, keptConnections(), a)
+		if err := errors.Join(warmUpErr, err); err != nil {
+			return 0, err
+		}
+		highest = max(highest, c.cpu)
+	}
+	return int(time.Second / highest / 2), nil
+}
+
+func tailRound(ctx context.Context, f *findings, peer, ours side, rate int) error {
+	resume := ours.worker.gateway.Scraper.Pause() // a scrape would take HAProxy's core
+	theirs := sendOnSchedule(ctx, peer, rate, f)
+	resume()
+
+	before, beforeErr := ours.worker.gateway.Status(ctx)
+	var changes errgroup.Group
+	changes.Go(func() error { return changeEndpoints(ctx, ours) })
+	latencies := sendOnSchedule(ctx, ours, rate, f)
+	changesErr := changes.Wait()
+	after, afterErr := ours.worker.gateway.Status(ctx)
+
+	f.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/tailRoundTime.Seconds())
+	f.compare("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(theirs, 0.5))
+	f.compare("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(theirs, 0.99))
+	f.compare("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(theirs, 0.999))
+	return errors.Join(beforeErr, changesErr, afterErr)
+}
+
+// changeEndpoints moves an extra endpoint from one Service to the next, for the time of a round.
+func changeEndpoints(ctx context.Context, a side) error {
+	const interval = time.Second / endpointChangesPerSecond
+	start := time.Now()
+	for i := range int(tailRoundTime / interval) {
+		slice := a.site.service(i % a.site.upstreams)[1]
+		slice["metadata"].(object)["name"] = "extra"
+		slice["endpoints"] = []object{{"addresses": []string{a.site.peer(a.site.upstreams, i)}}}
+		text, err := json.Marshal(slice)
+		due := start.Add(time.Duration(i) * interval)
+		if err := errors.Join(err, stage.Wait(ctx, time.Until(due)), a.replaceManifest("extra.json", text)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendOnSchedule sends the requests of one round, counts those that fail, and returns the latency of each from when it was due.
+// The generator of bench/load needs more CPU time for a request than the proxies do, so it cannot reach this rate on one core.
+func sendOnSchedule(ctx context.Context, a side, rate int, f *findings) []time.Duration {
+	latencies := make([]time.Duration, rate*int(tailRoundTime/time.Second))
+	runtime.GC()
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a garbage collection of the clients would count as latency
+	var next, failed atomic.Int64
+	var clients sync.WaitGroup
+	start := time.Now()
+	for range a.connections() {
+		clients.Go(func() {
+			var conn keptConnection
+			defer conn.close()
+			for n := int(next.Add(1) - 1); n < len(latencies); n = int(next.Add(1) - 1) {
+				due := start.Add(time.Duration(n) * time.Second / time.Duration(rate))
+				if stage.Wait(ctx, time.Until(due)) != nil {
+					return
+				}
+				if conn.get(ctx, a.address, a.site.host(n%a.site.hosts)) != nil {
+					failed.Add(1)
+				}
+				latencies[n] = time.Since(due)
+			}
+		})
+	}
+	clients.Wait()
+	f.failed += int(failed.Load())
+	return latencies
+}
+
+// keptConnection connects at its first request, and again after the server has closed it.
+type keptConnection struct {
+	conn      net.Conn
+	responses *bufio.Reader
+}
+
+func (k *keptConnection) get(ctx context.Context, address, host string) (err error) {
+	if k.conn == nil {
+		if k.conn, err = new(net.Dialer).DialContext(ctx, "tcp", address); err != nil {
+			return err
+		}
+		_ = k.conn.SetDeadline(time.Now().Add(waitTimeout))
+		k.responses = bufio.NewReader(k.conn)
+	}
+	reusable, err := exchange(k.conn, k.responses, host)
+	if !reusable {
+		k.close()
+	}
+	return err
+}
+
+func (k *keptConnection) close() {
+	if k.conn != nil {
+		_ = k.conn.Close()
+		k.conn = nil
+	}
+}

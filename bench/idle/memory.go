@@ -1,0 +1,166 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"headgate/bench/figure"
+	"headgate/bench/load"
+	"headgate/bench/rsachain"
+	"headgate/bench/stage"
+	"headgate/sync/api/admin"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
+)
+
+// The usual site has 200 routes. Its clients are enough to reach 32 workers, because nginx changes the worker every 16 connections.
+const (
+	siteHosts         = 40
+	pathsPerHost      = 5
+	siteClients       = 512
+	requestsPerClient = 25
+)
+
+const hostManifests = `---
+apiVersion: v1
+kind: Secret
+metadata: {name: %[1]s}
+type: kubernetes.io/tls
+stringData: {tls.crt: %[2]q, tls.key: %[3]q}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s}
+spec:
+  ingressClassName: headgate
+  tls: [{hosts: [%[1]s.test], secretName: %[1]s}]
+  rules:
+  - host: %[1]s.test
+    http:
+      paths:
+`
+
+const pathManifest = "      - {path: /p%d, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}\n"
+
+func reportMemory(ctx context.Context, out io.Writer, p plan) error {
+	var table figure.Table
+	table.Row(append(append([]string{"MiB"}, unitNames()...), "all units")...)
+	result := map[string]int64{}
+	for _, workers := range []int{4, 32} {
+		var sizes []int64
+		err := stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+			sizes = measureMemory(t, p.headgate, workers)
+		})
+		if err != nil {
+			return err
+		}
+		cells := []string{fmt.Sprint(workers, " workers")}
+		for i, name := range append(unitNames(), "total") {
+			result[fmt.Sprintf("%s_%d_mib", name, workers)] = sizes[i] >> 20
+			cells = append(cells, fmt.Sprint(sizes[i]>>20))
+		}
+		table.Row(cells...)
+	}
+	table.Row()
+	heading := figure.Heading{
+		Command: stage.Command("bench-memory"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{product.Proxy(), "-v"}),
+		Notes: []string{
+			fmt.Sprintf("%d hosts with an RSA chain and %d paths each, from a folder", siteHosts, pathsPerHost),
+			fmt.Sprintf("PSS, read once after requests and scrapes, with %d open TLS connections", siteClients),
+		},
+	}
+	return errors.Join(heading.Write(out), table.Write(out), figure.Result(out, result))
+}
+
+// measureMemory returns the bytes of each unit, followed by their sum. The host has no partner and runs its own copy of the binary,
+// because PSS divides a page among all processes that map it.
+func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
+	l := viplab.New(t, viplab.Config{Hosts: []string{"a"}})
+	servePod(t, l.Join(t, podNumber))
+	ownBinary := product.PublicDir(t) + "/headgate"
+	product.Must(t, os.WriteFile(ownBinary, []byte(product.Read(t, binary)), 0o755))
+	h := start(t, ownBinary, l.Hosts[0], workers)
+	h.write(t, "site.yaml", usualSite(t))
+	h.await(t, "the site is served", func(s admin.Status) bool {
+		return s.Counts.Routes >= siteHosts*pathsPerHost && s.Revision.Applied == s.Revision.Desired
+	})
+	var clients errgroup.Group
+	for i := range siteClients {
+		clients.Go(func() error { return h.browse(t, fmt.Sprintf("h%d.test", i%siteHosts)) })
+	}
+	product.Must(t, clients.Wait())
+	scraper := load.Scraper{Address: h.paths.Metrics.Listen, Dial: h.Namespace.Dial}
+	for range 5 {
+		product.Must(t, stage.Wait(t.Context(), time.Second))
+		_, err := scraper.Scrape(t.Context())
+		product.Must(t, err)
+	}
+	var total int64
+	for _, pids := range h.units(t) {
+		size, err := stage.ProportionalMemory(pids...)
+		product.Must(t, err)
+		sizes = append(sizes, size)
+		total += size
+	}
+	return append(sizes, total)
+}
+
+// servePod responds to every request with 16 KiB.
+func servePod(t testing.TB, machine *netns.Namespace) {
+	body := make([]byte, 16<<10)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(body) })}
+	t.Cleanup(func() { _ = server.Close() })
+	product.Must(t, machine.Do(func() error {
+		listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", pod())
+		if err == nil {
+			go func() { _ = server.Serve(listener) }() // ends with Close
+		}
+		return err
+	}))
+}
+
+func usualSite(t testing.TB) string {
+	chains, err := rsachain.Issue(siteHosts)
+	product.Must(t, err)
+	var text strings.Builder
+	for i, chain := range chains {
+		name := fmt.Sprint("h", i)
+		fmt.Fprintf(&text, hostManifests, name, chain.Certificates, chain.Key)
+		for path := range pathsPerHost {
+			fmt.Fprintf(&text, pathManifest, path, name)
+		}
+		text.WriteString(product.Service{Name: name}.At(pod()))
+	}
+	return text.String()
+}
+
+// browse sends the requests of one client, and keeps its connection open until the measurement ends.
+func (h *host) browse(t testing.TB, hostname string) error {
+	client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return h.Namespace.Dial(ctx, network, "127.0.0.1:443")
+		},
+	}}
+	t.Cleanup(client.CloseIdleConnections)
+	for i := range requestsPerClient {
+		response := load.Get(t.Context(), client, fmt.Sprintf("https://%s/p%d", hostname, i%pathsPerHost))
+		if response.Err != nil || response.Status != http.StatusOK {
+			return errors.New(response.String())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,94 @@
+package load
+
+import (
+	"compress/gzip"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+)
+
+// ScrapeInterval is shorter than the usual 15 s, so that even a short benchmark includes scrapes.
+const ScrapeInterval = 5 * time.Second
+
+// prometheusAccept lists the formats in the order in which Prometheus prefers them by default.
+const prometheusAccept = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
+
+// Scraper requests metrics as Prometheus does, with gzip.
+type Scraper struct {
+	Address string // "address:port"
+	// Dial opens the connections, such as from another network namespace; nil means a net.Dialer.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+
+	periodic sync.Mutex // held during a periodic scrape, and during a pause
+}
+
+// Run scrapes at each ScrapeInterval until ctx ends. It ignores failures, because benchmarks also stop the daemon on purpose.
+// It does not decompress the responses, which would take CPU time from the benchmark's clients.
+func (s *Scraper) Run(ctx context.Context) {
+	ticker := time.NewTicker(ScrapeInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		if s.periodic.TryLock() {
+			if body, err := s.request(ctx); err == nil {
+				_, _ = io.Copy(io.Discard, body)
+				_ = body.Close()
+			}
+			s.periodic.Unlock()
+		}
+	}
+}
+
+// ScrapeDuring runs a scraper until the cleanup of t, for benchmarks that use the test kit. It fails t if the first scrape fails.
+func ScrapeDuring(t testing.TB, s *Scraper) {
+	ctx, stop := context.WithCancel(t.Context())
+	t.Cleanup(stop)
+	if _, err := s.Scrape(ctx); err != nil {
+		t.Fatal(err)
+	}
+	go s.Run(ctx)
+}
+
+// Pause stops the scrapes of Run until resume is called.
+func (s *Scraper) Pause() (resume func()) {
+	s.periodic.Lock()
+	return s.periodic.Unlock
+}
+
+// Scrape returns the text of one scrape.
+func (s *Scraper) Scrape(ctx context.Context) ([]byte, error) {
+	body, err := s.request(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = body.Close() }()
+	text, err := gzip.NewReader(body)
+	if err != nil {
+		return nil, fmt.Errorf("decompress the metrics of %s: %w", s.Address, err)
+	}
+	return io.ReadAll(text)
+}
+
+func (s *Scraper) request(ctx context.Context) (io.ReadCloser, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.Address+"/metrics", nil)
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Accept", prometheusAccept)
+	request.Header.Set("Accept-Encoding", "gzip")
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: s.Dial, DisableKeepAlives: true}}
+	response, err := client.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	return response.Body, nil
+}

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"headgate/bench/edge"
+	"headgate/bench/stage"
+	"headgate/sync/api/admin"
+)
+
+const (
+	fewHosts = 500
+	// sweepTime includes one whole sweep, in which a worker looks for the metrics of deleted routes. A sweep starts once a minute.
+	sweepTime = 65 * time.Second
+)
+
+func awaitSweep(ctx context.Context, _ *edge.Gateway, _ *bed, _ plan, _ *figures) error {
+	return stage.Wait(ctx, sweepTime)
+}
+
+// memory reads the memory of daemon and worker right after three scrapes.
+func memory(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) (err error) {
+	if f.worker, err = workerAfterScrapes(ctx, g, site); err != nil {
+		return err
+	}
+	daemon, err := stage.MemoryOf(g.PID())
+	if err != nil {
+		return err
+	}
+	f.daemon = daemon.Resident()
+	f.daemonAnonymous, err = stage.AnonymousMemory(g.PID())
+	return err
+}
+
+// memoryWithFewHosts replaces the worker with one that serves only fewHosts, but reports and sweeps the metrics of all hosts.
+func memoryWithFewHosts(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) (err error) {
+	if site.ingresses <= fewHosts {
+		f.workerOfFew = f.worker
+		return nil
+	}
+	if err := errors.Join(replaceWorker(ctx, g), touchFirst(ctx, site, fewHosts), stage.Wait(ctx, sweepTime)); err != nil {
+		return err
+	}
+	f.workerOfFew, err = workerAfterScrapes(ctx, g, site)
+	return err
+}
+
+func replaceWorker(ctx context.Context, g *edge.Gateway) error {
+	old, err := onlyWorker(ctx, g)
+	if err != nil {
+		return err
+	}
+	if err := syscall.Kill(old, syscall.SIGQUIT); err != nil {
+		return fmt.Errorf("stop the worker: %w", err)
+	}
+	return g.Await(ctx, func(admin.Status) error {
+		worker, err := onlyWorker(ctx, g)
+		if worker == old {
+			return errors.New("the old worker still runs")
+		}
+		return err
+	})
+}
+
+func workerAfterScrapes(ctx context.Context, g *edge.Gateway, site *bed) (stage.Memory, error) {
+	for range 3 {
+		text, err := g.Scraper.Scrape(ctx)
+		if err != nil {
+			return stage.Memory{}, err
+		}
+		if hosts := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); hosts < site.ingresses {
+			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, site.ingresses)
+		}
+	}
+	worker, err := onlyWorker(ctx, g)
+	if err != nil {
+		return stage.Memory{}, err
+	}
+	return stage.MemoryOf(worker)
+}
+
+func onlyWorker(ctx context.Context, g *edge.Gateway) (int, error) {
+	workers, err := g.Workers(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if len(workers) != 1 {
+		return 0, fmt.Errorf("the workers are %v, want one", workers)
+	}
+	return workers[0], nil
+}
