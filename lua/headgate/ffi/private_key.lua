@@ -2,6 +2,8 @@
 -- its Montgomery tables and blinding factors, and keeps them with the key.
 local ffi = require "ffi"
 
+local new_array = require "headgate.ffi.array"
+
 local C = ffi.C
 
 local _M = {}
@@ -19,7 +21,7 @@ void headgate_sign_clear_errors(void) asm("ERR_clear_error");
 -- Enough for a key of 16,384 bits. OpenSSL refuses to sign if the buffer is too small.
 local SIGNATURE_BYTES = 2048
 local DIGEST = ("\1"):rep(32)
-local signature = ffi.new("unsigned char[?]", SIGNATURE_BYTES)
+local signature = new_array("unsigned char[?]", SIGNATURE_BYTES)
 local size = ffi.new("size_t[1]")
 
 local function sign(key)
