@@ -67,6 +67,7 @@ type unitProxy struct {
 	paths   assemble.Paths
 	found   nginxproc.Installation
 	control *luapush.Client
+	process nginxproc.Config
 	proxy   *nginxproc.Proxy
 	log     *slog.Logger
 	// refused is the mistake in the configuration file if config is a fallback; otherwise nil.
@@ -94,11 +95,12 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 	}
 	u := &unitProxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: log.With("component", "nginxproc")}
 	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
-	u.proxy = nginxproc.New(nginxproc.Config{
+	u.process = nginxproc.Config{
 		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID, Candidate: u.paths.Conf + ".boot",
 		Sockets: assemble.Layout(c, u.paths, assemble.Machine{}).Sockets(), StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log,
 		LogDir: assemble.LogDir,
-	})
+	}
+	u.proxy = nginxproc.New(u.process)
 	return u, nil
 }
 
@@ -117,6 +119,8 @@ headgate.yaml is invalid, bootstrap uses the version that the daemon accepted la
 
 func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	ctx := cmd.Context()
+	u.process.ProxyDir = u.paths.ProxyDir // unlike the unit's other commands, this one runs as the daemon's user
+	u.proxy = nginxproc.New(u.process)
 	logRefused(u.log, u.refused)
 	machine, err := assemble.Prepare(u.config, u.paths, u.found, time.Now())
 	if err != nil {

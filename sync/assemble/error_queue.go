@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shareErrorQueue creates the file through which nginx passes on its messages about requests. Both the daemon's and the proxy's user open it,
-// at least in nginx -t, so both must be able to write it. The folder protects it, because the daemon may not chown (SystemCallFilter=).
-func shareErrorQueue(path string) error {
+// ShareErrorQueue creates the file through which nginx passes on its messages about requests, and replaces a link in its place. The
+// proxy's user must be able to write it, but the daemon may not chown (SystemCallFilter=). So the folder protects it, not its mode.
+func ShareErrorQueue(path string) error {
 	const mode = 0o666
 	const flags = os.O_CREATE | os.O_WRONLY | os.O_APPEND | unix.O_NOFOLLOW | unix.O_NONBLOCK // root follows no link of the workers' user
 	f, err := os.OpenFile(path, flags, mode)

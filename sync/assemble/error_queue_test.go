@@ -13,7 +13,7 @@ import (
 func TestShareErrorQueue(t *testing.T) {
 	p := places(t)
 	for range 2 {
-		if err := shareErrorQueue(p.ErrorQueue); err != nil {
+		if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -32,7 +32,7 @@ func TestRootGivesNoLinkAway(t *testing.T) {
 	if err := errors.Join(os.WriteFile(kept, nil, 0o600), os.Symlink(kept, p.ErrorQueue)); err != nil {
 		t.Fatal(err)
 	}
-	if err := shareErrorQueue(p.ErrorQueue); err != nil {
+	if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 		t.Fatal(err)
 	}
 	var s unix.Stat_t

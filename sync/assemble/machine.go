@@ -177,7 +177,7 @@ func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Ti
 	if m.Certificate, err = defaultcert.Ensure(c.StateDir, now); err != nil {
 		return m, err
 	}
-	if err := shareErrorQueue(p.ErrorQueue); err != nil {
+	if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 		return m, err
 	}
 	if c.Proxy.Mode == config.Managed {

@@ -3,6 +3,7 @@ package proxyupdate
 import (
 	"encoding/json"
 	"path/filepath"
+	"syscall"
 
 	"headgate/internal/statefile"
 	"headgate/sync/assemble"
@@ -23,10 +24,11 @@ func failureFileOf(paths assemble.Paths) failureFile {
 
 func (f failureFile) write(what failure) error { return statefile.Save(string(f), what, 0o640) }
 
-// read returns the zero value if the file is missing or damaged. The next attempt writes it again.
+// read returns the zero value if the file is missing, damaged, or a link that the proxy's user has made.
+// The next attempt writes it again.
 func (f failureFile) read() failure {
 	var what failure
-	if text, err := readSmallFile(string(f)); err != nil || json.Unmarshal(text, &what) != nil {
+	if text, err := readSmallFile(string(f), syscall.O_NOFOLLOW); err != nil || json.Unmarshal(text, &what) != nil {
 		return failure{}
 	}
 	return what

@@ -64,7 +64,7 @@ func replacedFiles(loaded luapush.LoadedFiles) []string {
 		}
 	}
 	for path, checksum := range loaded.LuaLibraries {
-		text, err := readSmallFile(path)
+		text, err := readSmallFile(path, 0)
 		if errors.Is(err, fs.ErrNotExist) || err == nil && crc32.ChecksumIEEE(text) != checksum {
 			paths = append(paths, path)
 		}
@@ -74,9 +74,9 @@ func replacedFiles(loaded luapush.LoadedFiles) []string {
 }
 
 // readSmallFile reads a file that nginx's user has named or written. It refuses a pipe or a device, which could block the daemon.
-func readSmallFile(path string) ([]byte, error) {
+func readSmallFile(path string, flags int) ([]byte, error) {
 	const maxBytes = 4 << 20
-	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|flags, 0)
 	if err != nil {
 		return nil, err
 	}

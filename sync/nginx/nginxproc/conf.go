@@ -78,14 +78,27 @@ func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
 func (p *Proxy) test(ctx context.Context, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
+	if p.cfg.BeforeTest != nil {
+		if err := p.cfg.BeforeTest(); err != nil {
+			return err
+		}
+	}
+	tested := path
+	if p.cfg.ProxyDir != "" {
+		var err error
+		if tested, err = p.isolatedCopy(path); err != nil {
+			return err
+		}
+		defer func() { _ = statefile.Remove(tested) }() // a leftover copy is no reason to refuse a configuration
+	}
 	more := []string{"-t", "-q"}
 	if p.cfg.PIDFile != "" {
 		// nginx -t creates the PID file. Each process uses its own, because it may not write that of another user.
-		pid := p.cfg.PIDFile + testPIDSuffix + strconv.Itoa(os.Getpid())
+		pid := p.testPIDPrefix() + strconv.Itoa(os.Getpid())
 		more = append(more, pidArgument(pid)...)
 		defer func() { _ = statefile.Remove(pid) }() // a leftover empty file is no reason to refuse a configuration
 	}
-	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(path, more...)...) //nolint:gosec // the administrator's own binary
+	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(tested, more...)...) //nolint:gosec // the administrator's own binary
 	cmd.Env = environment()
 	cmd.SysProcAttr = runAs(p.cfg.As)
 	out, err := cmd.CombinedOutput()
@@ -99,7 +112,7 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	case ctx.Err() != nil:
 		return fmt.Errorf("run nginx -t: %w", ctx.Err())
 	case errors.As(err, &exit) && exit.Exited():
-		return parseTest(string(out), path)
+		return parseTest(strings.ReplaceAll(string(out), tested, path), path)
 	}
 	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
 }

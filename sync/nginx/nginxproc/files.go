@@ -66,13 +66,13 @@ func (p *Proxy) removeTestPIDs() error {
 	if p.cfg.PIDFile == "" {
 		return nil
 	}
-	found, err := filepath.Glob(p.cfg.PIDFile + testPIDSuffix + "*")
+	found, err := filepath.Glob(p.testPIDPrefix() + "*")
 	if err != nil {
 		return fmt.Errorf("look for what nginx -t left: %w", err)
 	}
 	var errs []error
 	for _, path := range found {
-		pid, err := strconv.Atoi(strings.TrimPrefix(path, p.cfg.PIDFile+testPIDSuffix))
+		pid, err := strconv.Atoi(strings.TrimPrefix(path, p.testPIDPrefix()))
 		if err == nil && pid > 0 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
 			errs = append(errs, statefile.Remove(path))
 		}

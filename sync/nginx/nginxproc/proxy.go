@@ -74,6 +74,10 @@ type Config struct {
 	// PIDFile is passed on nginx's command line, or "" if the configuration names the file. The command line lets a user who may not write
 	// that file check a configuration anyway.
 	PIDFile string
+	// ProxyDir is a folder that nginx's user can write, if this process runs as another user; otherwise "". nginx -t then opens nothing in it.
+	ProxyDir string
+	// BeforeTest runs before each nginx -t, and so before each reload. It may be nil.
+	BeforeTest func() error
 	// ReloadUnit reloads an external nginx of another user, which this process may not signal. See UnitReloader. It may be nil.
 	ReloadUnit func(context.Context) error
 	// Unit is the systemd unit in which nginx runs, or "". Its sockets count as ours.

@@ -250,6 +250,7 @@ func (d *daemon) processConfig(binary string, sockets []string) nginxproc.Config
 	c := nginxproc.Config{
 		Binary: binary, Prefix: d.config.RuntimeDir, Conf: d.paths.Conf, FilesDir: d.paths.TLS, Sockets: sockets,
 		Output: d.paths.Output, As: d.nginxAs, Observer: d.control, Log: d.log.With("component", "nginxproc"),
+		BeforeTest: func() error { return assemble.ShareErrorQueue(d.paths.ErrorQueue) },
 	}
 	if d.paths.ErrorLog != "stderr" {
 		c.ErrorLog = d.paths.ErrorLog
@@ -258,6 +259,7 @@ func (d *daemon) processConfig(binary string, sockets []string) nginxproc.Config
 		c.Mode = nginxproc.Managed
 	} else {
 		c.PIDFile = d.paths.PID
+		c.ProxyDir = d.paths.ProxyDir
 		c.Unit = assemble.ProxyUnit
 		c.LogDir = assemble.LogDir
 		c.ReloadUnit = nginxproc.UnitReloader(assemble.ProxyUnit)

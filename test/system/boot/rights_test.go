@@ -73,6 +73,14 @@ func (h *host) rootsCommands(t *testing.T) {
 	h.must(t, "headgate proxy repair && headgate doctor")
 	uploads(t, h.address)
 
+	// A link that the proxy's user has made leads the daemon's reload nowhere.
+	h.must(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --clear-groups "+
+		"ln -sf /var/lib/headgate/marker /run/headgate/proxy/errors.queue")
+	h.write(t, "/etc/headgate/headgate.yaml", good+"\ngzip: {enabled: true}\n")
+	h.must(t, "headgate reload && test ! -e /var/lib/headgate/marker && test ! -L /run/headgate/proxy/errors.queue")
+	h.write(t, "/etc/headgate/headgate.yaml", good)
+	h.must(t, "headgate reload")
+
 	// A link in the place of a folder: what it leads to stays root's.
 	h.must(t, `install -d -m 0755 /root/kept && systemctl stop headgate-proxy && mv /run/headgate/proxy /run/headgate/aside &&
 		ln -s /root/kept /run/headgate/proxy && chown -h headgate /run/headgate/proxy`)

@@ -1,0 +1,46 @@
+package nginxproc
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestCheckFollowsNoLinkInTheProxysFolder(t *testing.T) {
+	b := newBench(t)
+	private := t.TempDir()
+	cfg := b.unit().cfg
+	cfg.ProxyDir = b.path("proxy")
+	cfg.PIDFile = b.path("proxy/nginx.pid")
+	queue := b.path("proxy/errors.queue")
+	err := errors.Join(
+		os.Mkdir(cfg.ProxyDir, 0o770),
+		os.Symlink(filepath.Join(private, "through-the-queue"), queue),
+		os.Symlink(filepath.Join(private, "through-the-pid-file"), fmt.Sprintf("%s.test-%d", cfg.PIDFile, os.Getpid())),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf := b.detached("one", "")
+	conf.Text = fmt.Appendf(conf.Text, "error_log %s;\n", queue)
+	if err := New(cfg).Install(t.Context(), conf); err != nil {
+		t.Fatal(err)
+	}
+	if created, _ := os.ReadDir(private); len(created) > 0 {
+		t.Errorf("nginx -t has created %v", created)
+	}
+	if installed, _ := os.ReadFile(cfg.Conf); string(installed) != string(conf.Text) {
+		t.Errorf("the installed configuration differs from the original:\n%s", installed)
+	}
+
+	conf.Text = append(conf.Text, "misspelt on;\n"...)
+	if said := fmt.Sprint(New(cfg).Install(t.Context(), conf)); !strings.Contains(said, "misspelt") || strings.Contains(said, ".check-") {
+		t.Errorf("the error must name the mistake, and not the copy: %s", said)
+	}
+	if copies, _ := filepath.Glob(b.path(".check-*")); len(copies) > 0 {
+		t.Errorf("copies are left: %v", copies)
+	}
+}
