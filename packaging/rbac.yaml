@@ -9,6 +9,46 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {namespace: headgate-system, name: headgate}
 ---
+# Whoever may write a status may also change the object's annotations, such as an allow-list.
+# This policy prevents that. It needs Kubernetes 1.30; for an older cluster, leave it out with --no-status-policy.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: headgate-status.headgate-system}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - apiGroups: ["", networking.k8s.io]
+        apiVersions: ["*"]
+        resources: [services/status, ingresses/status]
+        operations: [UPDATE]
+        scope: "*"
+      - {apiGroups: [gateway.networking.k8s.io, headgate.io], apiVersions: ["*"], resources: ["*/status"], operations: [UPDATE], scope: "*"}
+      - {apiGroups: [events.k8s.io], apiVersions: ["*"], resources: [events], operations: [UPDATE], scope: "*"}
+  matchConditions:
+    - name: written-by-headgate
+      expression: request.userInfo.username == 'system:serviceaccount:headgate-system:headgate'
+  validations:
+    - message: headgate may change only the status of this object, not its metadata
+      expression: >-
+        object.metadata.?annotations == oldObject.metadata.?annotations &&
+        object.metadata.?labels == oldObject.metadata.?labels &&
+        object.metadata.?finalizers == oldObject.metadata.?finalizers &&
+        object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+        object.metadata.?generateName == oldObject.metadata.?generateName
+    - message: headgate may change only its own Events
+      expression: request.resource.resource != 'events' || dyn(oldObject).?reportingController.orValue('') == 'headgate.io/gateway'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: headgate-status.headgate-system}
+spec:
+  policyName: headgate-status.headgate-system
+  validationActions: [Deny]
+---
 # What is served, in all namespaces.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -57,7 +97,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate
 subjects:
   - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
 ---
-# The Secrets of all namespaces. To allow those of some namespaces only: headgate rbac --namespaces a,b
+# The Secrets of all namespaces. To allow those of some namespaces only: headgate bootstrap --secrets granted
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: headgate-secrets}
@@ -105,5 +145,20 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {namespace: headgate-system, name: headgate-lease}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: headgate-lease}
+subjects:
+  - {kind: ServiceAccount, namespace: headgate-system, name: headgate}
+---
+# Without this role headgate trusts only the CA in its kubeconfig.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {namespace: headgate-system, name: headgate-cluster-ca}
+rules:
+  # The cluster's CA certificates, so that the connection survives a rotation of the CA.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [kube-root-ca.crt], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {namespace: headgate-system, name: headgate-cluster-ca}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: headgate-cluster-ca}
 subjects:
   - {kind: ServiceAccount, namespace: headgate-system, name: headgate}

@@ -1,20 +1,27 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/cmd/headgate/clustersetup"
 	"headgate/cmd/headgate/registration"
 	"headgate/internal/statefile"
 	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
 )
 
 // shortestToken is the least lifetime that the API server accepts.
@@ -24,6 +31,7 @@ type bootstrapFlags struct {
 	roles    roleFlags
 	admin    string
 	out      string
+	hosts    []string
 	server   string
 	lifetime time.Duration
 
@@ -43,17 +51,27 @@ The roles cover Ingresses, Gateway API, Services of type LoadBalancer and ACME c
 features on later. If this machine has a headgate.yaml, or you pass --config, they also cover what that file needs.
 --minimal grants only what the configuration needs.
 
+In a new cluster, the edge hosts may read all Secrets. With --secrets granted, they may read only those of the namespaces
+that you grant, and bootstrap prints the command for that. Later runs keep the mode that they find, until you pass --secrets
+again. Upgrade all hosts to release 0.5 before you limit an existing installation.
+
+With --hosts, each host gets a token that you can revoke by itself. --out is then a folder, with a file HOST.kubeconfig for
+each host. Earlier tokens stay valid.
+
+An admission policy lets the hosts change only the status of your objects. Before Kubernetes 1.30, you get a warning instead.
+
 --companions adds the right to write companion NodePort Services, and an admission policy that admits no other Service.
 --endpoints-only prepares a cluster that only adds endpoints to the routes of another one: it gets no class and no CRD.
 
 You can run bootstrap again at any time, for example after an upgrade. It only adds permissions. It lists those that
-are no longer needed as "kept", and removes them only with --prune.
+are no longer needed as "kept", and removes them only with --prune. A change of --secrets takes effect at once.
 
 Exit codes:
   0  applied, or printed
   1  not applied completely; the reason is printed
   3  invalid usage or configuration`,
 		Example: `  headgate bootstrap --out headgate.kubeconfig
+  headgate bootstrap --secrets granted --hosts edge1,edge2 --out kubeconfigs
   headgate bootstrap --namespaces shop,blog --api-server https://10.0.0.1:6443 --out headgate.kubeconfig
   headgate bootstrap --config headgate.yaml --minimal --prune
   headgate bootstrap --endpoints-only --companions --out green.kubeconfig
@@ -65,7 +83,8 @@ Exit codes:
 	f.roles.add(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.admin, "kubeconfig", "", "`file` with an administrator's credentials (default: the one that kubectl uses)")
-	flags.StringVar(&f.out, "out", "", "`file` to write the kubeconfig for the edge hosts to")
+	flags.StringVar(&f.out, "out", "", "`file` to write the kubeconfig for the edge hosts to; with --hosts, a folder")
+	flags.StringSliceVar(&f.hosts, "hosts", nil, "`names` of the edge hosts that each get a token of their own")
 	flags.StringVar(&f.server, "api-server", "", "`URL` at which the edge hosts reach the API server (default: detected)")
 	flags.DurationVar(&f.lifetime, "token-lifetime", 365*24*time.Hour, "how long the token in the kubeconfig is valid")
 	flags.BoolVar(&f.print, "print", false, "print the objects as YAML, and do not contact the cluster")
@@ -101,22 +120,50 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 		return failed(err)
 	}
 	if len(limited) > 0 && len(plan.Roles.Namespaces) == 0 && !f.allNamespaces {
-		return failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read the Secrets of all: "+
+		return failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read all of them: "+
 			"pass --namespaces %s to keep the limit, or --all-namespaces to lift it", strings.Join(limited, ",")))
+	}
+	byGrant, err := cluster.GrantsSecretsByNamespace(ctx, plan.Roles.Account)
+	if err != nil {
+		return failed(err)
+	}
+	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
+		plan.Roles.GrantedSecrets = byGrant
 	}
 	if err := cluster.Apply(ctx, plan); err != nil || f.out == "" {
 		return failed(err)
 	}
-	text, err := cluster.Kubeconfig(ctx, plan.Roles.Account, f.server, f.lifetime)
-	if err != nil {
-		return failed(err)
-	}
-	if err := statefile.WriteExact(f.out, text, 0o600); err != nil {
-		return failed(fmt.Errorf("--out: %w", err))
-	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%-10s %s: treat it as a password, and copy it to each edge host\n", "wrote", f.out)
-	return failed(err)
+	return failed(f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, plan.Roles.Account))
 }
+
+func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, a rbac.Account) error {
+	write := func(host, path, advice string) error {
+		text, err := cluster.Kubeconfig(ctx, a, host, f.server, f.lifetime)
+		if err != nil {
+			return err
+		}
+		if err := statefile.WriteExact(path, text, 0o600); err != nil {
+			return fmt.Errorf("--out: %w", err)
+		}
+		_, err = fmt.Fprintf(report, "%-10s %s: treat it as a password, and copy it to %s\n", "wrote", path, advice)
+		return err
+	}
+	if len(f.hosts) == 0 {
+		return write("", f.out, "each edge host")
+	}
+	if err := os.MkdirAll(f.out, 0o700); err != nil {
+		return fmt.Errorf("--out: %w", err)
+	}
+	for _, host := range f.hosts {
+		advice := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s", host, a.Namespace, clustersetup.HostSecret(a, host))
+		if err := write(host, f.fileOf(host), advice); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *bootstrapFlags) fileOf(host string) string { return filepath.Join(f.out, host+".kubeconfig") }
 
 func (f *bootstrapFlags) plan(cmd *cobra.Command, c config.Config) (clustersetup.Plan, error) {
 	roles, err := f.roles.options(cmd, c)
@@ -128,10 +175,11 @@ func (f *bootstrapFlags) plan(cmd *cobra.Command, c config.Config) (clustersetup
 		roles.LoadBalancers = true
 		roles.ACMENamespace = c.ACME.SecretNamespace
 	}
-	return clustersetup.Plan{Roles: roles, Class: c.IngressClass, Controllers: c.ControllerNames, Prune: f.prune}, f.validate(cmd, c)
+	plan := clustersetup.Plan{Roles: roles, Class: c.IngressClass, Controllers: c.ControllerNames, Prune: f.prune}
+	return plan, f.validate(cmd, c, roles.Account)
 }
 
-func (f *bootstrapFlags) validate(cmd *cobra.Command, c config.Config) error {
+func (f *bootstrapFlags) validate(cmd *cobra.Command, c config.Config, account rbac.Account) error {
 	server, err := url.Parse(f.server)
 	switch {
 	case f.server != "" && (err != nil || server.Scheme != "https" || server.Host == "" || server.User != nil):
@@ -144,15 +192,42 @@ func (f *bootstrapFlags) validate(cmd *cobra.Command, c config.Config) error {
 		return errors.New("--all-namespaces contradicts --namespaces and the key namespaces: use only one of them")
 	case f.out == "" && (f.server != "" || cmd.Flags().Changed("token-lifetime")):
 		return errors.New("--api-server and --token-lifetime describe the kubeconfig for the edge hosts: add --out FILE")
+	case cmd.Flags().Changed("hosts"):
+		return f.validateHosts(account)
 	case f.out == "":
 		return nil
 	}
-	// A slip such as --out ~/.kube/config must not destroy the administrator's credentials.
-	existing, err := kubewatch.ReadKubeconfig(f.out)
+	return checkOverwrite(f.out)
+}
+
+func (f *bootstrapFlags) validateHosts(account rbac.Account) error {
+	if len(f.hosts) == 0 || f.out == "" {
+		return errors.New("--hosts needs names and a folder for their kubeconfigs, as in --hosts edge1,edge2 --out kubeconfigs")
+	}
+	if info, err := os.Stat(f.out); err == nil && !info.IsDir() {
+		return fmt.Errorf("--out: %s is a file, but --hosts writes a file for each host: name a folder", f.out)
+	}
+	for i, host := range f.hosts {
+		if len(validation.IsDNS1123Subdomain(host))+len(validation.IsDNS1123Subdomain(clustersetup.HostSecret(account, host))) > 0 {
+			return fmt.Errorf("--hosts: %q is not a valid name: use lower-case letters, digits, '-' and '.', as in edge1", host)
+		}
+		if slices.Contains(f.hosts[:i], host) {
+			return fmt.Errorf("--hosts: %s is named twice", host)
+		}
+		if err := checkOverwrite(f.fileOf(host)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkOverwrite keeps a slip such as --out ~/.kube/config from destroying the administrator's credentials.
+func checkOverwrite(path string) error {
+	existing, err := kubewatch.ReadKubeconfig(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && existing.CurrentContext == clustersetup.ContextName && len(existing.Contexts) == 1 {
 		return nil
 	}
-	return fmt.Errorf("--out: %s exists, and is not a kubeconfig that bootstrap has written: remove it, or name another file", f.out)
+	return fmt.Errorf("--out: %s exists, and is not a kubeconfig that bootstrap has written: remove it, or name another file", path)
 }
 
 func printPlan(cmd *cobra.Command, plan clustersetup.Plan) error {

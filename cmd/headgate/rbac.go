@@ -16,15 +16,26 @@ import (
 // roleFlags are the flags that rbac and bootstrap share.
 type roleFlags struct {
 	account string
+	secrets string // allSecrets, grantedSecrets, or "" without the flag
 
 	gatewayAPI, gatewayServices bool
 	companions, endpointsOnly   bool
+	noStatusPolicy              bool
 }
+
+// The values of --secrets.
+const (
+	allSecrets     = "all"
+	grantedSecrets = "granted"
+)
 
 func (f *roleFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.account, "service-account", "headgate-system/headgate",
 		"`namespace/name` to bind the roles to; the roles are named after it")
+	flags.StringVar(&f.secrets, "secrets", "", "`which` Secrets the hosts may read: all, or granted (only in the namespaces that you grant)")
+	flags.BoolVar(&f.noStatusPolicy, "no-status-policy", false,
+		"leave out the admission policy that limits writes to statuses, for Kubernetes before 1.30")
 	flags.BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")
 	flags.BoolVar(&f.gatewayServices, "gateway-services", false,
 		"as --gateway-api, and allow writing a Service for each Gateway with spec.infrastructure")
@@ -38,6 +49,11 @@ func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, 
 	if cmd.Flags().Changed("namespaces") && len(c.Namespaces) == 0 {
 		return options, errors.New("--namespaces is empty: write the namespaces, or leave the flag out for roles in the whole cluster")
 	}
+	if cmd.Flags().Changed("secrets") && f.secrets != allSecrets && f.secrets != grantedSecrets {
+		return options, fmt.Errorf("--secrets %q: write all or granted", f.secrets)
+	}
+	options.GrantedSecrets = f.secrets == grantedSecrets
+	options.NoStatusPolicy = f.noStatusPolicy
 	options.GatewayAPI = options.GatewayAPI || f.gatewayAPI
 	options.GatewayServices = f.gatewayServices
 	namespace, name, found := strings.Cut(f.account, "/")
@@ -51,6 +67,9 @@ func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, 
 	}
 	if f.gatewayAPI || f.gatewayServices {
 		return options, errors.New("--endpoints-only reads no routes: leave out --gateway-api and --gateway-services")
+	}
+	if f.secrets != "" {
+		return options, errors.New("--endpoints-only reads no Secrets: leave out --secrets")
 	}
 	return options.ForEndpoints(), nil
 }
@@ -80,6 +99,12 @@ By default, the roles apply to the whole cluster. With --namespaces or the key n
 listed namespace, and headgate cannot read any other. The configuration must then list the same namespaces.
 IngressClasses and Nodes still need small ClusterRoles. With status.enabled set to false, headgate gets no write
 permission. defaultCertificate and the webhook each add access to one Secret.
+
+With --secrets granted, headgate can read Secrets only in the namespaces that you grant later. kubectl apply cannot change
+that mode in a cluster, and reports "cannot change roleRef" if you try; use 'headgate bootstrap --secrets' for that.
+
+The right to write statuses comes with a ValidatingAdmissionPolicy that keeps headgate from changing annotations and other
+metadata. For Kubernetes before 1.30, leave it out with --no-status-policy.
 
 For Gateway API, the default roles only allow reading GatewayClasses. --gateway-api and --gateway-services each add a role,
 which stays in the cluster when the others are applied again.
@@ -144,6 +169,12 @@ func (f *rbacFlags) command(c config.Config) string {
 	}
 	if f.account != "headgate-system/headgate" {
 		text += " --service-account " + f.account
+	}
+	if f.secrets == grantedSecrets {
+		text += " --secrets granted"
+	}
+	if f.noStatusPolicy {
+		text += " --no-status-policy"
 	}
 	if f.gatewayServices {
 		text += " --gateway-services"

@@ -94,6 +94,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The periodic task of a plugin keeps failing. Run headgate status."}
+      - alert: HeadgatePermissionMissing
+        expr: headgate_host_conditions{code="PermissionMissing"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The roles in the cluster lack a permission that this host uses. Run headgate doctor."}
       - alert: HeadgateBuildsSlow
         expr: headgate_host_conditions{code="BuildSlow"} > 0
         for: 10m

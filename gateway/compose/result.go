@@ -122,7 +122,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 
 	direct := b.streams.PlanDirectReturn()
 	b.state.AllProblems.Set("faults", "", faultProblems(s.Faults))
-	problems := b.state.AllProblems.List()
+	problems := problem.ExplainForbiddenSecrets(b.state.AllProblems.List(), s.SecretGrants)
 	gateways := &b.placement.Gateways
 	report, secrets, configMaps := b.intake.Report(claim.Findings{Problems: problems, Placements: gateways.Placements})
 	return &Result{

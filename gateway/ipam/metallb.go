@@ -51,6 +51,7 @@ func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
 	return !slices.Equal(old.IPAddressPools, next.IPAddressPools) || !slices.Equal(old.L2Advertisements, next.L2Advertisements) ||
 		!slices.Equal(old.BGPPeers, next.BGPPeers) || !slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) ||
 		!slices.Equal(old.BFDProfiles, next.BFDProfiles) || !slices.Equal(old.Communities, next.Communities) || !slices.Equal(old.Unread, next.Unread) ||
+		old.SecretGrants != next.SecretGrants ||
 		slices.ContainsFunc(m.Secrets, func(key snapshot.Key) bool { return secretOf(old, key) != secretOf(next, key) })
 }
 

@@ -182,6 +182,9 @@ func (m *MetalLB) password(in *snapshot.BGPPeer) (peering.Password, error) {
 		key := snapshot.Key{Namespace: in.Namespace, Name: in.PasswordSecret}
 		m.Secrets = append(m.Secrets, key)
 		secret := secretOf(m.objects, key)
+		if grants := m.objects.SecretGrants; secret == nil && grants.Forbids(key.Namespace) {
+			return "", fmt.Errorf("spec.passwordSecret: %s", problem.ForbiddenSecret(grants, key))
+		}
 		if secret == nil || secret.Type != "kubernetes.io/basic-auth" || len(secret.Data[snapshot.PasswordKey]) == 0 {
 			return "", fmt.Errorf("spec.passwordSecret: there is no Secret %s of type kubernetes.io/basic-auth with the key password: create it", problem.Quote(key.Name))
 		}

@@ -89,6 +89,8 @@ type Snapshot struct {
 	Plugins []*Plugin `json:"Plugins,omitempty"`
 	// Unread names the optional kinds that were asked for and cannot be read, sorted by kind.
 	Unread []Unread `json:"Unread"`
+	// SecretGrants is nil if headgate may read the Secrets of all namespaces that it serves.
+	SecretGrants *SecretGrants `json:"SecretGrants,omitempty"`
 	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.
 	// A name that is missing has not been asked yet.
 	Resolutions []*Resolution `json:"Resolutions"`

@@ -7,6 +7,7 @@ const (
 	SourceUnreadable       Code = "SourceUnreadable"
 	KubeconfigNotInUse     Code = "KubeconfigNotInUse"
 	CredentialExpiring     Code = "CredentialExpiring"
+	PermissionMissing      Code = "PermissionMissing"
 	HomeClusterUnavailable Code = "HomeClusterUnavailable"
 	ClusterProblem         Code = "ClusterProblem"
 	DeletionHeld           Code = "DeletionHeld"
@@ -44,6 +45,11 @@ func sourceKinds() []Kind {
 			Code: CredentialExpiring, Severity: Warning, Topic: TopicHost,
 			Meaning: "The token or certificate in the kubeconfig expires within 30 days, or has expired.",
 			Remedy:  "headgate bootstrap --out FILE",
+		},
+		{
+			Code: PermissionMissing, Severity: Warning, Topic: TopicHost,
+			Meaning: "The roles lack a permission that the host uses, for example because a role binding was deleted. Open watches soon fail.",
+			Remedy:  RunDoctor,
 		},
 		{
 			Code: HomeClusterUnavailable, Severity: Warning, Degrades: true, Topic: TopicHost,

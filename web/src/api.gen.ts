@@ -820,6 +820,7 @@ export interface AdminSource {
   storedCopyError?: string;
   apiServer?: string;
   otherApiServers?: string[];
+  missingPermissions?: string[];
   credential?: AdminCredential;
 }
 

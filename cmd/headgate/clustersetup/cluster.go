@@ -77,6 +77,9 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	if err != nil {
 		return err
 	}
+	if err := c.prepareSecretsMode(ctx, plan); err != nil {
+		return err
+	}
 	for _, o := range objects {
 		switch o.GetKind() {
 		case "Namespace", "ServiceAccount":
@@ -84,7 +87,9 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 		case "Role", "ClusterRole":
 			err = c.applyRole(ctx, o, plan)
 		case "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding":
-			err = c.applyPolicy(ctx, o)
+			err = c.applyPolicy(ctx, o, plan.Roles.Account)
+		case "ClusterRoleBinding":
+			err = c.applyClusterBinding(ctx, o, plan)
 		default:
 			err = c.applyBinding(ctx, o)
 		}
@@ -98,7 +103,10 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	if err := c.applyCRD(ctx); err != nil {
 		return err
 	}
-	return c.applyClasses(ctx, plan)
+	if err := c.applyClasses(ctx, plan); err != nil {
+		return err
+	}
+	return c.reportSecrets(ctx, plan)
 }
 
 // Manifest returns the objects of a plan as YAML. command is the command line that prints it.
@@ -106,7 +114,7 @@ func (p Plan) Manifest(command string) ([]byte, error) {
 	if p.Roles.EndpointsOnly {
 		return rbac.YAML(p.Roles, command), nil
 	}
-	documents := []string{string(rbac.YAML(p.Roles, command)), string(policyschema.CRD())}
+	documents := []string{string(rbac.YAML(p.Roles, command)), viewRole, string(policyschema.CRD())}
 	for _, class := range p.classes() {
 		text, err := yaml.Marshal(class.Object)
 		if err != nil {
@@ -181,21 +189,44 @@ func (c *Cluster) applyClasses(ctx context.Context, plan Plan) error {
 	return nil
 }
 
+const viewRole = `# Whoever has the standard role view, edit or admin in a namespace may read its EdgePolicies.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: headgate-view-edgepolicies
+  labels: {rbac.authorization.k8s.io/aggregate-to-view: "true"}
+rules:
+  - {apiGroups: [headgate.io], resources: [edgepolicies], verbs: [get, list, watch]}
+`
+
+// applyCRD installs the kind EdgePolicy, and the role that lets people read it.
 func (c *Cluster) applyCRD(ctx context.Context) error {
-	crd := &unstructured.Unstructured{}
-	if err := yaml.Unmarshal(policyschema.CRD(), crd); err != nil {
-		return fmt.Errorf("decode the CRD: %w", err)
+	for _, document := range [][]byte{policyschema.CRD(), []byte(viewRole)} {
+		o := &unstructured.Unstructured{}
+		if err := yaml.Unmarshal(document, o); err != nil {
+			return fmt.Errorf("decode the CRD and its role: %w", err)
+		}
+		if err := c.overwrite(ctx, o); err != nil {
+			return err
+		}
 	}
-	return c.overwrite(ctx, crd)
+	return nil
 }
 
-// applyPolicy fails if the cluster has no admission policies, so that the right to write Services is not granted without its limit.
-func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstructured) error {
+// applyPolicy only warns if the cluster has no admission policies, because headgate has to write statuses there too. Companions are
+// optional, so the right to write them is never granted without its limit.
+func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)
-	if apierrors.IsNotFound(err) {
+	switch {
+	case !apierrors.IsNotFound(err):
+		return err
+	case policy.GetName() == account.CompanionPolicy():
 		return fmt.Errorf("%w; companions need Kubernetes 1.30 or newer: leave out --companions, and turn reach.companions off", err)
+	case policy.GetKind() == "ValidatingAdmissionPolicy":
+		c.say("WARNING", "%s needs Kubernetes 1.30; without it, a stolen token can change more than statuses, such as the allow-list "+
+			"of any Ingress; run this command again after you have upgraded the cluster", describe(policy))
 	}
-	return err
+	return nil
 }
 
 // overwrite creates an object, or sets its fields to those of this release.

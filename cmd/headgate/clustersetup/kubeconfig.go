@@ -27,13 +27,18 @@ const ContextName = "headgate"
 const verifyTimeout = 5 * time.Second
 
 // Kubeconfig creates a token, and returns a kubeconfig for the edge hosts. server is the URL of the API server; "" chooses one.
-// Earlier tokens stay valid.
-func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, server string, lifetime time.Duration) ([]byte, error) {
+// With a host, the token can be revoked by itself; "" makes one for all hosts. Earlier tokens stay valid.
+func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, server string, lifetime time.Duration) ([]byte, error) {
 	cluster, err := c.serverForEdge(ctx, server)
 	if err != nil {
 		return nil, err
 	}
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(lifetime.Seconds()))}}
+	if host != "" {
+		if request.Spec.BoundObjectRef, err = c.bindToHost(ctx, account, host); err != nil {
+			return nil, err
+		}
+	}
 	token, err := c.client.CoreV1().ServiceAccounts(account.Namespace).CreateToken(ctx, account.Name, request, metav1.CreateOptions{})
 	if err != nil {
 		return nil, withAdvice("create a token for the ServiceAccount "+account.Namespace+"/"+account.Name, err)

@@ -156,6 +156,7 @@ func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstru
 // grant is a binding that gives one of headgate's roles to the ServiceAccount.
 type grant struct {
 	binding       *unstructured.Unstructured
+	role          string
 	otherSubjects []rbacv1.Subject
 }
 
@@ -169,12 +170,15 @@ func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, 
 			return nil, withAdvice("list the "+resource, err)
 		}
 		for _, binding := range list.Items {
+			if binding.GetNamespace() != "" && binding.GetName() == account.SecretsRole() {
+				continue // an administrator has granted the Secrets of this namespace
+			}
 			fields, err := fieldsOf(&binding)
 			if err != nil {
 				return nil, err
 			}
 			if i := slices.Index(fields.Subjects, subject); i >= 0 && slices.Contains(account.RoleNames(), binding.GetName()) {
-				grants = append(grants, grant{binding: &binding, otherSubjects: slices.Delete(fields.Subjects, i, i+1)})
+				grants = append(grants, grant{binding: &binding, role: fields.RoleRef.Name, otherSubjects: slices.Delete(fields.Subjects, i, i+1)})
 			}
 		}
 	}
@@ -214,12 +218,12 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 // whole cluster.
 func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string, error) {
 	grants, err := c.grantsOf(ctx, account)
+	if bindsRole(grants, account.SecretsRole()) || bindsRole(grants, account.NoSecretsRole()) && bindsRole(grants, account.ReadRole()) {
+		return nil, nil
+	}
 	var namespaces []string
 	for _, g := range grants {
-		switch g.binding.GetName() {
-		case account.SecretsRole():
-			return nil, nil
-		case account.NamespaceRole():
+		if g.role == account.NamespaceRole() {
 			namespaces = append(namespaces, g.binding.GetNamespace())
 		}
 	}

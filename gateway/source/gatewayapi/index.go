@@ -93,7 +93,7 @@ func (x *index) takeIn(s *snapshot.Snapshot) {
 			x.changed(storedNames, snapshot.Key{})
 		}
 	})
-	if !slices.Equal(last.Unread, s.Unread) {
+	if !slices.Equal(last.Unread, s.Unread) || last.SecretGrants != s.SecretGrants {
 		x.changed(unreadKinds, snapshot.Key{})
 	}
 }

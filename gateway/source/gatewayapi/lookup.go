@@ -100,6 +100,10 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 	l.dependOn(listedSecret, key)
 	if secret := find(l.index.last.Secrets, key); (secret == nil || secret.Type != string(corev1.SecretTypeTLS)) && l.secret(key) == nil {
 		message := fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
+		l.dependOn(unreadKinds, snapshot.Key{})
+		if grants := l.index.last.SecretGrants; grants.Forbids(key.Namespace) {
+			message = problem.ForbiddenSecret(grants, key)
+		}
 		return key, newFault(field, invalid, message).waitsFor(kindSecret, key)
 	}
 	return key, nil

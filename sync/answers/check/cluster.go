@@ -13,9 +13,7 @@ import (
 	"strings"
 	"time"
 
-	authorizationv1 "k8s.io/api/authorization/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -41,6 +39,7 @@ const oldestMinor = 21
 func (r *run) cluster(ctx context.Context, config *rest.Config) {
 	config = rest.CopyConfig(config)
 	config.Timeout = apiTimeout
+	config.QPS = -1 // the requests are sent one at a time
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		r.fail(r.newKubeconfig(), "no client can be made from the kubeconfig: %v", err)
@@ -56,9 +55,12 @@ func (r *run) cluster(ctx context.Context, config *rest.Config) {
 		r.fail(r.newKubeconfig(), "no client can be made from the kubeconfig: %v", err)
 		return
 	}
-	r.rights(ctx, clientset, config.Host)
+	r.rights(ctx, clientset, config)
 	r.excessRights(ctx, clientset)
 	r.companionPolicy(ctx, clientset)
+	if r.deep {
+		r.token(ctx, clientset, config)
+	}
 	if r.endpointsOf != "" {
 		return
 	}
@@ -177,8 +179,10 @@ func (r *run) excessRights(ctx context.Context, client kubernetes.Interface) {
 }
 
 // rights asks for each rule by SelfSubjectAccessReview, which every user may create.
-func (r *run) rights(ctx context.Context, client kubernetes.Interface, host string) {
+func (r *run) rights(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
 	options := r.neededRoles(ctx, client)
+	options.Account = rbac.Account(kubewatch.AccountOf(config))
+	options.GrantedSecrets = !options.EndpointsOnly && r.grantsSecretsByNamespace(ctx, client)
 	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
 		kind, _ := snapshot.KindNamed(rule.Kind)
 		return !kubewatch.Installed(ctx, client, kind)
@@ -186,6 +190,9 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface, host stri
 	var flags []string
 	if options.GatewayAPI {
 		flags = []string{"--gateway-api"}
+	}
+	if options.GrantedSecrets {
+		flags = append(flags, "--secrets granted")
 	}
 	missing := 0
 	for _, rule := range rules {
@@ -195,7 +202,7 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface, host stri
 			if err != nil {
 				fix := "check the health of the API server"
 				if apierrors.IsUnauthorized(err) {
-					fix = r.adviceOnRefusal(host)
+					fix = r.adviceOnRefusal(config.Host)
 				}
 				r.fail(fix, "the API server does not say what we may do: %v", err)
 				return
@@ -219,22 +226,8 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface, host stri
 }
 
 func may(ctx context.Context, client kubernetes.Interface, rule rbac.Rule, verb string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
-	defer cancel()
-	resource, sub, _ := strings.Cut(rule.Resource, "/")
-	attributes := &authorizationv1.ResourceAttributes{
-		Namespace: rule.Namespace, Verb: verb, Group: rule.Group, Resource: resource, Subresource: sub,
-	}
-	if len(rule.Names) == 1 {
-		attributes.Name = rule.Names[0]
-	}
-	review, err := client.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
-		Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: attributes},
-	}, metav1.CreateOptions{})
-	if err != nil {
-		return false, fmt.Errorf("review access: %w", err)
-	}
-	return review.Status.Allowed, nil
+	p := kubewatch.Permission{Verb: verb, Group: rule.Group, Resource: rule.Resource, Namespace: rule.Namespace, Name: rule.OnlyName()}
+	return p.Allowed(ctx, client.AuthorizationV1())
 }
 
 func where(rule rbac.Rule) string {

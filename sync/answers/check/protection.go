@@ -135,6 +135,7 @@ func (r *run) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults
 	c := r.Config
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames,
+		Secrets:     assemble.Secrets(c),
 		Adoption:    assemble.Adoption(c),
 		ServersFile: assemble.PathsOf(c).APIServers,
 	})

@@ -1,6 +1,11 @@
 package admin
 
-import "headgate/internal/health"
+import (
+	"fmt"
+	"strings"
+
+	"headgate/internal/health"
+)
 
 // sourceConditions describes the connection to the home cluster, or the folders of manifests.
 func (s Status) sourceConditions() (list health.List) {
@@ -9,6 +14,9 @@ func (s Status) sourceConditions() (list health.List) {
 			c = c.LoweringGrade(s.Source.Error)
 		}
 		list = append(list, c)
+	}
+	if len(s.Source.MissingPermissions) > 0 {
+		list.Add(health.PermissionMissing, "%s", s.Source.describeMissingPermissions())
 	}
 	if !s.Source.StoredAt.IsZero() {
 		list.Add(health.HomeClusterUnavailable, "the routes and the endpoints of the home cluster come from its stored copy of %s: "+
@@ -25,6 +33,15 @@ func (s Status) sourceConditions() (list health.List) {
 		list.Add(health.CredentialExpiring, "this host needs a new kubeconfig: the %s %s at %s", credential.Kind, verb, stamp(credential.Expires))
 	}
 	return list
+}
+
+func (s Source) describeMissingPermissions() string {
+	const shown = 4
+	text := strings.Join(s.MissingPermissions[:min(shown, len(s.MissingPermissions))], ", ")
+	if more := len(s.MissingPermissions) - shown; more > 0 {
+		text += fmt.Sprintf(" (and %d more)", more)
+	}
+	return "the roles do not allow this host to " + text + "; `headgate bootstrap` restores deleted roles and bindings"
 }
 
 // condition says why the source is not read as it should be. It returns false if all is well.
@@ -89,6 +106,9 @@ func (c Cluster) conditions() (list health.List) {
 			list = append(list, health.New(health.SourceFailing, "%s", detail).About(c.Name))
 		}
 		list[0] = list[0].LoweringGrade(detail)
+	}
+	if !c.Home && len(c.Source.MissingPermissions) > 0 {
+		list = append(list, health.New(health.PermissionMissing, "cluster %s: %s", c.Name, c.Source.describeMissingPermissions()).About(c.Name))
 	}
 	return list
 }

@@ -148,6 +148,8 @@ type Source struct {
 	// APIServer is the URL of the API server in use. OtherAPIServers are tried if it fails.
 	APIServer       string   `json:"apiServer,omitempty"`
 	OtherAPIServers []string `json:"otherApiServers,omitempty"`
+	// MissingPermissions are those that the host uses and its roles do not grant, such as "watch services".
+	MissingPermissions []string `json:"missingPermissions,omitempty"`
 	// Credential is missing if the kubeconfig has no credential with a known expiry.
 	Credential *Credential `json:"credential,omitempty"`
 }

@@ -21,6 +21,12 @@ type digest struct {
 
 // update returns the sums of a snapshot and of the other clusters that it uses.
 func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
+	if objects.SecretGrants != nil {
+		// A host keeps watching a granted namespace after its last reference is gone, so two healthy hosts can have different Secrets.
+		withoutSecrets := *objects
+		withoutSecrets.Secrets = nil
+		objects = &withoutSecrets
+	}
 	next := map[string]*snapshot.Snapshot{"": objects}
 	for _, c := range objects.Clusters {
 		if !c.Home && c.InUse() {

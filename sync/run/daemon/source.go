@@ -20,6 +20,7 @@ import (
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifests"
+	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
 	"headgate/sync/status/programmed"
 )
@@ -127,6 +128,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	read.GatewayDir = assemble.PathsOf(c).Gateways
 	read.ServersFile = assemble.PathsOf(c).APIServers
 	read.SaveServers = true
+	read.Writes = writePermissions(c)
 	var writer *kubestatus.Writer
 	if c.Status.Enabled {
 		read.StatusChanged = func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) }
@@ -175,6 +177,20 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})
 	}
 	return s, nil
+}
+
+// writePermissions lists the writes that a configuration cannot do without.
+func writePermissions(c config.Config) (permissions []kubewatch.Permission) {
+	for _, rule := range rbac.Rules(rbac.From(c)) {
+		for _, verb := range rule.Verbs {
+			if reads := verb == "get" || verb == "list" || verb == "watch"; !reads && !rule.Optional() {
+				permissions = append(permissions, kubewatch.Permission{
+					Verb: verb, Group: rule.Group, Resource: rule.Resource, Namespace: rule.Namespace, Name: rule.OnlyName(),
+				})
+			}
+		}
+	}
+	return permissions
 }
 
 // idle takes the place of a part that is switched off.

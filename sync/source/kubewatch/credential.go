@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
+
+	"headgate/gateway/snapshot"
 )
 
 // ExpiryNotice is how long before its expiry a credential causes a warning.
@@ -72,21 +74,53 @@ func bearerToken(config *rest.Config) (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// tokenLifetime reads the claims iat and exp of a JSON Web Token (RFC 7519 section 4.1), without checking its signature. A time is zero
-// if its claim is missing, or if the token is of another kind.
-func tokenLifetime(token string) (issued, expires time.Time) {
+// AccountOf returns the ServiceAccount of the kubeconfig's token. For other credentials, it returns the default account.
+func AccountOf(config *rest.Config) snapshot.Key {
+	token, _ := bearerToken(config) // an unreadable token names no account
+	account, isAccount := strings.CutPrefix(claimsOf(token).Subject, "system:serviceaccount:")
+	if namespace, name, found := strings.Cut(account, ":"); isAccount && found {
+		return snapshot.Key{Namespace: namespace, Name: name}
+	}
+	return snapshot.Key{Namespace: "headgate-system", Name: "headgate"}
+}
+
+// BoundSecret returns the Secret whose deletion revokes the kubeconfig's token, if there is one.
+func BoundSecret(config *rest.Config) (secret snapshot.Key, bound bool) {
+	token, _ := bearerToken(config) // an unreadable token names no Secret
+	claims := claimsOf(token).Kubernetes
+	return snapshot.Key{Namespace: claims.Namespace, Name: claims.Secret.Name}, claims.Secret.Name != ""
+}
+
+// tokenClaims are the claims of a JSON Web Token (RFC 7519 section 4.1), and those that Kubernetes adds.
+type tokenClaims struct {
+	Issued     *float64 `json:"iat"`
+	Expires    *float64 `json:"exp"`
+	Subject    string   `json:"sub"`
+	Kubernetes struct {
+		Namespace string `json:"namespace"`
+		Secret    struct {
+			Name string `json:"name"`
+		} `json:"secret"`
+	} `json:"kubernetes.io"`
+}
+
+// claimsOf does not check the signature. It returns the zero value for a token of another kind.
+func claimsOf(token string) tokenClaims {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
-		return time.Time{}, time.Time{}
+		return tokenClaims{}
 	}
 	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
-	var claims struct {
-		Issued  *float64 `json:"iat"`
-		Expires *float64 `json:"exp"`
-	}
+	var claims tokenClaims
 	if errors.Join(err, json.Unmarshal(raw, &claims)) != nil {
-		return time.Time{}, time.Time{}
+		return tokenClaims{}
 	}
+	return claims
+}
+
+// tokenLifetime returns a zero time for a claim that is missing.
+func tokenLifetime(token string) (issued, expires time.Time) {
+	claims := claimsOf(token)
 	return claimedTime(claims.Issued), claimedTime(claims.Expires)
 }
 

@@ -57,6 +57,7 @@ type health struct {
 	lastContact time.Time
 	failures    int
 	forbidden   map[read]string // what to add to the role
+	missing     []string        // see Health.MissingPermissions
 }
 
 func newHealth(log *slog.Logger, kubeconfig string) *health {
@@ -71,7 +72,7 @@ func (h *health) condition() Health {
 	defer h.mu.Unlock()
 	return Health{
 		Healthy: h.healthy, Since: h.since, LastError: h.lastError, LastContact: h.lastContact,
-		Forbidden: slices.Sorted(maps.Values(h.forbidden)),
+		Forbidden: slices.Sorted(maps.Values(h.forbidden)), MissingPermissions: h.missing,
 	}
 }
 
@@ -252,7 +253,7 @@ func (h *health) answered(request *http.Request, status int) {
 		return
 	}
 	r, ok := readOf(request)
-	if !ok {
+	if !ok || status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil {
 		return
 	}
 	if status < 300 && h.settled.Load() && anew(request, r) {

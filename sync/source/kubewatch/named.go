@@ -60,9 +60,12 @@ type named struct {
 	failed  cache.WatchErrorHandlerWithContext
 	metalLB string // Config.MetalLBNamespace
 
+	namespaces []string // Config.Namespaces
+
 	mu      sync.Mutex      // guards what follows
 	run     context.Context //nolint:containedctx // that of the session, from the end of its lists to its own; nil before and after
 	wanted  []snapshot.Key
+	grants  *secretGrants // nil if no namespace needs a grant
 	watches map[snapshot.Key]*namedWatch
 	running sync.WaitGroup
 	leftOut []snapshot.Key // those that are too many, by key
@@ -77,8 +80,9 @@ type namedWatch struct {
 
 // begin is called once the lists are complete, because listed Secrets need no watch. It returns when all wanted ones are read, or after
 // namedTimeout.
-func (n *named) begin(ctx context.Context) {
+func (n *named) begin(ctx context.Context, grants *secretGrants) {
 	n.mu.Lock()
+	n.grants = grants
 	n.run = ctx
 	n.follow() //nolint:contextcheck // it takes n.run, as later calls do
 	reads := make([]cache.DoneChecker, 0, len(n.watches))
@@ -116,12 +120,26 @@ func (n *named) want(secrets []snapshot.Key) bool {
 	return n.follow()
 }
 
+func (n *named) wantedNow() []snapshot.Key {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.wanted
+}
+
+// refresh is called when a namespace has gained or lost its grant.
+func (n *named) refresh() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.follow()
+}
+
 // follow begins and ends watches as wanted has it. n.mu is held.
 func (n *named) follow() bool {
 	if n.run == nil {
 		return false
 	}
-	watched, left := n.toWatch()
+	readable, known := n.grants.want(n.wanted)
+	watched, left := n.toWatch(readable)
 	n.markLeftOut(left)
 	for key, w := range n.watches {
 		if _, stays := watched[key]; !stays {
@@ -130,7 +148,6 @@ func (n *named) follow() bool {
 			n.tables.remove(identity{namedKind, key})
 		}
 	}
-	known := true
 	for key := range watched {
 		w := n.watches[key]
 		if w == nil {
@@ -143,9 +160,9 @@ func (n *named) follow() bool {
 }
 
 // toWatch leaves out listed Secrets, and those beyond the limit.
-func (n *named) toWatch() (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
+func (n *named) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
 	listed := func(key snapshot.Key) bool { return n.tables.has(identity{secretKind, key}) }
-	return shareWatches(slices.DeleteFunc(slices.Clone(n.wanted), listed))
+	return shareWatches(slices.DeleteFunc(slices.Clone(keys), listed))
 }
 
 // shareWatches gives each namespace a fair share of maxNamed watches.
@@ -208,6 +225,9 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 	w.read = registration.HasSyncedChecker()
 	ctx, cancel := context.WithCancel(n.run)
 	w.cancel = cancel
+	if len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace) {
+		ctx = context.WithValue(ctx, refusalExpected{}, true) // the next review notices that the grant is gone
+	}
 	n.running.Go(func() { w.informer.RunWithContext(ctx) })
 	n.running.Go(func() {
 		select {

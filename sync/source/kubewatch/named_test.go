@@ -75,7 +75,7 @@ func TestNamedSecretsAreSharedOut(t *testing.T) {
 		}
 	}
 	look := func() (map[string]int, map[string]int) {
-		watched, left := n.toWatch()
+		watched, left := n.toWatch(n.wanted)
 		n.markLeftOut(left)
 		read, told := map[string]int{}, map[string]int{}
 		for key := range watched {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/kubernetes"
+	authorizationclient "k8s.io/client-go/kubernetes/typed/authorization/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
@@ -47,6 +48,12 @@ type session struct {
 
 	configMaps *configMaps
 
+	reviews           authorizationclient.SelfSubjectAccessReviewsGetter
+	recheck           time.Duration  // Config.Recheck
+	writes            []Permission   // Config.Writes
+	configuredSecrets []snapshot.Key // Config.Secrets
+	previousSecrets   []snapshot.Key // the namespaces in which the previous session had Secrets
+
 	changed func() // what the tables hold is different
 	lease   snapshot.Key
 
@@ -74,6 +81,8 @@ type list struct {
 	// version is the newest resourceVersion that the informer has seen; now asks for the one that the API server is at.
 	version func() string
 	now     func(context.Context) (string, error)
+	needs   Permission
+	secrets *secretList // nil for the other kinds
 }
 
 // newSession builds clients and informers; nothing is sent before start.
@@ -120,10 +129,18 @@ func newSession(
 	if s.client, err = kubernetes.NewForConfigAndClient(cluster, s.http); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
+	unlimited := rest.CopyConfig(cluster)
+	unlimited.QPS = -1 // reviews must not wait behind status updates; their callers limit them
+	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.http); err != nil {
+		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
+	}
+	s.recheck = config.Recheck
+	s.writes = config.Writes
+	s.configuredSecrets = config.Secrets
 	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
 	s.named = &named{
 		client: s.client, log: s.log, tables: s.tables, memo: memo, changed: changed, failed: s.watchFailed,
-		watches: map[snapshot.Key]*namedWatch{}, metalLB: config.MetalLBNamespace,
+		watches: map[snapshot.Key]*namedWatch{}, metalLB: config.MetalLBNamespace, namespaces: config.Namespaces,
 	}
 	if err := s.addInformers(config); err != nil {
 		return nil, err
@@ -148,29 +165,43 @@ func (s *session) addInformers(config Config) error {
 			continue
 		}
 		for _, namespace := range namespacesOf(kind, config) {
-			errs = append(errs, s.addList(kind, namespace, namespace))
+			errs = append(errs, s.addList(kind, snapshot.Key{Namespace: namespace}))
 		}
 	}
 	s.addGatewayKinds(config)
 	s.addFilterKinds(config)
-	secret, _ := snapshot.KindNamed(secretKind)
 	for _, key := range otherSecrets(config) {
-		secret.Selector = fields.OneTermEqualSelector("metadata.name", key.Name).String()
-		errs = append(errs, s.addList(secret, key.Namespace, key.String()))
+		errs = append(errs, s.addList(secretKindFor(key), key))
 	}
 	return errors.Join(errs...)
 }
 
-// addList adds an informer without which no snapshot is complete. where is for the log.
-func (s *session) addList(kind snapshot.Kind, namespace, where string) error {
-	requests, err := s.listWatch(kind, namespace)
+// secretKindFor selects one Secret of any type if the scope has a name, and otherwise all TLS Secrets.
+func secretKindFor(scope snapshot.Key) snapshot.Kind {
+	kind, _ := snapshot.KindNamed(secretKind)
+	if scope.Name != "" {
+		kind.Selector = fields.OneTermEqualSelector("metadata.name", scope.Name).String()
+	}
+	return kind
+}
+
+// addList adds an informer that the first snapshot waits for. An empty namespace or name in scope means all of them.
+func (s *session) addList(kind snapshot.Kind, scope snapshot.Key) error {
+	requests, err := s.listWatch(kind, scope.Namespace)
 	if err != nil {
 		return err
 	}
-	informer, listed := s.informer(kind, requests, s.watchFailed)
+	var secrets *secretList
+	if kind.Name == secretKind {
+		secrets = newSecretList(scope)
+	}
+	informer, listed := s.informer(kind, requests, func(ctx context.Context, r *cache.Reflector, err error) {
+		s.watchFailed(ctx, r, err)
+		secrets.noteFailure(err)
+	})
 	s.lists = append(s.lists, list{
-		name: strings.TrimSpace(kind.Name + " " + where), run: informer.RunWithContext, done: listed,
-		version: informer.LastSyncResourceVersion, now: version(requests),
+		name: strings.TrimRight(kind.Name+" "+scope.String(), " /"), run: informer.RunWithContext, done: listed,
+		version: informer.LastSyncResourceVersion, now: version(requests), needs: watchPermission(kind, scope), secrets: secrets,
 	})
 	return nil
 }
@@ -206,7 +237,7 @@ func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) 
 func (s *session) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
 	for _, l := range s.lists {
-		s.running.Go(func() { l.run(ctx) })
+		s.running.Go(func() { s.runList(ctx, l) })
 	}
 	for _, o := range s.optionals {
 		s.running.Go(func() { o.run(ctx) })
@@ -233,11 +264,13 @@ func (s *session) awaitSync(ctx context.Context) {
 	slow := time.NewTimer(slowSync)
 	defer slow.Stop()
 	for _, l := range s.lists {
-		for !cache.IsDone(l.done) {
+		for !l.settled() {
 			select {
 			case <-ctx.Done():
 				return
 			case <-l.done.Done():
+			case <-l.secrets.refusals():
+				s.confirmRefusal(ctx, l.secrets)
 			case <-slow.C:
 				why := slog.Any("err", nil)
 				if err := s.lastFailure.Load(); err != nil {
@@ -257,7 +290,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	if s.filters.isDemanded() {
 		s.awaitOptionals(ctx, s.filters.kinds)
 	}
-	s.named.begin(ctx)
+	s.named.begin(ctx, s.beginGrants(ctx))
 	s.configMaps.begin(ctx)
 	looked := make(chan struct{})
 	s.running.Go(func() { s.followLease(ctx, s.lease, func() { close(looked) }) })
@@ -271,12 +304,13 @@ func (s *session) awaitSync(ctx context.Context) {
 	}
 	s.health.settled.Store(true)
 	close(s.synced)
+	s.running.Go(func() { s.reviewPermissions(ctx) })
 }
 
 func (s *session) unsynced() []string {
 	var names []string
 	for _, l := range s.lists {
-		if !cache.IsDone(l.done) {
+		if !l.settled() {
 			names = append(names, l.name)
 		}
 	}

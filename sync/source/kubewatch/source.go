@@ -3,7 +3,8 @@
 //
 // No failure here ends the daemon. Without an API server or a valid kubeconfig, the source keeps trying and reports that in Health and the
 // log, and a snapshot that was once complete stays. A replaced kubeconfig is tried with a second session, which takes over once it is
-// complete. An optional kind that is forbidden or not installed is named in Snapshot.Unread, and blocks nothing.
+// complete. An optional kind that is forbidden or not installed is named in Snapshot.Unread, and blocks nothing. If the list of
+// all Secrets is forbidden, those of the granted namespaces are read.
 //
 // The source also learns the cluster's other API servers. If the one in use fails, a second session on another one takes over likewise.
 package kubewatch
@@ -47,7 +48,8 @@ type Config struct {
 	SaveServers bool
 	// StatusChanged is called when Observed returns something else. It must not block or call the Source. May be nil.
 	StatusChanged func(kind string, key snapshot.Key)
-	// Recheck is how often an optional kind that is forbidden or not installed is tried again; 0 means 15 s.
+	// Recheck is how often an optional kind that is forbidden or not installed is tried again, and likewise a namespace whose Secrets
+	// are forbidden; 0 means 15 s.
 	Recheck time.Duration
 	// Secrets are read besides those of Namespaces, such as the default certificate. With no Namespaces
 	// they are read anyway, if they are of type kubernetes.io/tls.
@@ -58,6 +60,8 @@ type Config struct {
 	ConfigMaps []snapshot.Key
 	// Lease is the one that the edge hosts share, from which Snapshot.Classless is read. The zero value reads none.
 	Lease snapshot.Key
+	// Writes are the permissions that other users of Client need. They are reviewed together with those of the watches.
+	Writes []Permission
 	// Version stands in the User-Agent: "headgate/VERSION". "" means "dev".
 	Version string
 	// Logger gets what changes about the connection; nil discards.
@@ -172,6 +176,8 @@ type Health struct {
 	LastContact time.Time
 	// Forbidden says which reads of required kinds the API server refuses, a sentence each, with what to add to the role.
 	Forbidden []string
+	// MissingPermissions are in use, but were not granted at the last review. Open watches still work without them.
+	MissingPermissions []string
 	// Synced is true once Snapshot is complete.
 	Synced bool
 	// Troubled is the time of the connection's last fault, and Trouble describes it: a failed request, a broken watch, an error status, a
@@ -354,6 +360,12 @@ func (s *Source) connect(ctx context.Context, kubeconfig loaded, server netip.Ad
 	fresh.health.failed = func() { wakeup.Send(s.serverFailed) }
 	fresh.learn = func(ctx context.Context) { s.servers.learn(ctx, fresh, s.config.Recheck) }
 	current := s.current.Load()
+	if current != nil {
+		for _, secret := range current.tables.snapshot().Secrets {
+			fresh.previousSecrets = append(fresh.previousSecrets, namespaceScope(secret.Key))
+		}
+		fresh.previousSecrets = slices.Clone(slices.Compact(fresh.previousSecrets))
+	}
 	s.mu.Lock()
 	old := s.candidate
 	s.candidate = fresh

@@ -93,6 +93,25 @@ func (t *tables) note(c *snapshot.Classless) bool {
 	return true
 }
 
+// setSecretGrants reports whether the forbidden namespaces have changed.
+func (t *tables) setSecretGrants(grants *snapshot.SecretGrants) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if old := t.lists.SecretGrants; old != nil && slices.Equal(old.Forbidden, grants.Forbidden) {
+		return false
+	}
+	t.lists.SecretGrants = grants
+	t.latest = nil
+	return true
+}
+
+// keepSecrets drops the listed Secrets for which keep returns false.
+func (t *tables) keepSecrets(keep func(snapshot.Key) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.prune(secretKind, keep)
+}
+
 // markUnread records why an optional kind cannot be read, and reports whether that is new.
 func (t *tables) markUnread(u snapshot.Unread) bool {
 	t.mu.Lock()

@@ -48,11 +48,13 @@ func (o Options) companionPolicy() []string {
 	if !o.Companions {
 		return nil
 	}
-	// The name has the account's namespace too. Otherwise the policy of a second installation could replace that of the first.
-	name := o.Account.Name + "-" + companionsRole + "." + o.Account.Namespace
-	user := "system:serviceaccount:" + o.Account.Namespace + ":" + o.Account.Name
-	return strings.Split(fmt.Sprintf(companionPolicyTemplate, name, user, snapshot.CompanionPrefix, snapshot.CompanionLabel), "---\n")
+	text := fmt.Sprintf(companionPolicyTemplate+policyBindingTemplate,
+		o.Account.CompanionPolicy(), o.Account.userName(), snapshot.CompanionPrefix, snapshot.CompanionLabel)
+	return strings.Split(text, "---\n")
 }
+
+// CompanionPolicy is the name of the admission policy for companions, and of its binding.
+func (a Account) CompanionPolicy() string { return a.policyName(companionsRole) }
 
 const companionPolicyTemplate = `# RBAC cannot limit which Services an account writes, so this policy does. It needs Kubernetes 1.30.
 apiVersion: admissionregistration.k8s.io/v1
@@ -89,11 +91,4 @@ spec:
         object.spec.type == 'NodePort' && object.spec.externalTrafficPolicy == 'Local' &&
         has(object.spec.selector) && !has(object.spec.externalIPs) && has(object.metadata.ownerReferences) &&
         object.metadata.ownerReferences.all(o, o.kind == 'Service' && o.name == object.metadata.labels['%[4]s'])
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata: {name: %[1]s}
-spec:
-  policyName: %[1]s
-  validationActions: [Deny]
 `

@@ -15,7 +15,7 @@ const (
 // Optional reports whether Ingresses are served and reported on without the rule.
 func (r Rule) Optional() bool {
 	kind, _ := snapshot.KindNamed(r.Kind)
-	return kind.Optional() || r.role == serversRole || r.role == gatewayRole || r.role == gatewayServicesRole
+	return kind.Optional() || r.role == serversRole || r.role == caRole || r.role == gatewayRole || r.role == gatewayServicesRole
 }
 
 func (o Options) gatewayRules() (rules []Rule) {

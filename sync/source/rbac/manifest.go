@@ -12,6 +12,7 @@ import (
 // role is what is bound together: a Role, or without a namespace a ClusterRole.
 type role struct {
 	namespace, name string
+	binding         string // the name of its binding; "" means that it is not bound
 	why             string
 	rules           []Rule
 }
@@ -30,12 +31,12 @@ func roles(o Options) []role {
 		name := o.Account.Name + "-" + rule.role
 		i := slices.IndexFunc(all, func(r role) bool { return r.name == name && r.namespace == rule.Namespace })
 		if i < 0 {
-			all = append(all, role{namespace: rule.Namespace, name: name, why: whyOf(rule.role)})
+			all = append(all, role{namespace: rule.Namespace, name: name, binding: name, why: whyOf(rule.role)})
 			i = len(all) - 1
 		}
 		all[i].rules = append(all[i].rules, rule)
 	}
-	return all
+	return append(all, o.grantedSecretsRoles()...)
 }
 
 func whyOf(role string) string {
@@ -45,7 +46,7 @@ func whyOf(role string) string {
 	case optionalRole:
 		return "Without this role headgate still serves, but cannot do what its rules are for."
 	case secretsRole:
-		return "The Secrets of all namespaces. To allow those of some namespaces only: headgate rbac --namespaces a,b"
+		return "The Secrets of all namespaces. To allow those of some namespaces only: headgate bootstrap --secrets granted"
 	case statusRole:
 		return "What is written back. A spec is never written."
 	case leaseRole:
@@ -54,6 +55,8 @@ func whyOf(role string) string {
 		return "The only Secrets that headgate writes (acme.secretNamespace)."
 	case serversRole:
 		return "Without this role headgate knows only the API server in its kubeconfig."
+	case caRole:
+		return "Without this role headgate trusts only the CA in its kubeconfig."
 	case classesRole:
 		return "What is required and belongs to no namespace."
 	case compatRole:
@@ -124,7 +127,7 @@ func YAML(o Options, command string) []byte {
 		fmt.Fprintf(&b, "apiVersion: v1\nkind: Namespace\nmetadata: {name: %s}\n", text(n))
 	}
 	fmt.Fprintf(&b, "---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: %s, name: %s}\n", text(o.Account.Namespace), text(o.Account.Name))
-	for _, document := range o.companionPolicy() {
+	for _, document := range slices.Concat(o.companionPolicy(), o.statusPolicies()) {
 		b.WriteString("---\n" + document)
 	}
 	for _, r := range roles(o) {
@@ -133,12 +136,28 @@ func YAML(o Options, command string) []byte {
 	return []byte(b.String())
 }
 
-func (r role) yaml(b *strings.Builder, account Account) {
-	metadata := "{name: " + text(r.name) + "}"
-	if r.namespace != "" {
-		metadata = "{namespace: " + text(r.namespace) + ", name: " + text(r.name) + "}"
+// metadata returns that of the role or of its binding.
+func (r role) metadata(name string) map[string]any {
+	if r.namespace == "" {
+		return map[string]any{"name": name}
 	}
-	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\nrules:\n", r.why, r.kind(), metadata)
+	return map[string]any{"namespace": r.namespace, "name": name}
+}
+
+func (r role) metadataYAML(name string) string {
+	if r.namespace == "" {
+		return "{name: " + text(name) + "}"
+	}
+	return "{namespace: " + text(r.namespace) + ", name: " + text(name) + "}"
+}
+
+func (r role) yaml(b *strings.Builder, account Account) {
+	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\n", r.why, r.kind(), r.metadataYAML(r.name))
+	if len(r.rules) == 0 {
+		b.WriteString("rules: []\n")
+	} else {
+		b.WriteString("rules:\n")
+	}
 	for _, rule := range r.rules {
 		group := rule.Group
 		if group == "" {
@@ -151,6 +170,9 @@ func (r role) yaml(b *strings.Builder, account Account) {
 		fmt.Fprintf(b, "  # %s\n  - {apiGroups: [%s], resources: [%s]%s, verbs: [%s]}\n",
 			rule.Why, group, rule.Resource, names, strings.Join(rule.Verbs, ", "))
 	}
+	if r.binding == "" {
+		return
+	}
 	fmt.Fprintf(b, `---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: %[1]sBinding
@@ -158,7 +180,7 @@ metadata: %[2]s
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: %[1]s, name: %[3]s}
 subjects:
   - {kind: ServiceAccount, namespace: %[4]s, name: %[5]s}
-`, r.kind(), metadata, text(r.name), text(account.Namespace), text(account.Name))
+`, r.kind(), r.metadataYAML(r.binding), text(r.name), text(account.Namespace), text(account.Name))
 }
 
 // JSON writes the same objects as one List.
@@ -173,7 +195,7 @@ func JSON(o Options) ([]byte, error) {
 		"apiVersion": "v1", "kind": "ServiceAccount",
 		"metadata": object{"namespace": o.Account.Namespace, "name": o.Account.Name},
 	})
-	for _, document := range o.companionPolicy() {
+	for _, document := range slices.Concat(o.companionPolicy(), o.statusPolicies()) {
 		var item object
 		if err := yaml.Unmarshal([]byte(document), &item); err != nil {
 			return nil, fmt.Errorf("decode the admission policy: %w", err)
@@ -181,10 +203,6 @@ func JSON(o Options) ([]byte, error) {
 		items = append(items, item)
 	}
 	for _, r := range roles(o) {
-		metadata := object{"name": r.name}
-		if r.namespace != "" {
-			metadata["namespace"] = r.namespace
-		}
 		rules := []object{}
 		for _, rule := range r.rules {
 			one := object{"apiGroups": []string{rule.Group}, "resources": []string{rule.Resource}, "verbs": rule.Verbs}
@@ -193,13 +211,15 @@ func JSON(o Options) ([]byte, error) {
 			}
 			rules = append(rules, one)
 		}
-		items = append(items,
-			object{"apiVersion": group + "/v1", "kind": r.kind(), "metadata": metadata, "rules": rules},
-			object{
-				"apiVersion": group + "/v1", "kind": r.kind() + "Binding", "metadata": metadata,
-				"roleRef":  object{"apiGroup": group, "kind": r.kind(), "name": r.name},
-				"subjects": []object{{"kind": "ServiceAccount", "namespace": o.Account.Namespace, "name": o.Account.Name}},
-			})
+		items = append(items, object{"apiVersion": group + "/v1", "kind": r.kind(), "metadata": r.metadata(r.name), "rules": rules})
+		if r.binding == "" {
+			continue
+		}
+		items = append(items, object{
+			"apiVersion": group + "/v1", "kind": r.kind() + "Binding", "metadata": r.metadata(r.binding),
+			"roleRef":  object{"apiGroup": group, "kind": r.kind(), "name": r.name},
+			"subjects": []object{{"kind": "ServiceAccount", "namespace": o.Account.Namespace, "name": o.Account.Name}},
+		})
 	}
 	text, err := json.MarshalIndent(object{"apiVersion": "v1", "kind": "List", "items": items}, "", "  ")
 	if err != nil {

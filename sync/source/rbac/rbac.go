@@ -15,6 +15,10 @@ import (
 type Options struct {
 	// Namespaces limits what is read; empty means the whole cluster.
 	Namespaces []string
+	// GrantedSecrets leaves out the right to list Secrets. An administrator grants it for single namespaces.
+	GrantedSecrets bool
+	// NoStatusPolicy leaves out the admission policies that limit writes to statuses, for Kubernetes before 1.30.
+	NoStatusPolicy bool
 	// Features selects the optional kinds.
 	Features []snapshot.Feature
 	// DefaultCertificate is namespace/name of a Secret that is read whatever the namespaces; "" means none.
@@ -86,6 +90,14 @@ type Rule struct {
 	role string // what is bound together: the end of the role's name
 }
 
+// OnlyName returns the name of the object if the rule is for exactly one, and otherwise "".
+func (r Rule) OnlyName() string {
+	if len(r.Names) != 1 {
+		return ""
+	}
+	return r.Names[0]
+}
+
 // The roles. Those of one namespace are one role.
 const (
 	readRole     = "read"
@@ -100,6 +112,7 @@ const (
 	webhookRole  = "webhook"
 	acmeRole     = "acme"
 	serversRole  = "api-servers"
+	caRole       = "cluster-ca"
 )
 
 // Rules lists everything, in the order in which it is printed.
@@ -122,13 +135,9 @@ func Rules(o Options) []Rule {
 				rules = append(rules, r)
 			}
 		}
-		rules = append(rules, o.oneSecret(o.DefaultCertificate, defaultRole, "The default certificate (defaultCertificate)")...)
-		for _, key := range o.ClassCertificates {
-			rules = append(rules, o.oneSecret(key, defaultRole, "The default certificate of a class (ingressClasses)")...)
-		}
-		rules = append(rules, o.oneSecret(o.WebhookSecret, webhookRole, "The keys of the admission webhook (webhook.secret)")...)
 		rules = append(rules, o.apiServers()...)
 	}
+	rules = append(rules, o.configuredSecrets()...)
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
 			Why:       "A ConfigMap that the configuration names (compat.ingressNginx, sharedConfigMaps).",
@@ -144,6 +153,10 @@ func Rules(o Options) []Rule {
 	if o.Status {
 		rules = append(rules, lease(o)...)
 	}
+	rules = append(rules, Rule{
+		Why:       "The cluster's CA certificates, so that the connection survives a rotation of the CA.",
+		Namespace: o.Account.Namespace, Resource: "configmaps", Names: []string{"kube-root-ca.crt"}, Verbs: []string{"get"}, role: caRole,
+	})
 	return slices.Concat(rules, o.gatewayRules(), o.companionRules())
 }
 
@@ -168,7 +181,7 @@ func (o Options) read(kind snapshot.Kind) Rule {
 func (o Options) inOne(namespace string) []Rule {
 	var rules []Rule
 	for _, kind := range o.kinds() {
-		if kind.Namespaced {
+		if kind.Namespaced && (kind.Name != "Secret" || !o.GrantedSecrets) {
 			rules = append(rules, o.read(kind))
 		}
 	}
@@ -204,7 +217,7 @@ func (o Options) inOne(namespace string) []Rule {
 // oneSecret is for a Secret outside of the namespaces. A list of one name is allowed by that name.
 func (o Options) oneSecret(key, role, what string) []Rule {
 	namespace, name, found := strings.Cut(key, "/")
-	if !found || slices.Contains(o.Namespaces, namespace) {
+	if !found || o.readsSecretsOf(namespace) {
 		return nil
 	}
 	return []Rule{{
@@ -229,7 +242,7 @@ func (o Options) apiServers() []Rule {
 func (a Account) RoleNames() []string {
 	names := []string{
 		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, compatRole, defaultRole, webhookRole, acmeRole,
-		serversRole, gatewayRole, gatewayServicesRole, companionsRole, companionLeaseRole,
+		serversRole, caRole, gatewayRole, gatewayServicesRole, companionsRole, companionLeaseRole,
 	}
 	for i, role := range names {
 		names[i] = a.Name + "-" + role
@@ -240,7 +253,10 @@ func (a Account) RoleNames() []string {
 // NamespaceRole is the name of the Role that each namespace gets if headgate is limited to some namespaces.
 func (a Account) NamespaceRole() string { return a.Name + "-" + edgeRole }
 
-// SecretsRole is the name of the ClusterRole that exists only if headgate reads all namespaces.
+// ReadRole is the name of the ClusterRole for Ingresses and Services, if headgate serves all namespaces.
+func (a Account) ReadRole() string { return a.Name + "-" + readRole }
+
+// SecretsRole is the name of the ClusterRole for Secrets. It is bound either in the whole cluster or in the granted namespaces.
 func (a Account) SecretsRole() string { return a.Name + "-" + secretsRole }
 
 func lease(o Options) []Rule {

@@ -26,6 +26,7 @@ func variants() map[string]Options {
 			c.Namespaces, c.DefaultCertificate = []string{"shop", "123", "null"}, "certs/wildcard"
 		}),
 		"read only": options(func(c *config.Config) { c.Status.Enabled = false }),
+		"granted":   {Account: Account{"edge", "edge"}, GrantedSecrets: true, DefaultCertificate: "certs/wildcard"},
 		"elsewhere": {Account: Account{"edge", "on"}, Status: true, LeaseNamespace: "leases", LeaseName: "1e3"},
 	}
 }
@@ -71,7 +72,7 @@ func TestRules(t *testing.T) {
 				t.Errorf("%s: verbs %v are not sorted", name, r.Verbs)
 			}
 			for _, verb := range r.Verbs {
-				if !o.Status && !slices.Contains([]string{"list", "watch"}, verb) {
+				if !o.Status && !slices.Contains([]string{"get", "list", "watch"}, verb) {
 					t.Errorf("%s: %s %s although nothing is written", name, verb, r.Resource)
 				}
 			}
@@ -93,6 +94,27 @@ func TestPodBlocksAreGrantedOnlyForRoutes(t *testing.T) {
 		text := string(YAML(options(func(c *config.Config) { c.Reach.Routes = routes }), "test"))
 		if !strings.Contains(text, "[nodes]") || strings.Contains(text, "[ciliumnodes]") != routes || strings.Contains(text, "[blockaffinities]") != routes {
 			t.Errorf("reach.routes: %t gives\n%s", routes, text)
+		}
+	}
+}
+
+func TestGrantedSecretsLeaveOnlyRulesForNamedSecrets(t *testing.T) {
+	for _, namespaces := range [][]string{nil, {"certs"}} {
+		o := Options{GrantedSecrets: true, Namespaces: namespaces, DefaultCertificate: "certs/wildcard"}
+		rules := slices.DeleteFunc(Rules(o), func(r Rule) bool { return r.Resource != "secrets" })
+		if len(rules) != 1 || rules[0].Namespace != "certs" || rules[0].OnlyName() != "wildcard" {
+			t.Errorf("namespaces %v: %+v", namespaces, rules)
+		}
+	}
+}
+
+func TestEveryModeCanReadTheClusterCA(t *testing.T) {
+	for name, o := range variants() {
+		readsCA := func(r Rule) bool {
+			return r.Namespace == o.Account.Namespace && r.OnlyName() == "kube-root-ca.crt" && r.Optional()
+		}
+		if !slices.ContainsFunc(Rules(o), readsCA) || !slices.ContainsFunc(Rules(o.ForEndpoints()), readsCA) {
+			t.Errorf("%s: the rule is missing", name)
 		}
 	}
 }

@@ -86,6 +86,7 @@ func sourceCauses() []cause {
 		{health.SourceFailing, noFailure, func(h *host) { h.Source.Error = "timeout" }},
 		{health.SourceUnreadable, statusFails, func(h *host) { h.Source.Healthy = false }},
 		{health.KubeconfigNotInUse, statusFails, func(h *host) { h.Source = admin.Source{Synced: true, PreviousKubeconfig: true} }},
+		{health.PermissionMissing, noFailure, func(h *host) { h.Source.MissingPermissions = []string{"watch services"} }},
 		{health.CredentialExpiring, noFailure, func(h *host) { h.Source.Credential = &admin.Credential{Kind: "token"} }},
 		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }},
 		{health.ClusterProblem, statusFails, func(h *host) {

@@ -107,6 +107,7 @@ func TestBootstrap(t *testing.T) {
 		bootstrap(t, admin, "--prune --namespaces "+shop, 0, "removed ClusterRoleBinding headgate-secrets")
 		awaitRight(t, client, rbac.Rule{Resource: "secrets"}, []string{"list"}, false)
 		bootstrap(t, admin, "", 1, "pass --namespaces "+shop)
+		bootstrap(t, admin, "--secrets granted --namespaces "+shop, 1, "add --prune")
 		bootstrap(t, admin, "--all-namespaces", 0, "created ClusterRoleBinding headgate-secrets")
 	})
 	t.Run("the class of another controller is left alone", func(t *testing.T) {

@@ -217,6 +217,9 @@ func TestEachRuleIsNeeded(t *testing.T) {
 
 // takeAway are the sets of verbs to try without. With namespaces the whole rule is enough: the verbs are the same.
 func takeAway(rule rbac.Rule, variant string) [][]string {
+	if rule.OnlyName() == "kube-root-ca.crt" {
+		return nil // it is needed only when the CA is rotated
+	}
 	if slices.Contains(rule.Verbs, "watch") {
 		sets := [][]string{{"list", "watch"}}
 		if slices.Contains(rule.Verbs, "get") && variant == "cluster" {
@@ -317,6 +320,11 @@ func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string
 	}
 	if slices.Contains(without, "watch") {
 		source, log := watching(t, read)
+		if rule.Kind == "Secret" {
+			source.Want([]snapshot.Key{{Namespace: shop, Name: "users"}})
+			product.Until(t, "the namespace is reported as forbidden", func() bool { return complete(t, source).SecretGrants.Forbids(shop) })
+			return
+		}
 		if rule.Kind == "ConfigMap" {
 			source.ConfigMaps().Want([]snapshot.Key{{Namespace: shop, Name: "headers"}})
 		}

@@ -1,0 +1,136 @@
+package clustersetup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/source/rbac"
+)
+
+// clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
+func clusterObject(kind, name string) *unstructured.Unstructured {
+	o := &unstructured.Unstructured{}
+	o.SetGroupVersionKind(rbacv1.SchemeGroupVersion.WithKind(kind))
+	o.SetName(name)
+	return o
+}
+
+// GrantsSecretsByNamespace reports whether an earlier run with --secrets granted has limited the account. That is also true if an
+// administrator has deleted just the binding for all Secrets.
+func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Account) (bool, error) {
+	grants, err := c.grantsOf(ctx, account)
+	if err != nil || bindsRole(grants, account.SecretsRole()) {
+		return false, err
+	}
+	evidence := account.NoSecretsRole()
+	if bindsRole(grants, account.ReadRole()) {
+		evidence = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
+	}
+	role, err := c.get(ctx, clusterObject("ClusterRole", evidence))
+	return role != nil || bindsRole(grants, account.NoSecretsRole()), err
+}
+
+func bindsRole(grants []grant, role string) bool {
+	return slices.ContainsFunc(grants, func(g grant) bool { return g.role == role })
+}
+
+// prepareSecretsMode runs before the roles are applied. If the plan does not grant Secrets by namespace, it removes that mode's objects.
+func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
+	if plan.Roles.EndpointsOnly {
+		return nil
+	}
+	if plan.Roles.GrantedSecrets {
+		return c.refuseKeptSecrets(ctx, plan)
+	}
+	account := plan.Roles.Account
+	if _, err := c.unbind(ctx, account, account.NoSecretsRole()); err != nil {
+		return err
+	}
+	marker, err := c.get(ctx, clusterObject("ClusterRole", account.NoSecretsRole()))
+	if marker == nil || err != nil {
+		return err
+	}
+	return c.remove(ctx, marker)
+}
+
+// applyClusterBinding first removes the binding for all Secrets if the plan replaces it, because the role of a binding cannot be changed.
+// That binding is the last object of the plan, so a Secret that is granted by name stays readable all the time.
+func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured.Unstructured, plan Plan) error {
+	if account := plan.Roles.Account; plan.Roles.GrantedSecrets && binding.GetName() == account.SecretsRole() {
+		removed, err := c.unbind(ctx, account, account.SecretsRole())
+		if err != nil {
+			return err
+		}
+		if removed {
+			c.say("WARNING", "Secrets without a grant now count as missing, and hosts of release 0.4 or older stop following the cluster; "+
+				"check headgate status in a minute, or go back with --secrets all")
+		}
+	}
+	return c.applyBinding(ctx, binding)
+}
+
+// unbind deletes the binding that gives a ClusterRole to the account, if there is one.
+func (c *Cluster) unbind(ctx context.Context, account rbac.Account, role string) (removed bool, err error) {
+	grants, err := c.grantsOf(ctx, account)
+	at := slices.IndexFunc(grants, func(g grant) bool { return g.role == role })
+	if err != nil || at < 0 {
+		return false, err
+	}
+	g := grants[at]
+	if len(g.otherSubjects) > 0 {
+		return false, fmt.Errorf("--secrets has to replace %s, which also binds the %s %s: move that subject to a binding of its own",
+			describe(g.binding), g.otherSubjects[0].Kind, g.otherSubjects[0].Name)
+	}
+	return true, c.remove(ctx, g.binding)
+}
+
+func (c *Cluster) remove(ctx context.Context, o *unstructured.Unstructured) error {
+	err := c.resourceOf(o).Delete(ctx, o.GetName(), metav1.DeleteOptions{})
+	if err == nil {
+		c.say("removed", "%s", describe(o))
+	}
+	return failure("delete", o, err)
+}
+
+// refuseKeptSecrets fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still allow them.
+func (c *Cluster) refuseKeptSecrets(ctx context.Context, plan Plan) error {
+	if plan.Prune {
+		return nil
+	}
+	account := plan.Roles.Account
+	grants, err := c.grantsOf(ctx, account)
+	if err != nil || !bindsRole(grants, account.NamespaceRole()) {
+		return err
+	}
+	if limited, err := c.GrantsSecretsByNamespace(ctx, account); err != nil || limited {
+		return err
+	}
+	return fmt.Errorf("--secrets granted: the Roles %s allow reading the Secrets of their namespaces; add --prune to remove that",
+		account.NamespaceRole())
+}
+
+// reportSecrets says which Secrets somebody can read who breaks into an edge host.
+func (c *Cluster) reportSecrets(ctx context.Context, plan Plan) error {
+	account := plan.Roles.Account
+	grants, err := c.grantsOf(ctx, account)
+	switch {
+	case err != nil:
+		return err
+	case bindsRole(grants, account.SecretsRole()):
+		c.say("NOTE", "whoever holds an edge host can read every Secret of the cluster, including those of kube-system; "+
+			"to limit that to the namespaces that you grant, pass --secrets granted")
+	case plan.Roles.GrantedSecrets:
+		c.say("NOTE", "the edge hosts can read Secrets only in the namespaces that you grant: %s",
+			snapshot.GrantSecretsCommand(snapshot.Key(account), "NAMESPACE"))
+	default:
+		c.say("NOTE", "whoever holds an edge host can read every Secret in these namespaces: %s", strings.Join(plan.Roles.Namespaces, ", "))
+	}
+	return nil
+}

@@ -1,0 +1,27 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
+)
+
+func TestAListenerWithAForbiddenSecretNamesTheGrant(t *testing.T) {
+	s := newScene(t)
+	s.edge("{name: secure, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: hidden}]}}")
+	const command = "kubectl -n a create rolebinding blue-secrets --clusterrole=blue-secrets --serviceaccount=edge:blue"
+	for _, forbidden := range [][]string{nil, {"a"}, {"b"}} {
+		s.Snapshot = new(*s.Snapshot)
+		s.Snapshot.SecretGrants = &snapshot.SecretGrants{Account: snapshot.Key{Namespace: "edge", Name: "blue"}, Forbidden: forbidden}
+		result := s.Build()
+		conditions := gatewayapi.StatusesOf(result.Report).Gateways[0].Status.Listeners[0].Conditions
+		for _, said := range []string{fmt.Sprint(result.Problems), fmt.Sprint(conditions)} {
+			if strings.Contains(said, command) != s.Snapshot.SecretGrants.Forbids("a") {
+				t.Errorf("with the forbidden namespaces %v: %s", forbidden, said)
+			}
+		}
+	}
+}

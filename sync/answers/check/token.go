@@ -1,0 +1,130 @@
+package check
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/metadata"
+	"k8s.io/client-go/rest"
+
+	"headgate/gateway/shell"
+	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+)
+
+// token shows what somebody could do who has stolen this host's kubeconfig.
+func (r *run) token(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
+	before := r.area
+	defer func() { r.area = before }()
+	r.area = "token"
+	if secret, bound := kubewatch.BoundSecret(config); bound {
+		r.ok("the token can be revoked by itself: kubectl -n %s delete secret %s", shell.Word(secret.Namespace), shell.Word(secret.Name))
+	} else {
+		r.ok("the credentials cannot be revoked for this host alone; headgate bootstrap --hosts makes a token for each host")
+	}
+	if err := r.readableSecrets(ctx, client, config); err != nil {
+		r.warn("check the health of the API server", "the API server does not say which Secrets the credentials can read: %v", err)
+	}
+	r.statusPolicy(ctx, client)
+}
+
+// mayReadSecrets tries all verbs that return the values of Secrets. An empty namespace or name means all of them.
+func mayReadSecrets(ctx context.Context, client kubernetes.Interface, scope snapshot.Key) (bool, error) {
+	for _, verb := range []string{"list", "watch", "get"} {
+		permission := kubewatch.Permission{Verb: verb, Resource: "secrets", Namespace: scope.Namespace, Name: scope.Name}
+		if allowed, err := permission.Allowed(ctx, client.AuthorizationV1()); allowed || err != nil {
+			return allowed, err
+		}
+	}
+	return false, nil
+}
+
+// grantsSecretsByNamespace reports whether the credentials can read Ingresses in a place where they cannot read Secrets.
+func (r *run) grantsSecretsByNamespace(ctx context.Context, client kubernetes.Interface) bool {
+	return slices.ContainsFunc(r.servedNamespaces(), func(namespace string) bool {
+		ingresses, _ := may(ctx, client, rbac.Rule{Namespace: namespace, Group: "networking.k8s.io", Resource: "ingresses"}, "watch")
+		secrets, err := mayReadSecrets(ctx, client, snapshot.Key{Namespace: namespace})
+		return ingresses && !secrets && err == nil
+	})
+}
+
+func (r *run) servedNamespaces() []string {
+	if len(r.Config.Namespaces) == 0 {
+		return []string{metav1.NamespaceAll}
+	}
+	return r.Config.Namespaces
+}
+
+func (r *run) readableSecrets(ctx context.Context, client kubernetes.Interface, config *rest.Config) error {
+	all, err := mayReadSecrets(ctx, client, snapshot.Key{})
+	if err != nil {
+		return err
+	}
+	if all {
+		r.ok("the credentials can read every Secret of the cluster; headgate bootstrap --secrets granted limits that")
+		return nil
+	}
+	namespaces := r.knownNamespaces(ctx, config)
+	var scopes []snapshot.Key
+	for _, namespace := range namespaces {
+		scopes = append(scopes, snapshot.Key{Namespace: namespace})
+	}
+	var readable []string
+	for _, scope := range append(scopes, assemble.Secrets(r.Config)...) {
+		allowed, err := mayReadSecrets(ctx, client, scope)
+		if err != nil {
+			return err
+		}
+		if allowed {
+			readable = append(readable, scope.Namespace+"/"+cmp.Or(scope.Name, "*"))
+		}
+	}
+	r.ok("the credentials can read these Secrets: %s (%d namespaces checked)", cmp.Or(strings.Join(readable, ", "), "none"), len(namespaces))
+	return nil
+}
+
+// knownNamespaces lists all namespaces if the roles allow that. Otherwise it finds those that the configuration names
+// or that have Services.
+func (r *run) knownNamespaces(ctx context.Context, config *rest.Config) []string {
+	names := append([]string{metav1.NamespaceSystem, kubewatch.AccountOf(config).Namespace, r.Config.ACME.SecretNamespace},
+		r.Config.Namespaces...)
+	if client, err := metadata.NewForConfig(config); err == nil {
+		for _, resource := range []string{"namespaces", "services"} {
+			list, err := client.Resource(schema.GroupVersionResource{Version: "v1", Resource: resource}).List(ctx, metav1.ListOptions{})
+			if err != nil {
+				continue
+			}
+			for _, o := range list.Items {
+				names = append(names, cmp.Or(o.Namespace, o.Name))
+			}
+			break
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// statusPolicy warns if the credentials can change an annotation through the status of an Ingress. The request is a dry run, so it
+// changes nothing.
+func (r *run) statusPolicy(ctx context.Context, client kubernetes.Interface) {
+	list, err := client.NetworkingV1().Ingresses(r.servedNamespaces()[0]).List(ctx, metav1.ListOptions{Limit: 1})
+	if err != nil || len(list.Items) == 0 {
+		return
+	}
+	const annotation = "headgate.io/doctor"
+	ingress := list.Items[0]
+	result, err := client.NetworkingV1().Ingresses(ingress.Namespace).Patch(ctx, ingress.Name, types.MergePatchType,
+		[]byte(`{"metadata":{"annotations":{"`+annotation+`":"dry-run"}}}`), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}, "status")
+	if err == nil && result.Annotations[annotation] != "" {
+		r.warn("headgate bootstrap installs an admission policy that prevents this; it needs Kubernetes 1.30",
+			"the credentials can change the annotations of an Ingress, such as its allow-list, through its status")
+	}
+}

@@ -1,0 +1,146 @@
+package kubewatch
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	authorizationclient "k8s.io/client-go/kubernetes/typed/authorization/v1"
+
+	"headgate/gateway/snapshot"
+)
+
+// The API server authorizes a watch only when it begins. After a role binding is deleted, everything therefore seems to work for up to
+// ten minutes. To notice that earlier, each session reviews its permissions regularly.
+
+const (
+	// rechecksPerReview makes the time between two reviews a multiple of Config.Recheck: one minute by default.
+	rechecksPerReview = 4
+	// permissionsPerReview is how many permissions fit into that time. A host with more, because it lists many namespaces, waits longer.
+	permissionsPerReview = 300
+	reviewTimeout        = 10 * time.Second
+)
+
+// Permission is one verb on one resource. An empty Namespace or Name means all of them.
+type Permission struct {
+	Verb string
+	// Group is "" for the core group. Resource may name a subresource, as in "ingresses/status".
+	Group, Resource string
+	Namespace, Name string
+}
+
+// String returns a text such as "watch services in namespace shop".
+func (p Permission) String() string {
+	text := strings.TrimSpace(p.Verb + " " + p.Resource + " " + p.Name)
+	if p.Namespace != "" {
+		text += " in namespace " + p.Namespace
+	}
+	return text
+}
+
+// Allowed asks the API server whether the client has the permission. Every authenticated user may ask that.
+func (p Permission) Allowed(ctx context.Context, client authorizationclient.SelfSubjectAccessReviewsGetter) (bool, error) {
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), reviewTimeout)
+	defer cancel()
+	resource, subresource, _ := strings.Cut(p.Resource, "/")
+	review, err := client.SelfSubjectAccessReviews().Create(ctx, &authorizationv1.SelfSubjectAccessReview{
+		Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{
+			Verb: p.Verb, Group: p.Group, Resource: resource, Subresource: subresource, Namespace: p.Namespace, Name: p.Name,
+		}},
+	}, metav1.CreateOptions{})
+	if err != nil {
+		return false, fmt.Errorf("review access: %w", err)
+	}
+	return review.Status.Allowed, nil
+}
+
+func watchPermission(kind snapshot.Kind, scope snapshot.Key) Permission {
+	return Permission{Verb: "watch", Group: kind.Group, Resource: kind.Resource, Namespace: scope.Namespace, Name: scope.Name}
+}
+
+// reviewPermissions runs until ctx ends. It begins when the session has read everything.
+func (s *session) reviewPermissions(ctx context.Context) {
+	for {
+		pause := s.recheck * time.Duration(rechecksPerReview*(1+len(s.permissionsInUse())/permissionsPerReview))
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		if missing, err := s.denied(ctx, s.permissionsInUse()); err == nil {
+			s.health.setMissing(missing)
+		}
+		// A new session takes over only when it has read the granted namespaces, so their certificates are never missing.
+		if s.secretListsChanged(ctx) && s.readsRequiredKinds(ctx) {
+			s.log.Info("the permission to read Secrets has changed: reading the cluster again")
+			s.ask(reconnect)
+		}
+	}
+}
+
+// permissionsInUse leaves out Secrets, and the optional kinds that the session does not read.
+func (s *session) permissionsInUse() []Permission {
+	permissions := slices.Concat(s.requiredWatches(), s.writes)
+	optionals := s.optionals
+	for _, group := range []*onDemand{&s.gateways, &s.filters} {
+		if group.isDemanded() {
+			optionals = slices.Concat(optionals, group.kinds)
+		}
+	}
+	for _, o := range optionals {
+		if s.tables.cause(o.kind.Name) != "" {
+			continue
+		}
+		for _, namespace := range o.namespaces {
+			permissions = append(permissions, watchPermission(o.kind, snapshot.Key{Namespace: namespace}))
+		}
+	}
+	return permissions
+}
+
+func (s *session) requiredWatches() (permissions []Permission) {
+	for _, l := range s.lists {
+		if l.secrets == nil {
+			permissions = append(permissions, l.needs)
+		}
+	}
+	return permissions
+}
+
+// denied describes those of the permissions that the credentials lack.
+func (s *session) denied(ctx context.Context, permissions []Permission) (missing []string, err error) {
+	for _, p := range permissions {
+		allowed, err := p.Allowed(ctx, s.reviews)
+		if err != nil {
+			return nil, err
+		}
+		if !allowed {
+			missing = append(missing, p.String())
+		}
+	}
+	return missing, nil
+}
+
+// readsRequiredKinds distinguishes a deliberate limit on Secrets from an accident. If all role bindings were deleted, or if the API server
+// is starting and has not loaded them yet, the host must keep its certificates together with its routes.
+func (s *session) readsRequiredKinds(ctx context.Context) bool {
+	missing, err := s.denied(ctx, s.requiredWatches())
+	return err == nil && len(missing) == 0 && poll(ctx, s.client.Discovery().RESTClient()) == nil
+}
+
+func (h *health) setMissing(missing []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case slices.Equal(missing, h.missing):
+	case len(missing) == 0:
+		h.log.Info("the roles grant all permissions in use again")
+	default:
+		h.log.Warn("the roles lack permissions that are in use: run headgate doctor", "missing", missing)
+	}
+	h.missing = missing
+}

@@ -1,0 +1,279 @@
+package kubewatch
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
+)
+
+const (
+	// parallelGrantChecks keeps the start fast in a cluster with many namespaces, or with a distant API server.
+	parallelGrantChecks = 16
+	// grantRetry is the pause after the API server has failed to say whether a namespace is granted.
+	grantRetry = time.Second
+	// grantListTimeout is how long the first list of one namespace may take before it is started again.
+	grantListTimeout = time.Minute
+)
+
+// secretGrants reads TLS Secrets namespace by namespace, for a session that may not list them all. The hosts have no list of the granted
+// namespaces. They ask the API server about each namespace in which an object references a Secret, and repeat that while it says no.
+//
+// A scope is either a namespace, written as a key without a name, or one of Config.Secrets, which a role can grant by name.
+type secretGrants struct {
+	session *session
+	account snapshot.Key
+	// unlisted has the namespaces whose list the session has given up. "" stands for all namespaces.
+	unlisted map[string]bool
+	wake     chan struct{} // capacity 1: a new namespace is wanted
+
+	mu        sync.Mutex // guards what follows
+	wanted    map[snapshot.Key]bool
+	forbidden map[snapshot.Key]bool
+	watched   map[snapshot.Key]func() // the function stops the informer, and waits for it
+}
+
+// beginGrants returns once the granted namespaces are read, or ctx has ended. The result is nil if no list of Secrets was given up.
+func (s *session) beginGrants(ctx context.Context) *secretGrants {
+	g := &secretGrants{
+		session: s, account: AccountOf(s.cluster), unlisted: map[string]bool{}, wake: make(chan struct{}, 1),
+		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
+	}
+	for _, l := range s.lists {
+		if l.secrets.isGivenUp() {
+			g.unlisted[l.secrets.scope.Namespace] = true
+		}
+	}
+	if len(g.unlisted) == 0 {
+		return nil
+	}
+	s.log.Info("Secrets are read only in the namespaces that are granted")
+	ctx = context.WithValue(ctx, optionalRequest{}, true)
+	g.want(slices.Concat(s.previousSecrets, s.named.wantedNow(), likelySecretNamespaces(s.tables.snapshot())))
+	for g.check(ctx, g.undecided()); len(g.undecided()) > 0; g.check(ctx, g.undecided()) {
+		select {
+		case <-ctx.Done():
+			return g
+		case <-time.After(grantRetry):
+		}
+	}
+	s.running.Go(func() { g.run(ctx) })
+	return g
+}
+
+// likelySecretNamespaces returns the namespaces that can hold certificates in use. They are read before the first build has asked for
+// them. Otherwise a restarted daemon would begin with a snapshot in which all certificates seem to be deleted.
+func likelySecretNamespaces(s *snapshot.Snapshot) (scopes []snapshot.Key) {
+	for _, name := range []string{"Ingress", "Gateway", "ListenerSet", "ReferenceGrant"} {
+		kind, _ := snapshot.KindNamed(name)
+		for o := range kind.All(s) {
+			scopes = append(scopes, namespaceScope(o.Metadata().Key))
+		}
+	}
+	return scopes
+}
+
+func namespaceScope(key snapshot.Key) snapshot.Key { return snapshot.Key{Namespace: key.Namespace} }
+
+func (g *secretGrants) needsGrant(namespace string) bool {
+	return g.unlisted[metav1.NamespaceAll] || g.unlisted[namespace]
+}
+
+// want sets the Secrets that objects reference. It returns those that may be read, and whether that is known for all of them.
+// A nil receiver allows everything.
+func (g *secretGrants) want(secrets []snapshot.Key) (readable []snapshot.Key, known bool) {
+	if g == nil {
+		return secrets, true
+	}
+	g.mu.Lock()
+	g.wanted = map[snapshot.Key]bool{}
+	for _, key := range g.session.configuredSecrets {
+		if g.needsGrant(key.Namespace) {
+			g.wanted[key] = true
+		}
+	}
+	for _, key := range secrets {
+		scope := namespaceScope(key)
+		if !g.needsGrant(key.Namespace) {
+			readable = append(readable, key)
+		} else if len(validation.IsDNS1123Label(key.Namespace)) == 0 { // it becomes part of a command that an administrator copies
+			g.wanted[scope] = true
+			if g.watched[scope] != nil {
+				readable = append(readable, key)
+			}
+		}
+	}
+	g.mu.Unlock()
+	if len(g.undecided()) > 0 {
+		wakeup.Send(g.wake)
+		return readable, false
+	}
+	return readable, true
+}
+
+// undecided returns the wanted scopes that are neither watched nor known to be forbidden.
+func (g *secretGrants) undecided() []snapshot.Key {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Keys(g.wanted)), func(scope snapshot.Key) bool {
+		return g.forbidden[scope] || g.watched[scope] != nil
+	})
+}
+
+// run notices new and withdrawn grants until ctx ends.
+func (g *secretGrants) run(ctx context.Context) {
+	recheck := time.NewTicker(g.session.recheck)
+	defer recheck.Stop()
+	review := time.NewTicker(rechecksPerReview * g.session.recheck)
+	defer review.Stop()
+	for {
+		var scopes []snapshot.Key
+		select {
+		case <-ctx.Done():
+			return
+		case <-g.wake:
+		case <-recheck.C:
+			g.mu.Lock()
+			maps.DeleteFunc(g.forbidden, func(scope snapshot.Key, _ bool) bool { return !g.wanted[scope] })
+			scopes = slices.Collect(maps.Keys(g.forbidden))
+			g.mu.Unlock()
+		case <-review.C:
+			g.mu.Lock()
+			scopes = slices.Collect(maps.Keys(g.watched))
+			g.mu.Unlock()
+		}
+		g.check(ctx, append(scopes, g.undecided()...))
+	}
+}
+
+// check asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
+func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
+	deliberate := sync.OnceValue(func() bool { return g.session.readsRequiredKinds(ctx) })
+	changed := make([]bool, len(scopes))
+	var checks errgroup.Group
+	checks.SetLimit(parallelGrantChecks)
+	for i, scope := range scopes {
+		checks.Go(func() error {
+			allowed, err := g.session.mayReadSecrets(ctx, scope)
+			if err != nil {
+				return err
+			}
+			if allowed {
+				changed[i], err = g.allow(ctx, scope)
+			} else {
+				changed[i] = g.forbid(scope, deliberate)
+			}
+			return err
+		})
+	}
+	if err := checks.Wait(); err != nil && ctx.Err() == nil {
+		g.session.log.Debug("a grant for Secrets cannot be checked", "err", err)
+	}
+	if g.publish() || slices.Contains(changed, true) {
+		g.session.named.refresh() //nolint:contextcheck // its watches live as long as the session
+		g.session.changed()
+	}
+}
+
+// allow starts the watch of a scope unless it runs, and waits for its first list.
+func (g *secretGrants) allow(ctx context.Context, scope snapshot.Key) (changed bool, err error) {
+	g.mu.Lock()
+	running := g.watched[scope] != nil
+	g.mu.Unlock()
+	if running {
+		return false, nil
+	}
+	stop, err := g.watch(ctx, scope)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if err != nil {
+		g.forgetSecrets(scope) // a part of the list may have arrived
+		return false, err
+	}
+	if g.forbidden[scope] {
+		g.session.log.Info("a grant for Secrets was added", "namespace", scope.Namespace)
+	}
+	delete(g.forbidden, scope)
+	g.watched[scope] = stop
+	return true, nil
+}
+
+func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func(), err error) {
+	kind := secretKindFor(scope)
+	requests, err := g.session.listWatch(kind, scope.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	informer, listed := g.session.informer(kind, requests, g.session.watchFailed)
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	g.session.running.Go(func() {
+		defer close(ended)
+		informer.RunWithContext(ctx)
+	})
+	stop = func() {
+		cancel()
+		<-ended
+	}
+	limit, cancelLimit := context.WithTimeout(ctx, grantListTimeout)
+	defer cancelLimit()
+	if !await(limit, listed.Done()) {
+		stop()
+		return nil, limit.Err()
+	}
+	return stop, nil
+}
+
+// forbid records a refusal. If the scope was granted before and the refusal is deliberate, the host forgets its Secrets.
+func (g *secretGrants) forbid(scope snapshot.Key, deliberate func() bool) (changed bool) {
+	g.mu.Lock()
+	known := g.forbidden[scope]
+	stop := g.watched[scope]
+	g.mu.Unlock()
+	if known || stop != nil && !deliberate() {
+		return false
+	}
+	if stop != nil {
+		stop()
+		g.session.log.Warn("a grant for Secrets was withdrawn: they count as missing", "namespace", scope.Namespace)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.forbidden[scope] = true
+	if stop != nil {
+		delete(g.watched, scope)
+		g.forgetSecrets(scope)
+	}
+	return true
+}
+
+// forgetSecrets drops the Secrets of a scope, except those that another watch covers. g.mu is held.
+func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
+	g.session.tables.keepSecrets(func(key snapshot.Key) bool {
+		inScope := key == scope || namespaceScope(key) == scope
+		return !inScope || g.watched[key] != nil || g.watched[namespaceScope(key)] != nil
+	})
+	g.session.memo.keep(func(id identity) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
+}
+
+// publish puts the forbidden namespaces into the snapshot, and reports whether they have changed.
+func (g *secretGrants) publish() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	grants := &snapshot.SecretGrants{Account: g.account}
+	for scope := range g.forbidden {
+		if scope.Name == "" {
+			grants.Forbidden = append(grants.Forbidden, scope.Namespace)
+		}
+	}
+	slices.Sort(grants.Forbidden)
+	return g.session.tables.setSecretGrants(grants)
+}

@@ -1,0 +1,100 @@
+package kubewatch
+
+import (
+	"context"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/tools/cache"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
+)
+
+// refusalExpected marks the context of requests for Secrets. A 403 for them is an administrator's choice, not a fault of the connection.
+type refusalExpected struct{}
+
+// secretList is the extra state of a list of Secrets. Unlike the other required lists, it may be forbidden. The session then gives it up,
+// and reads the granted namespaces instead (see secretGrants).
+type secretList struct {
+	scope   snapshot.Key  // an empty namespace or name means all of them
+	refused chan struct{} // capacity 1: the API server has responded with 403
+	givenUp chan struct{} // closed when that refusal is confirmed
+}
+
+func newSecretList(scope snapshot.Key) *secretList {
+	return &secretList{scope: scope, refused: make(chan struct{}, 1), givenUp: make(chan struct{})}
+}
+
+func (l *secretList) noteFailure(err error) {
+	if l != nil && apierrors.IsForbidden(err) {
+		wakeup.Send(l.refused)
+	}
+}
+
+// refusals returns nil, which blocks, for the list of another kind.
+func (l *secretList) refusals() <-chan struct{} {
+	if l == nil {
+		return nil
+	}
+	return l.refused
+}
+
+func (l *secretList) isGivenUp() bool {
+	if l == nil {
+		return false
+	}
+	select {
+	case <-l.givenUp:
+		return true
+	default:
+		return false
+	}
+}
+
+// settled reports whether the session need not wait for the list any more.
+func (l list) settled() bool { return cache.IsDone(l.done) || l.secrets.isGivenUp() }
+
+// runList runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the cluster's audit log.
+func (s *session) runList(ctx context.Context, l list) {
+	if l.secrets == nil {
+		l.run(ctx)
+		return
+	}
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, refusalExpected{}, true))
+	s.running.Go(func() {
+		await(ctx, l.secrets.givenUp)
+		cancel()
+	})
+	l.run(ctx)
+}
+
+// confirmRefusal gives a list up if it is still forbidden. Secrets are the last required kind, so the others have been read by now, which
+// shows that the API server has loaded the roles.
+func (s *session) confirmRefusal(ctx context.Context, l *secretList) {
+	if allowed, err := s.mayReadSecrets(ctx, l.scope); err == nil && !allowed {
+		close(l.givenUp)
+	}
+}
+
+// mayReadSecrets accepts either verb: an informer gets its objects through a watch if the server can stream them, and otherwise by a list.
+func (s *session) mayReadSecrets(ctx context.Context, scope snapshot.Key) (bool, error) {
+	for _, verb := range []string{"watch", "list"} {
+		permission := Permission{Verb: verb, Resource: "secrets", Namespace: scope.Namespace, Name: scope.Name}
+		if allowed, err := permission.Allowed(ctx, s.reviews); allowed || err != nil {
+			return allowed, err
+		}
+	}
+	return false, nil
+}
+
+// secretListsChanged reports whether a running list of Secrets is now forbidden, or one that was given up is now allowed.
+func (s *session) secretListsChanged(ctx context.Context) bool {
+	return slices.ContainsFunc(s.lists, func(l list) bool {
+		if l.secrets == nil {
+			return false
+		}
+		allowed, err := s.mayReadSecrets(ctx, l.secrets.scope)
+		return err == nil && allowed == l.secrets.isGivenUp()
+	})
+}

@@ -1,0 +1,44 @@
+package rbac
+
+import (
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// With Options.GrantedSecrets, the ClusterRole for Secrets exists but is not bound. An administrator binds it in single namespaces.
+//
+// The ClusterRoleBinding that would grant it everywhere exists too, and names a role without rules. Kubernetes never changes the role
+// of a binding, so applying the default roles later, as in `headgate rbac | kubectl apply -f -`, cannot lift the limit by accident.
+
+// NoSecretsRole is the name of the ClusterRole without rules. It exists only if Secrets are granted by namespace.
+func (a Account) NoSecretsRole() string { return a.Name + "-no-secrets" }
+
+func (o Options) grantedSecretsRoles() []role {
+	if !o.GrantedSecrets {
+		return nil
+	}
+	kind, _ := snapshot.KindNamed("Secret")
+	return []role{{
+		name:  o.Account.SecretsRole(),
+		why:   "To grant the Secrets of a namespace: " + snapshot.GrantSecretsCommand(snapshot.Key(o.Account), "NAMESPACE"),
+		rules: []Rule{o.read(kind)},
+	}, {
+		name:    o.Account.NoSecretsRole(),
+		binding: o.Account.SecretsRole(),
+		why:     "This role grants nothing. Its binding keeps a later kubectl apply from granting all Secrets under the same name.",
+	}}
+}
+
+// configuredSecrets returns the rules for the Secrets that the configuration names, unless another rule covers them.
+func (o Options) configuredSecrets() []Rule {
+	rules := o.oneSecret(o.DefaultCertificate, defaultRole, "The default certificate (defaultCertificate)")
+	for _, key := range o.ClassCertificates {
+		rules = append(rules, o.oneSecret(key, defaultRole, "The default certificate of a class (ingressClasses)")...)
+	}
+	return append(rules, o.oneSecret(o.WebhookSecret, webhookRole, "The keys of the admission webhook (webhook.secret)")...)
+}
+
+func (o Options) readsSecretsOf(namespace string) bool {
+	return !o.GrantedSecrets && (len(o.Namespaces) == 0 || slices.Contains(o.Namespaces, namespace))
+}

@@ -1,0 +1,281 @@
+package cluster
+
+import (
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/markdown"
+	"headgate/test/kit/product"
+)
+
+// rightsScene is a cluster that bootstrap has prepared for the hosts edge1 and edge2.
+type rightsScene struct {
+	*apiserver.Cluster
+	folder string // of the kubeconfigs
+	edge1  string // its kubeconfig
+}
+
+// secretsGrant is the RoleBinding that the command in the Event creates.
+func secretsGrant(namespace string) string {
+	return `
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: headgate-secrets, namespace: ` + namespace + `}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: headgate-secrets}
+subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
+---
+`
+}
+
+// TestFewRights runs its parts in order. The first one switches the cluster to --secrets granted.
+func TestFewRights(t *testing.T) {
+	t.Parallel()
+	s := rightsScene{Cluster: apiserver.Start(t), folder: filepath.Join(t.TempDir(), "kubeconfigs")}
+	s.edge1 = filepath.Join(s.folder, "edge1.kubeconfig")
+	bootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.folder, 0, "can read every Secret of the cluster")
+	awaitRoles(t, s.edge1, rbac.Rules(rbac.From(configured("", nil, ""))))
+
+	t.Run("a running host follows changes of its rights", s.hostFollowsItsRights)
+	t.Run("later runs keep the mode", s.modeIsKept)
+	t.Run("a new host serves what needs no forbidden Secret", s.newHostServes)
+	t.Run("only statuses can be changed", s.onlyStatusesChange)
+	t.Run("an old server gets a warning", s.oldServerGetsAWarning)
+	t.Run("people read and write EdgePolicies", s.peopleUsePolicies)
+	t.Run("one token is revoked alone", s.tokenIsRevokedAlone)
+}
+
+func (s rightsScene) hostFollowsItsRights(t *testing.T) {
+	bank, certs, shop := s.Namespace(t, "bank"), s.Namespace(t, "certs"), s.Namespace(t, "shop")
+	s.Apply(t, secret(bank, "bank")+generic(bank, "users", "Opaque", "one")+secret(certs, "default")+secret(certs, "private")+
+		secret(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
+	const tls = " kubernetes.io/tls "
+	everything := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
+	narrowed := hasSecrets("default"+tls, "shop"+tls)
+	read := kubewatch.Config{
+		Kubeconfig: s.edge1, Recheck: 100 * time.Millisecond, Secrets: []snapshot.Key{{Namespace: certs, Name: "default"}},
+		Writes: []kubewatch.Permission{{Verb: "patch", Resource: "services/status"}},
+	}
+	source, _ := watching(t, read)
+	source.Want([]snapshot.Key{{Namespace: bank, Name: "users"}})
+	sees(t, source, everything)
+	expect := func(want func(*snapshot.Snapshot) error) {
+		t.Helper()
+		sees(t, source, func(now *snapshot.Snapshot) error {
+			if !slices.ContainsFunc(now.Secrets, func(o *snapshot.Secret) bool { return o.Name == "shop" }) {
+				t.Fatal("the certificate of a granted namespace was missing for a moment")
+			}
+			return want(now)
+		})
+	}
+	missing := func() string { return fmt.Sprint(source.Health().MissingPermissions) }
+	unbind := func(name string) {
+		product.Must(t, s.Client.RbacV1().ClusterRoleBindings().Delete(t.Context(), name, metav1.DeleteOptions{}))
+	}
+
+	narrow := "--secrets granted --set defaultCertificate=" + certs + "/default"
+	bootstrap(t, s.KubeconfigPath, narrow, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
+	expect(narrowed)
+	if h := source.Health(); len(h.Forbidden) > 0 || !complete(t, source).SecretGrants.Forbids(bank) {
+		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
+	}
+	restarted, _ := watching(t, read)
+	product.Must(t, narrowed(complete(t, restarted))) // in its first snapshot
+
+	t.Log("a grant is added and withdrawn")
+	s.Apply(t, secretsGrant(bank))
+	expect(hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "shop"+tls))
+	s.Delete(t, secretsGrant(bank))
+	expect(narrowed)
+
+	t.Log("deleted bindings are reported while the watches are open, and cost no certificate")
+	unbind("headgate-read")
+	product.Mentions(t, "watch ingresses", missing)
+	s.Delete(t, secretsGrant(shop))
+	unbind("headgate-status")
+	product.Mentions(t, "patch services/status", missing)
+	expect(narrowed)
+	s.Apply(t, secretsGrant(shop))
+
+	bootstrap(t, s.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
+	sees(t, source, everything)
+	product.Mentions(t, "[]", missing)
+
+	t.Log("deleting only the binding for Secrets also selects the mode")
+	unbind("headgate-secrets")
+	bootstrap(t, s.KubeconfigPath, "", 0, "only in the namespaces that you grant")
+	expect(narrowed)
+}
+
+func (s rightsScene) modeIsKept(t *testing.T) {
+	blog := s.Namespace(t, "blog")
+	s.Apply(t, secretsGrant(blog))
+	bootstrap(t, s.KubeconfigPath, "--prune", 0, "only in the namespaces that you grant")
+	client := clientOf(t, s.edge1)
+	awaitRight(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
+	awaitRight(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
+
+	widen := []byte(`{"roleRef":{"name":"headgate-secrets"}}`) // what kubectl apply sends for the default roles
+	bindings := s.Client.RbacV1().ClusterRoleBindings()
+	_, err := bindings.Patch(t.Context(), "headgate-secrets", types.MergePatchType, widen, metav1.PatchOptions{})
+	if !apierrors.IsInvalid(err) {
+		t.Errorf("applying the default roles must not lift the limit: %v", err)
+	}
+	lines := doctor(t, configured(s.edge1, nil, ""))
+	said := fmt.Sprint(lines["rbac"], lines["token"])
+	for _, want := range []string{"rules are granted", "Secrets: " + blog + "/*, headgate-acme/*", "delete secret headgate-host-edge1"} {
+		if !strings.Contains(said, want) {
+			t.Errorf("doctor does not say %q: %s", want, said)
+		}
+	}
+}
+
+func (s rightsScene) newHostServes(t *testing.T) {
+	wiki := s.Namespace(t, "wiki")
+	annotated := func(name, annotations string) string {
+		return strings.Replace(ingress(wiki, name, name+".test"), "metadata: {", "metadata: {annotations: {"+annotations+"}, ", 1)
+	}
+	const prefix = "nginx.ingress.kubernetes.io/"
+	s.Apply(t, annotated("open", prefix+"permanent-redirect: 'https://example.com'")+
+		annotated("locked", prefix+"auth-type: basic, "+prefix+"auth-secret: users")+
+		"apiVersion: v1\nkind: Secret\nmetadata: {name: users, namespace: "+wiki+"}\nstringData: {auth: 'ann:{PLAIN}sesame'}")
+	s.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: "+wiki+"}\nspec: {ports: [{port: 80}]}")
+	g := product.NewGateway(t, "manifests: []\npublish: {addresses: [192.0.2.10]}\nkubeconfig: "+s.edge1)
+	g.Start()
+	g.Settle(t)
+	product.Must(t, g.HTTPClient().Get(t.Context(), "http://open.test/").Expect(http.StatusMovedPermanently))
+	product.Must(t, g.HTTPClient().Get(t.Context(), "http://locked.test/").Expect(http.StatusServiceUnavailable))
+	hasAddresses(t, s.Cluster, wiki, "open", "192.0.2.10")
+
+	locked, err := s.Client.NetworkingV1().Ingresses(wiki).Get(t.Context(), "locked", metav1.GetOptions{})
+	product.Must(t, err)
+	command := "kubectl -n " + wiki +
+		" create rolebinding headgate-secrets --clusterrole=headgate-secrets --serviceaccount=headgate-system:headgate"
+	mentions(t, command, func() any { return events(t, s.Cluster, wiki, string(locked.UID)) })
+	s.Apply(t, secretsGrant(wiki))
+	product.Eventually(t, func() error {
+		return g.HTTPClient().Get(t.Context(), "http://locked.test/").Expect(http.StatusUnauthorized)
+	})
+}
+
+func (s rightsScene) onlyStatusesChange(t *testing.T) {
+	bank := s.Namespace(t, "bank")
+	s.Apply(t, strings.Replace(ingress(bank, "ledger", "ledger.test"), "metadata: {", "metadata: {annotations: {allow: office}, ", 1))
+	s.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: ledger, namespace: "+bank+"}\nspec: {type: LoadBalancer, ports: [{port: 80}]}")
+	s.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: Event\nmetadata: {name: other, namespace: %s}\ninvolvedObject: {namespace: %[1]s}", bank))
+	client := clientOf(t, s.edge1)
+	patch := func(path, body string) error {
+		request := client.Discovery().RESTClient().Patch(types.MergePatchType).AbsPath(fmt.Sprintf(path, bank))
+		return request.Param("dryRun", metav1.DryRunAll).Body([]byte(body)).Do(t.Context()).Error()
+	}
+	const ingressStatus = "/apis/networking.k8s.io/v1/namespaces/%s/ingresses/ledger/status"
+	for _, path := range []string{ingressStatus, "/api/v1/namespaces/%s/services/ledger/status"} {
+		product.Must(t, patch(path, `{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}}}`))
+		for _, change := range []string{
+			`"annotations":{"allow":"all"}`, `"labels":{"a":"b"}`, `"finalizers":["example.com/hold"]`,
+			`"ownerReferences":[{"apiVersion":"v1","kind":"Pod","name":"gone","uid":"1"}]`,
+		} {
+			mentions(t, "may change only the status", func() any { return patch(path, `{"metadata":{`+change+`}}`) })
+		}
+	}
+	mentions(t, "may change only the status", func() any { return patch(ingressStatus, `{"metadata":{"annotations":null}}`) })
+	mentions(t, "only its own Events", func() any { return patch("/apis/events.k8s.io/v1/namespaces/%s/events/other", `{}`) })
+
+	bootstrap(t, s.KubeconfigPath, "--gateway-services", 0)
+	mentions(t, "that a Gateway owns", func() any {
+		return client.CoreV1().Services(bank).Delete(t.Context(), "ledger", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
+	})
+
+	const warning = "can change the annotations of an Ingress"
+	findings := func() string { return fmt.Sprint(doctor(t, configured(s.edge1, nil, ""))["token"]) }
+	if said := findings(); strings.Contains(said, warning) {
+		t.Errorf("doctor warns although the policy is in force: %s", said)
+	}
+	policies := s.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies()
+	product.Must(t, policies.Delete(t.Context(), "headgate-status.headgate-system", metav1.DeleteOptions{}))
+	product.Mentions(t, warning, findings)
+}
+
+// oldServerGetsAWarning hides the admission policies, as Kubernetes 1.29 does.
+func (s rightsScene) oldServerGetsAWarning(t *testing.T) {
+	target, err := url.Parse(s.URL)
+	product.Must(t, err)
+	forward := httputil.NewSingleHostReverseProxy(target)
+	forward.Transport, err = rest.TransportFor(s.Config())
+	product.Must(t, err)
+	routes := http.NewServeMux()
+	routes.Handle("/", forward)
+	routes.Handle("/apis/admissionregistration.k8s.io/", http.NotFoundHandler())
+	old := httptest.NewTLSServer(routes)
+	defer old.Close()
+	admin := withServer(t, s.KubeconfigPath, old.URL, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
+	bootstrap(t, admin, "", 0, "WARNING ValidatingAdmissionPolicy headgate-status.headgate-system needs Kubernetes 1.30", "IngressClass")
+	bootstrap(t, admin, "--companions", 1, "companions need Kubernetes 1.30")
+}
+
+func (s rightsScene) peopleUsePolicies(t *testing.T) {
+	// The test cluster has no controller that aggregates roles, so this applies the selector of the role view itself.
+	view, err := s.Client.RbacV1().ClusterRoles().Get(t.Context(), "view", metav1.GetOptions{})
+	product.Must(t, err)
+	selector := metav1.FormatLabelSelector(&view.AggregationRule.ClusterRoleSelectors[0])
+	parts, err := s.Client.RbacV1().ClusterRoles().List(t.Context(), metav1.ListOptions{LabelSelector: selector})
+	product.Must(t, err)
+	var verbs []string
+	for _, part := range parts.Items {
+		for _, rule := range part.Rules {
+			if slices.Contains(rule.Resources, "edgepolicies") {
+				verbs = append(verbs, rule.Verbs...)
+			}
+		}
+	}
+	if !slices.Equal(verbs, []string{"get", "list", "watch"}) {
+		t.Errorf("the role view gets the verbs %v", verbs)
+	}
+
+	blocks, _ := markdown.Split(product.Read(t, "../../../docs/reference/cluster-rights.md"))
+	s.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n"+blocks[len(blocks)-1].Text)
+	config := s.Config()
+	config.Impersonate = rest.ImpersonationConfig{UserName: "ann", Groups: []string{"shop-team"}}
+	for namespace, allowed := range map[string]bool{"shop": true, "default": false} {
+		rule := rbac.Rule{Namespace: namespace, Group: "headgate.io", Resource: "edgepolicies"}
+		awaitRight(t, kubernetes.NewForConfigOrDie(config), rule, []string{"create", "patch", "delete"}, allowed)
+	}
+}
+
+func (s rightsScene) tokenIsRevokedAlone(t *testing.T) {
+	edge2 := filepath.Join(s.folder, "edge2.kubeconfig")
+	lost := copyFile(t, edge2)
+	beforeRenewal := copyFile(t, s.edge1)
+	shared := filepath.Join(t.TempDir(), "shared.kubeconfig")
+	bootstrap(t, s.KubeconfigPath, "--out "+shared, 0)
+	product.Must(t, s.Client.CoreV1().Secrets("headgate-system").Delete(t.Context(), "headgate-host-edge2", metav1.DeleteOptions{}))
+	bootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.folder, 0,
+		"unchanged Secret headgate-system/headgate-host-edge1", "created Secret headgate-system/headgate-host-edge2")
+
+	use := func(kubeconfig string) error {
+		_, err := clientOf(t, kubeconfig).CoreV1().Services("").List(t.Context(), metav1.ListOptions{})
+		return err
+	}
+	product.Until(t, "the lost token is refused", func() bool { return apierrors.IsUnauthorized(use(lost)) })
+	for _, kubeconfig := range []string{beforeRenewal, s.edge1, edge2, shared} {
+		product.Must(t, use(kubeconfig))
+	}
+}
