@@ -17,16 +17,29 @@ func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
 	product.Must(t, err)
 	blocks, _ := markdown.Split(string(readme))
 	write(t, filepath.Join(s.dir, "inventory.yml"), blocks[0].Text)
-	write(t, filepath.Join(s.dir, "ca.crt"), "the CA")
+	product.Must(t, os.Mkdir(filepath.Join(s.dir, "kubeconfigs"), 0o700))
+	hosts := []string{"edge1", "edge2"}
+	for _, host := range hosts {
+		write(t, filepath.Join(s.dir, "kubeconfigs", host+".kubeconfig"), "token: that-of-"+host)
+		product.Must(t, os.Mkdir(filepath.Join(s.dir, host), 0o755))
+	}
+	s.vars["edge_directory"] = filepath.Join(s.dir, "{{ inventory_hostname }}")
+	s.vars["edge_gossip_key"] = secretKey
 	product.Must(t, os.Mkdir(filepath.Join(s.dir, "elsewhere"), 0o755))
-	// An assertion needs no connection. Only if the inventory names root as the user does Ansible leave out sudo.
-	write(t, filepath.Join(s.dir, "elsewhere", "check.yml"), `- hosts: edge1
+	// Only if the inventory names root as the user does Ansible leave out sudo.
+	write(t, filepath.Join(s.dir, "elsewhere", "check.yml"), `- hosts: edge
   connection: local
   gather_facts: false
   tasks:
-    - ansible.builtin.assert: {that: ["edge_api_ca == 'the CA'", "hostvars.edge1.ansible_user == 'root'"]}
+    - ansible.builtin.assert: {that: ["hostvars.edge1.ansible_user == 'root'"]}
+    - ansible.builtin.include_role: {name: headgate.edge.edge, tasks_from: configure}
 `)
 	s.succeeds(s.play("elsewhere/check.yml"))
+	for _, host := range hosts {
+		if got := product.Read(t, filepath.Join(s.dir, host, "kubeconfig")); got != "token: that-of-"+host {
+			t.Errorf("%s has the kubeconfig %q", host, got)
+		}
+	}
 }
 
 func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {

@@ -79,4 +79,5 @@ endpoints: [{addresses: [192.0.2.11]}]
 			return output
 		})
 	}
+	h.followDMZ()
 }
