@@ -24,6 +24,8 @@ type Kept struct {
 	Certificates []*KeptSecret `json:"Certificates,omitempty"`
 	// Leases keep addresses stable where no status records them, or their pool is gone. The oldest object comes first.
 	Leases []ipam.Lease `json:"Leases,omitempty"`
+	// Freed are the addresses that objects have given up, and get back if they return.
+	Freed ipam.History `json:"Freed,omitempty"`
 }
 
 type (
@@ -38,7 +40,8 @@ type (
 // Equal reports whether both hold the same pointers.
 func (k Kept) Equal(o Kept) bool {
 	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && sorted.EqualSlices(k.PeerSecrets, o.PeerSecrets) &&
-		slices.Equal(k.Certificates, o.Certificates) && slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal)
+		slices.Equal(k.Certificates, o.Certificates) && slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal) &&
+		sorted.EqualSlices(k.Freed, o.Freed)
 }
 
 // LastGood returns what must survive a restart of the daemon.
@@ -52,6 +55,7 @@ func (b *Builder) LastGood() Kept {
 	k.EdgePolicies = b.kept.EdgePolicies
 	k.Certificates = certs.SortedSecrets(b.placement.Gateways.Kept)
 	k.Leases = b.placement.Leases
+	k.Freed = b.placement.Freed
 	return k
 }
 
@@ -59,6 +63,7 @@ func (b *Builder) LastGood() Kept {
 // under the present options.
 func (b *Builder) Remember(k Kept) {
 	b.placement.Leases = k.Leases
+	b.placement.Freed = k.Freed
 	b.certs.Remember(k.Certificates, k.PeerSecrets)
 	b.policies.Remember(k.EdgePolicies)
 	b.intake.Remember(k.Kept)

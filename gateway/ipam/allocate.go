@@ -48,6 +48,8 @@ type Input struct {
 	Reserved map[netip.Addr]string
 	// VIPs are assigned only to objects that ask for that exact address.
 	VIPs []netip.Addr
+	// History gives a recreated object its former address, and keeps that address from others for as long as possible.
+	History History
 }
 
 // Lease is what one object has. The field names are part of the format of last-good.json.
@@ -88,6 +90,10 @@ type allocator struct {
 	namespaces map[string]map[string]string
 	tenants    map[string]map[*request]struct{}
 	problems   []problem.Problem
+
+	// These index the History.
+	formerAddresses map[claim.Key][]netip.Addr
+	freedSerials    map[netip.Addr]uint32
 }
 
 // Allocate returns a lease for each claim, in their order, except for claims whose status another controller wrote. An object
@@ -98,6 +104,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		namespaces: map[string]map[string]string{}, tenants: map[string]map[*request]struct{}{}, ports: map[port]*request{},
 	}
 	a.Pools = slices.SortedStableFunc(slices.Values(in.Pools), comparePools)
+	a.formerAddresses, a.freedSerials = in.History.index()
 	for _, n := range in.Namespaces {
 		a.namespaces[n.Name] = n.Labels
 	}
@@ -109,7 +116,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	for i, c := range in.Claims {
 		requests[i] = &request{Claim: c, previous: previous[c.Key()]}
 	}
-	for _, round := range []func(*request){a.keep, a.renewOffer, a.assignWanted, a.assign} {
+	for _, round := range []func(*request){a.keep, a.renewOffer, a.assignWanted, a.assignFormer, a.assign} {
 		for _, r := range requests {
 			if !r.done {
 				round(r)
@@ -197,6 +204,17 @@ func (a *allocator) renewOffer(r *request) {
 func (a *allocator) assignWanted(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
 		a.assign(r)
+	}
+}
+
+// assignFormer runs before other objects choose, so that a full pool does not give them the address of an object that has returned.
+func (a *allocator) assignFormer(r *request) {
+	former := a.formerAddresses[r.Key()]
+	if len(former) == 0 {
+		return
+	}
+	if chosen, err := a.choose(r); err == nil && slices.Contains(former, chosen[0].Address) {
+		a.grant(r, chosen)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"hash/crc32"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -72,7 +73,8 @@ func (a *allocator) chooseOne(r *request, family snapshot.Family, wanted netip.A
 	if err != nil {
 		return model.ServiceAddress{}, err
 	}
-	for _, address := range slices.Concat(Addresses(r.previous.Assigned), a.shared[r.Addresses.SharingKey]) {
+	former := slices.DeleteFunc(slices.Clone(a.formerAddresses[r.Key()]), func(address netip.Addr) bool { return !a.isFree(address) })
+	for _, address := range slices.Concat(Addresses(r.previous.Assigned), a.shared[r.Addresses.SharingKey], former) {
 		pool := a.poolOf(address)
 		if snapshot.FamilyOf(address) == family && slices.Contains(pools, pool) && a.available(r, address) == nil {
 			return pool.lease(address), nil
@@ -99,14 +101,32 @@ func (a *allocator) chooseFree(r *request, family snapshot.Family, pools []*Pool
 	}
 	var names []string
 	for _, pool := range pools {
-		for address := range pool.addresses(family, offset) {
-			if len(a.holders[address]) == 0 && a.owner(address) == "" && !slices.Contains(a.VIPs, address) {
-				return pool.lease(address), nil
-			}
+		if address := a.longestUnused(pool.addresses(family, offset)); address.IsValid() {
+			return pool.lease(address), nil
 		}
 		names = append(names, pool.Name)
 	}
 	return model.ServiceAddress{}, fmt.Errorf("no %s address is free in pool %s; share an address, or have the administrator add some", family, strings.Join(names, ", "))
+}
+
+// longestUnused returns the first free address that nobody has had, or else the one that was freed first. DNS records and firewall
+// rules may still point at a freed address. The result is invalid if no address is free.
+func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.Addr) {
+	for address := range addresses {
+		switch serial, wasUsed := a.freedSerials[address]; {
+		case !a.isFree(address):
+		case !wasUsed:
+			return address
+		case !oldest.IsValid() || serial < a.freedSerials[oldest]:
+			oldest = address
+		}
+	}
+	return oldest
+}
+
+// isFree reports whether an address may go to an object that has not asked for it.
+func (a *allocator) isFree(address netip.Addr) bool {
+	return len(a.holders[address]) == 0 && a.owner(address) == "" && !slices.Contains(a.VIPs, address)
 }
 
 // poolsFor lists the pools that may give the request any address, the preferred one first.

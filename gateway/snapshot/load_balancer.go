@@ -48,6 +48,8 @@ type AddressStatus struct {
 	Addresses []netip.Addr `json:"Addresses"`
 	// Direct are those of them that kube-proxy serves itself, because their ipMode is not Proxy.
 	Direct []netip.Addr `json:"Direct,omitempty"`
+	// LacksModes is set if the API server drops the field ipMode, as it does before Kubernetes 1.30.
+	LacksModes bool `json:"-"`
 	// Named is set if there is an entry without an address, such as the host name of a cloud's load balancer.
 	Named bool `json:"Named"`
 	// Ours is set if headgate wrote it.
@@ -57,6 +59,10 @@ type AddressStatus struct {
 	// OtherWriter is the field manager besides headgate that wrote to the status of a Service last, such as "cilium-operator-lb-ipam".
 	OtherWriter string `json:"-"`
 }
+
+// FreedAddressesAnnotation is set on the Lease that the edge hosts share. It tells a new host which object has had which address. See
+// History in gateway/ipam for its format.
+const FreedAddressesAnnotation = "headgate.io/freed-addresses"
 
 // FamilyOf returns the family of an address.
 func FamilyOf(a netip.Addr) Family {
@@ -83,6 +89,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	for _, entry := range in.Status.LoadBalancer.Ingress {
 		if a, err := netip.ParseAddr(entry.IP); err == nil {
 			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
+			out.Status.LacksModes = entry.IPMode == nil
 			if value(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
 				out.Status.Direct = append(out.Status.Direct, a.Unmap().WithZone(""))
 			}

@@ -103,6 +103,8 @@ type Snapshot struct {
 	Faults []Fault `json:"Faults"`
 	// Classless is the record that the edge hosts share; nil if there is none.
 	Classless *Classless `json:"Classless"`
+	// FreedAddresses is the value of FreedAddressesAnnotation.
+	FreedAddresses string `json:"FreedAddresses,omitempty"`
 
 	// Kubeconfig is the absolute path of the file with which the objects were read. It tells which of several clusters they come from.
 	Kubeconfig string `json:"Kubeconfig,omitempty"`

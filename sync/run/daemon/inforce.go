@@ -88,7 +88,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})
 		ingresses, problems := withoutShadowed(p.Result)
 		d.source.afterPass(kubestatus.Desired{
-			Snapshot: p.Objects, Served: ingresses, Problems: problems, Classless: kept.Classless,
+			Snapshot: p.Objects, Served: ingresses, Problems: problems, Classless: kept.Classless, Freed: kept.Freed,
 			Classes: p.Result.ListedClasses,
 			Leases:  p.Result.Leases, Direct: p.Result.Direct.Addresses, Gateways: gateways, Policies: p.Result.Policies, HostAddresses: func() []netip.Addr { return d.hostAddresses(f) },
 		})

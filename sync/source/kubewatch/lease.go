@@ -53,10 +53,10 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	switch {
 	case err == nil:
 		noted := snapshot.FromLease(object, time.Now())
-		s.note(noted)
+		s.note(noted, object.Annotations[snapshot.FreedAddressesAnnotation])
 		return !noted.All
 	case apierrors.IsNotFound(err):
-		s.note(nil)
+		s.note(nil, "")
 	case apierrors.IsForbidden(err): // the status writer says what is missing in the role
 	default:
 		s.log.Debug("the Lease of the edge hosts is not read", "lease", lease.String(), "err", err)
@@ -65,8 +65,8 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	return true
 }
 
-func (s *session) note(c *snapshot.Classless) {
-	if s.tables.note(c) {
+func (s *session) note(c *snapshot.Classless, freedAddresses string) {
+	if s.tables.note(c, freedAddresses) {
 		s.changed()
 	}
 }

@@ -82,13 +82,14 @@ func (t *tables) set(id identity, o snapshot.Object) {
 }
 
 // note takes in what the Lease says, and reports whether that is new.
-func (t *tables) note(c *snapshot.Classless) bool {
+func (t *tables) note(c *snapshot.Classless, freedAddresses string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.classless.Equal(c) {
+	if t.classless.Equal(c) && t.lists.FreedAddresses == freedAddresses {
 		return false
 	}
 	t.classless = c
+	t.lists.FreedAddresses = freedAddresses
 	t.latest = nil
 	return true
 }

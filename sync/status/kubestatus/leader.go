@@ -107,7 +107,7 @@ func electionConfig(c Config, note func(*coordinationv1.Lease), report func(erro
 
 // newElector returns an elector that releases the Lease at its end, unless giveUp is closed first.
 func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElector, error) {
-	config := electionConfig(w.config, w.noteClassless, w.logLeaseFault)
+	config := electionConfig(w.config, w.annotateLease, w.logLeaseFault)
 	config.Lock = abortableLock{config.Lock, giveUp}
 	config.ReleaseOnCancel = true
 	config.Callbacks = leaderelection.LeaderCallbacks{
@@ -160,9 +160,9 @@ func apierrorReason(err error) string {
 	return "unreachable"
 }
 
-// noteClassless adds the served Ingresses without a class to a Lease that is about to be written. A Lease without the annotation was written
-// by an older release.
-func (w *Writer) noteClassless(lease *coordinationv1.Lease) {
+// annotateLease adds the served Ingresses without a class, and the freed addresses, to a Lease that is about to be written. A Lease
+// without the first annotation was written by an older release.
+func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	d := w.latest.Load()
 	if d == nil {
 		return
@@ -177,6 +177,9 @@ func (w *Writer) noteClassless(lease *coordinationv1.Lease) {
 		lease.Annotations = map[string]string{}
 	}
 	lease.Annotations[snapshot.ClasslessAnnotation] = text
+	if len(d.Freed) > 0 {
+		lease.Annotations[snapshot.FreedAddressesAnnotation] = d.Freed.Text()
+	}
 }
 
 // leases asks for the client again each time: it may be replaced. note completes what is written.

@@ -122,3 +122,21 @@ func TestAHostWithoutTheLeaseWritesOnlyEventsOfBlockedServices(t *testing.T) {
 		}
 	})
 }
+
+// Before Kubernetes 1.30, the API server drops the field ipMode. That is no other controller.
+func TestAStatusWithoutIPModeIsNotWrittenAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, counter := countedWriter(t)
+		w.leader.begin(t.Context())
+		tries := newTries()
+		for version := range 2 * freeWrites {
+			desired := movedService(version, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
+			desired.Snapshot.Services[0].LoadBalancer.Status.Ours = true
+			w.Update(desired)
+			w.pass(t.Context(), tries)
+		}
+		if counter.statuses != 0 || len(w.Conflicts()) != 0 {
+			t.Errorf("%d writes, and the conflicts %v", counter.statuses, w.Conflicts())
+		}
+	})
+}

@@ -61,7 +61,8 @@ func has(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
 		return false
 	}
 	lacks := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
-	return slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses)) && !lacks && (!status.Ours || len(direct) == len(status.Direct))
+	modesFit := status.LacksModes || !lacks && (!status.Ours || len(direct) == len(status.Direct))
+	return modesFit && slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses))
 }
 
 func sortedCopy(addresses []netip.Addr) []netip.Addr {

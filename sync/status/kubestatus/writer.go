@@ -81,6 +81,8 @@ type Desired struct {
 	Classless []snapshot.Key
 	// Leases are the addresses of Services of type LoadBalancer.
 	Leases []ipam.Lease
+	// Freed is noted on the Lease, so that every host gives a recreated Service the same address.
+	Freed ipam.History
 	// Direct are those of their addresses that get the ipMode VIP.
 	Direct map[snapshot.Key][]netip.Addr
 	// Gateways are the statuses of Gateway API; nil writes none.

@@ -15,6 +15,7 @@ import (
 
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/cnilab"
+	"headgate/test/kit/product"
 )
 
 // poolOfTwo gives the settings of each of two edge hosts that share a pool.
@@ -90,6 +91,25 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 	first.VIP.Stop(syscall.SIGTERM)
 	first.Daemon.Stop(syscall.SIGTERM)
 	add("second")
+	serves(second)
+
+	// The Services come back in the other order, to a host that has lost its state and has only the notes on the Lease.
+	for _, name := range []string{"first", "second"} {
+		product.Must(t, services.Delete(t.Context(), name, metav1.DeleteOptions{}))
+	}
+	l.Await(func() error {
+		leases, err := l.API.Client.CoordinationV1().Leases("headgate-system").List(t.Context(), metav1.ListOptions{})
+		if !strings.Contains(leases.String(), "10.50.0.152 Service default second") {
+			return fmt.Errorf("the freed addresses are not noted on %v (%w)", leases, err)
+		}
+		return nil
+	})
+	second.Daemon.Stop(syscall.SIGTERM)
+	product.Must(t, os.Remove(second.Path("state/last-good.json")))
+	second.StartDaemon()
+	l.Expose("second", "", "type: LoadBalancer, "+port)
+	l.Client.AwaitAnswers("tcp", "10.50.0.152:80", l.Pods()...)
+	l.Expose("first", "", "type: LoadBalancer, "+port)
 	serves(second)
 
 	l.API.Kill(t)

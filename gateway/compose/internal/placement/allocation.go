@@ -16,7 +16,8 @@ import (
 // TakePools has the addresses allocated again if pools, namespaces or nodes differ from those of the previous snapshot.
 func (st *Stage) TakePools(next *snapshot.Snapshot) {
 	old := st.Inputs.Last
-	if st.MetalLB.Outdated(old, next) || !sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
+	if st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses ||
+		!sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
 		st.Inputs.DirtyStreams = true
 	}
 }
@@ -45,6 +46,10 @@ func (st *Stage) AllocateAddresses() {
 				in.Reserved[a] = e.Parsed.Key().String()
 			}
 		}
+	}
+	if in.ByStatus { // hosts without a common record could have different histories, and must still choose alike
+		st.Freed = st.Freed.Merge(ipam.ParseHistory(s.FreedAddresses)).Record(in.Previous, in.Claims)
+		in.History = st.Freed
 	}
 	leases, problems := ipam.Allocate(in)
 	if slices.ContainsFunc(in.Claims, in.ServesAtOnce) && !slices.EqualFunc(leases, in.Previous, ipam.Lease.Equal) {

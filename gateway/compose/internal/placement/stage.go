@@ -26,6 +26,8 @@ type Stage struct {
 	// Leases has the addresses of each object that asks for some, and ServiceAddresses lists those that are served.
 	Leases           []ipam.Lease
 	ServiceAddresses []model.ServiceAddress
+	// Freed lists the addresses that objects have given up.
+	Freed ipam.History
 	// MetalLB has all pools, including those of the configuration.
 	MetalLB ipam.MetalLB
 	// leasedHere are the addresses of this host that come from present or past leases.
@@ -53,6 +55,7 @@ func New(
 // Inherit copies the leases, and what is known about the ports of this host, from the stage of another builder.
 func (st *Stage) Inherit(from *Stage) {
 	st.Leases = from.Leases
+	st.Freed = from.Freed
 	st.leasedHere = from.leasedHere
 	st.refusedPorts = from.refusedPorts
 	st.TakenUDP = from.TakenUDP

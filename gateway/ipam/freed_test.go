@@ -1,0 +1,83 @@
+package ipam
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+)
+
+// historySite is a cluster with a pool of five addresses, whose statuses are written at once.
+type historySite struct {
+	t       *testing.T
+	leases  []Lease
+	history History
+}
+
+// expect leaves only the named Services in the cluster, and compares the last bytes of their addresses. Example: "db=20 www=21".
+func (s *historySite) expect(want string) {
+	s.t.Helper()
+	pool := Pool{Name: "lan", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.20"), Last: netip.MustParseAddr("192.0.2.24")}}}
+	for range 2 { // the second allocation sees the statuses of the first
+		in := Input{Config: Config{Pools: []Pool{pool}, ByStatus: true}, Previous: s.leases}
+		for field := range strings.FieldsSeq(want) {
+			name, _, _ := strings.Cut(field, "=")
+			service := &claim.Claim{
+				Kind: "Service", Meta: &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}},
+				Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.IPv4}},
+			}
+			if at := slices.IndexFunc(s.leases, func(l Lease) bool { return l.Owner == service.Key() }); at >= 0 {
+				service.Addresses.Status.Addresses = Addresses(s.leases[at].Assigned)
+			}
+			in.Claims = append(in.Claims, service)
+		}
+		s.history = s.history.Record(in.Previous, in.Claims)
+		in.History = s.history
+		s.leases, _ = Allocate(in)
+	}
+	var got []string
+	for _, lease := range s.leases {
+		got = append(got, fmt.Sprintf("%s=%d", lease.Owner.Name, lease.Served[0].Address.As4()[3]))
+	}
+	if strings.Join(got, " ") != want {
+		s.t.Fatalf("got %v, want %s", got, want)
+	}
+}
+
+func TestRecreatedServicesGetTheirAddressesBack(t *testing.T) {
+	site := &historySite{t: t}
+	site.expect("www=20 mail=21 dns=22 db=23")
+	site.expect("")
+	newHost := &historySite{t: t, history: ParseHistory("not a record\n" + site.history.Text())}
+	for _, host := range []*historySite{site, newHost} {
+		host.expect("db=23")
+		host.expect("db=23 dns=22 mail=21 www=20")
+	}
+}
+
+func TestAFreedAddressIsReusedLast(t *testing.T) {
+	site := &historySite{t: t}
+	site.expect("a=20 b=21 c=22 d=23")
+	site.expect("a=20 b=21 d=23")
+	site.expect("b=21 d=23")
+	site.expect("d=23 new=24")
+	site.expect("d=23 new=24 newer=22")                // the one that has been free for the longest time
+	site.expect("d=23 new=24 newer=22 newest=21 a=20") // an older object does not take the address of one that returns with it
+	site.expect("d=23 newer=22 c=20")                  // its former address is in use
+}
+
+func TestTheHistoryIsBounded(t *testing.T) {
+	var many History
+	for i := range uint32(2 * maxFreed) {
+		owner := claim.Key{Kind: "Service", Key: snapshot.Key{Namespace: "preview", Name: fmt.Sprint("web-", i)}}
+		many = append(many, Freed{Owner: owner, Address: netip.MustParseAddr("192.0.2.20"), Serial: i + 1})
+	}
+	history := History(nil).Merge(many)
+	if text := history.Text(); len(history) != maxFreed || len(text) > maxFreedBytes || ParseHistory(text)[0] != many[len(many)-1] {
+		t.Errorf("%d records and %d bytes, beginning with %v", len(history), len(text), history[0])
+	}
+}
