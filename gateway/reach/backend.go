@@ -141,6 +141,7 @@ func (p *Planner) dropUses(terms *Terms, endpoints []Endpoint) {
 				gone[n] = map[use]int{}
 			}
 			gone[n][use{e.Address, terms, e.Draining, e.ByHand}]++
+			p.noteRemoval(n, terms, e)
 		}
 	}
 	for n, counts := range gone {

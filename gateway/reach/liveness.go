@@ -26,7 +26,7 @@ func (p *Planner) watched() []netip.Addr {
 		if n.object.Ready {
 			ready[n.cluster]++
 		}
-		wanted := len(n.uses) > 0 || n.object.Ready && (n.dead || ready[n.cluster] <= referenceNodes)
+		wanted := len(n.uses)+len(n.removals) > 0 || n.object.Ready && (n.dead || ready[n.cluster] <= referenceNodes)
 		for f := range families {
 			if a := n.sites[f].neighbour; wanted && a.IsValid() {
 				list = append(list, a)

@@ -13,6 +13,8 @@ type Desired struct {
 	// Unreachable are pods and nodes that have stopped answering. Connections to them that retransmit are aborted, so that the proxy
 	// tries another peer instead of waiting for its read time-out.
 	Unreachable []netip.Prefix `json:"unreachable,omitempty"`
+	// Abandoned are endpoints that the cluster has removed, and whose node is dead. All TCP connections to them are reset.
+	Abandoned []netip.AddrPort `json:"abandoned,omitempty"`
 	// LowerPriority says why other hosts should be preferred as owners of the VIPs. "": they should not.
 	LowerPriority string `json:"lowerPriority,omitempty"`
 }

@@ -26,6 +26,9 @@ type node struct {
 	// unproven is set from the time when another cluster has the node's pod addresses, until one of its own pods has answered.
 	unproven bool
 
+	// removals are the endpoints that the node has had recently, the oldest one first.
+	removals []removal
+
 	uses  []use
 	stale bool // its destinations must be found again
 	paths [2 * families]path

@@ -58,6 +58,7 @@ func (p *Planner) listNodes(clusters []*cluster) {
 		p.nodes[n.object.Name] = n
 	}
 	for _, n := range old {
+		p.abandonDeletedNode(n)
 		p.releaseRoutes(n)
 	}
 }

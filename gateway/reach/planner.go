@@ -86,6 +86,7 @@ type Planner struct {
 	holders   map[netip.Prefix]*path
 	leftovers map[netip.Prefix]*leftover
 	desired   Desired
+	abandoned map[netip.AddrPort]time.Time // until when each is in Desired.Abandoned
 
 	evidence    map[hostRouteKey]State // see gatherEvidence
 	spares      []string
@@ -106,7 +107,7 @@ type Planner struct {
 // NewPlanner makes a Planner that knows nothing yet.
 func NewPlanner() *Planner {
 	return &Planner{
-		in: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}},
+		in: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
 		terms: map[string]*Terms{}, holders: map[netip.Prefix]*path{}, leftovers: map[netip.Prefix]*leftover{},
 	}
 }
@@ -131,6 +132,7 @@ func (p *Planner) Plan(in Input) Plan {
 		}
 	}
 	p.settle()
+	p.desired.Abandoned = p.findAbandoned()
 	p.freeze()
 	p.sweep()
 	p.last = Plan{

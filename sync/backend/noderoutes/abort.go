@@ -31,6 +31,8 @@ type aborter struct {
 	last    []netip.Prefix
 	changed time.Time
 	next    time.Time
+	// abandoned are the endpoints whose connections have been reset already.
+	abandoned []netip.AddrPort
 }
 
 func openAborter(c Config) *aborter {
@@ -48,11 +50,39 @@ func (a *aborter) look(unreachable []netip.Prefix) {
 	if len(unreachable) == 0 || time.Now().Before(a.next) {
 		return
 	}
-	stuck, listed, err := a.find(unreachable)
+	stuck, listed, err := a.find(func(s tcpSocket) bool {
+		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changed) > young
+		return s.retransmits() && !isProbe && slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
+	})
 	a.next = time.Now().Add(time.Duration(listed) * pausePerSocket)
 	if time.Since(a.changed) > young {
 		a.next = a.next.Add(seldom)
 	}
+	a.abort(stuck, err)
+}
+
+// resetAbandoned ends all connections to the endpoints that are new in the list, even idle ones such as a quiet WebSocket.
+func (a *aborter) resetAbandoned(abandoned []netip.AddrPort) {
+	added := map[netip.AddrPort]bool{}
+	for _, endpoint := range abandoned {
+		added[endpoint] = true
+	}
+	for _, endpoint := range a.abandoned {
+		delete(added, endpoint)
+	}
+	a.abandoned = abandoned
+	if len(added) == 0 {
+		return
+	}
+	stuck, _, err := a.find(func(s tcpSocket) bool { return added[netip.AddrPortFrom(s.remote(), s.remotePort())] })
+	a.abort(stuck, err)
+	if a.config.ResetForwarded != nil {
+		a.config.ResetForwarded(added)
+	}
+}
+
+// abort destroys the sockets that find has returned, and logs the result together with the error of find.
+func (a *aborter) abort(stuck []tcpSocket, err error) {
 	for _, s := range stuck {
 		a.config.Rest()
 		_, failure := a.request(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id()).Execute(unix.NETLINK_SOCK_DIAG, 0)
@@ -68,7 +98,7 @@ func (a *aborter) look(unreachable []netip.Prefix) {
 }
 
 // find returns the stuck connections, and how many sockets it has looked at.
-func (a *aborter) find(unreachable []netip.Prefix) (stuck []tcpSocket, listed int, err error) {
+func (a *aborter) find(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed int, err error) {
 	if a.err != nil {
 		return nil, 0, a.err
 	}
@@ -83,10 +113,9 @@ func (a *aborter) find(unreachable []netip.Prefix) (stuck []tcpSocket, listed in
 		switch s := tcpSocket(message); {
 		case s.state() == netlink.TCP_LISTEN:
 			listening[s.localPort()] = true
-		case !s.retransmits(), !a.config.IsProxy(s.uid()):
+		case !a.config.IsProxy(s.uid()):
 		case slices.Contains(hosts, s.remote()): // the end of a heartbeat session would look like a crash
-		case s.state() == netlink.TCP_SYN_SENT && time.Since(a.changed) > young: // a probe
-		case slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) }):
+		case isStuck(s):
 			stuck = append(stuck, s)
 		}
 		return true
@@ -113,12 +142,13 @@ func (a *aborter) request(kind, flags int, family byte, id []byte) *nl.NetlinkRe
 // tcpSocket is a struct inet_diag_msg; see sock_diag(7).
 type tcpSocket [72]byte
 
-func (s tcpSocket) family() byte      { return s[0] }
-func (s tcpSocket) state() byte       { return s[1] }
-func (s tcpSocket) retransmits() bool { return s[3] > 0 }
-func (s tcpSocket) id() []byte        { return s[4:52] }
-func (s tcpSocket) localPort() uint16 { return binary.BigEndian.Uint16(s[4:]) }
-func (s tcpSocket) uid() int          { return int(binary.NativeEndian.Uint32(s[64:])) }
+func (s tcpSocket) family() byte       { return s[0] }
+func (s tcpSocket) state() byte        { return s[1] }
+func (s tcpSocket) retransmits() bool  { return s[3] > 0 }
+func (s tcpSocket) id() []byte         { return s[4:52] }
+func (s tcpSocket) localPort() uint16  { return binary.BigEndian.Uint16(s[4:]) }
+func (s tcpSocket) remotePort() uint16 { return binary.BigEndian.Uint16(s[6:]) }
+func (s tcpSocket) uid() int           { return int(binary.NativeEndian.Uint32(s[64:])) }
 
 func (s tcpSocket) remote() netip.Addr {
 	if s.family() == unix.AF_INET {

@@ -57,7 +57,7 @@ func (c *Client) Set(d reach.Desired) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.desired; old != nil && old.LowerPriority == d.LowerPriority && slices.Equal(old.Routes, d.Routes) &&
-		slices.Equal(old.Watch, d.Watch) && slices.Equal(old.Unreachable, d.Unreachable) {
+		slices.Equal(old.Watch, d.Watch) && slices.Equal(old.Unreachable, d.Unreachable) && slices.Equal(old.Abandoned, d.Abandoned) {
 		return
 	}
 	c.desired = &d

@@ -32,6 +32,8 @@ type Config struct {
 	IsProxy func(uid int) bool
 	// LowerPriority is called when reach.Desired.LowerPriority changes or lapses.
 	LowerPriority func(ctx context.Context, why string)
+	// ResetForwarded ends the connections that the kernel forwards to these endpoints. It may be nil.
+	ResetForwarded func(abandoned map[netip.AddrPort]bool)
 	// Rest is called between small pieces of work that may be many, from several goroutines.
 	Rest func()
 	Log  *slog.Logger
@@ -222,5 +224,6 @@ func (k *Keeper) watch(ctx context.Context) {
 		}
 		k.mu.Unlock()
 		k.aborter.look(desired.Unreachable)
+		k.aborter.resetAbandoned(desired.Abandoned)
 	}
 }

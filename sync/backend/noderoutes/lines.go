@@ -27,8 +27,9 @@ type line struct {
 	Watch     netip.Addr      `json:"watch,omitzero"`
 	Neighbour reach.Neighbour `json:"neighbour,omitempty"` // of Watch, in answers
 
-	Unreachable   netip.Prefix `json:"unreachable,omitzero"`
-	LowerPriority string       `json:"lowerPriority,omitempty"`
+	Unreachable   netip.Prefix   `json:"unreachable,omitzero"`
+	Abandoned     netip.AddrPort `json:"abandoned,omitzero"`
+	LowerPriority string         `json:"lowerPriority,omitempty"`
 
 	// End marks the last line. Without it, a document that was cut off would remove routes.
 	End bool `json:"end,omitempty"`
@@ -75,6 +76,9 @@ func writeDesired(w io.Writer, d reach.Desired, rest func()) error {
 		for _, p := range d.Unreachable {
 			add(line{Unreachable: p})
 		}
+		for _, endpoint := range d.Abandoned {
+			add(line{Abandoned: endpoint})
+		}
 		if d.LowerPriority != "" {
 			add(line{LowerPriority: fmt.Sprintf("%.500s", d.LowerPriority)})
 		}
@@ -92,6 +96,9 @@ func readDesired(r io.Reader, rest func()) (reach.Desired, error) {
 		}
 		if l.Unreachable.IsValid() {
 			d.Unreachable = append(d.Unreachable, l.Unreachable)
+		}
+		if l.Abandoned.IsValid() {
+			d.Abandoned = append(d.Abandoned, l.Abandoned)
 		}
 		d.LowerPriority = cmp.Or(l.LowerPriority, d.LowerPriority)
 	})

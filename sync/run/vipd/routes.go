@@ -27,7 +27,8 @@ func (p *Process) openRoutes() error {
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
 		File: p.paths.Routes, VIPs: vips, Hosts: p.edgeHosts, LowerPriority: p.lowerPriority, IsProxy: proxyUsers(),
-		Rest: p.throttle.yield, Log: p.log.With("component", "routes"),
+		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
+		Rest:           p.throttle.yield, Log: p.log.With("component", "routes"),
 	})
 	if err != nil {
 		return fmt.Errorf("routes to pods: %w", err)

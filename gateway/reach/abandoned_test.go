@@ -1,0 +1,53 @@
+package reach_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestWhichConnectionsAreReset(t *testing.T) {
+	dies := func(w *world) { w.dead = []string{"n3"} }
+	recovers := func(w *world) { w.dead = nil }
+	notReady := func(w *world) { w.changeNode(3, func(n *snapshot.Node) { n.Ready = false }) }
+	podsRemoved := func(w *world) { w.dropPods("n3") }
+	nodeDeleted := func(w *world) { w.cluster.Nodes = w.cluster.Nodes[:2] }
+	addressReused := func(w *world) { w.addPod("n1", ip("10.244.3.2")) }
+	allDie := func(w *world) { w.dead = []string{"n1", "n2", "n3"} }
+	later := func(w *world) { w.wait(15 * time.Second) }
+	behindRouter := func(w *world) {
+		w.Host = hostOn(60)
+		w.routerKnowsPods = true
+	}
+	const podAndNodePort = "[10.50.0.13:30000 10.244.3.2:80]"
+	for name, c := range map[string]struct {
+		steps []func(*world)
+		want  string
+	}{
+		"dead, then removed":        {[]func(*world){dies, later, notReady, podsRemoved}, podAndNodePort},
+		"removed, then dead":        {[]func(*world){notReady, podsRemoved, later, dies, later}, podAndNodePort},
+		"behind a router":           {[]func(*world){behindRouter, later, dies, later, podsRemoved}, podAndNodePort},
+		"the Node is deleted":       {[]func(*world){dies, later, nodeDeleted}, podAndNodePort},
+		"a new pod has the address": {[]func(*world){dies, later, podsRemoved, addressReused}, "[10.50.0.13:30000]"},
+		"only NotReady":             {[]func(*world){notReady, podsRemoved, later}, "[]"},
+		"dead, but still listed":    {[]func(*world){dies, notReady, later}, "[]"},
+		"a short fault":             {[]func(*world){podsRemoved, dies, recovers, later}, "[]"},
+		"this host is cut off":      {[]func(*world){allDie, later, podsRemoved}, "[]"},
+		"long ago":                  {[]func(*world){dies, later, podsRemoved, later, later}, "[]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.web.NodePort = 30000
+			w.settle()
+			for _, step := range c.steps {
+				step(w)
+				w.settle()
+			}
+			if got := fmt.Sprint(w.plan.Desired.Abandoned); got != c.want {
+				t.Errorf("got %s, want %s", got, c.want)
+			}
+		})
+	}
+}
