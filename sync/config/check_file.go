@@ -103,7 +103,13 @@ func (l *loading) checkSection(node *yaml.Node, to reflect.Type, key string) []*
 			errs = append(errs, &FieldError{Place: at, Key: full, Message: "unknown key" + hint(full, sectionNames(to, key))})
 			continue
 		case seen[name.Value] > 0:
-			errs = append(errs, &FieldError{Place: at, Key: full, Message: fmt.Sprintf("written twice (first in line %d): keep one", seen[name.Value])})
+			l.hasDuplicate = true
+			fix := "keep one"
+			if isSection(fieldType) {
+				fix = "move its keys into that section, and remove this line"
+			}
+			message := fmt.Sprintf("written twice (first in line %d): %s", seen[name.Value], fix)
+			errs = append(errs, &FieldError{Place: at, Key: full, Message: message})
 			continue
 		}
 		seen[name.Value] = name.Line

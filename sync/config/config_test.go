@@ -158,6 +158,8 @@ func TestBadValues(t *testing.T) {
 		{"proxy.mode: managed", "F:1: proxy.mode: unknown key: write proxy.mode"},
 		{"\nproxy:\n  mdoe: managed", "F:3: proxy.mdoe: unknown key: did you mean proxy.mode?"},
 		{"xyzzy: 1", "F:1: xyzzy: unknown key: 'headgate help keys' lists the keys"},
+		{"gossip: {cluster: edge}\nloadBalancer: {directReturn: false}\nloadBalancer: {perNamespace: 3}",
+			"F:3: loadBalancer: written twice (first in line 2): move its keys into that section, and remove this line"},
 		{"sslRedirect: true\nsslRedirect: false", "F:2: sslRedirect: written twice (first in line 1): keep one"},
 		{"a: b: c", "F:1: not YAML: mapping values are not allowed in this context"},
 		{"manifests: [m]\nproxy:\n\tmode: managed\n", "F:3: not YAML: found character that cannot start any token; indent with spaces, not tabs"},

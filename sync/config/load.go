@@ -49,8 +49,8 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 		return Config{}, err
 	}
 	errs := l.checkFile(text)
-	if len(errs) > 0 && errs[0].Key == "" {
-		return Config{}, join(errs) // no YAML: nothing else can be said
+	if len(errs) > 0 && errs[0].Key == "" || l.hasDuplicate {
+		return Config{}, join(errs) // viper cannot read the file, so all its keys would seem to be missing
 	}
 	errs = append(errs, l.checkNames()...)
 	c := h.defaults()
@@ -103,6 +103,8 @@ type loading struct {
 	missing   bool
 	overrides []Override
 	lines     map[string]int // key, or key[index], in lower case → line of the file
+	// hasDuplicate is set if a key is written twice, which is invalid YAML.
+	hasDuplicate bool
 }
 
 func (l *loading) read() ([]byte, error) {
