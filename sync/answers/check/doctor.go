@@ -21,6 +21,7 @@ func Doctor(ctx context.Context, s Subject) Report {
 		{"gossip", (*run).gossip},
 		{"ports", (*run).trial},
 		{"mtu", (*run).pathMTU},
+		{"redirects", (*run).checkRedirects},
 		{"vip", (*run).vips},
 		{"bgp", (*run).bgp},
 		{"bgp", (*run).routingDaemons},

@@ -1,0 +1,48 @@
+package check
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// checkRedirects warns if an ICMP redirect from a booting node could override this host's routes to pods.
+func (r *run) checkRedirects(context.Context) {
+	if r.Config.Kubeconfig == "" {
+		return
+	}
+	var accepting []string
+	for _, family := range []string{"ipv4", "ipv6"} {
+		interfaces, _ := os.ReadDir(r.path("/proc/sys/net/" + family + "/conf")) // the host may lack IPv6
+		for _, entry := range interfaces {
+			if name := entry.Name(); name != "all" && name != "default" && name != "lo" && r.acceptsRedirects(family, name) {
+				accepting = append(accepting, name+" ("+family+")")
+			}
+		}
+	}
+	if len(accepting) == 0 {
+		r.ok("ICMP redirects cannot override the routes to pods")
+		return
+	}
+	r.warn("set net.ipv4.conf.*.accept_redirects and net.ipv6.conf.*.accept_redirects to 0, as /usr/lib/sysctl.d/50-headgate.conf does; "+
+		"remove what overrides that file, and run systemctl restart systemd-sysctl",
+		"ICMP redirects are accepted on %s, so the reboot of a node can cut this host off from its pods for five minutes", firstFew(accepting))
+}
+
+// acceptsRedirects combines the settings as the kernel does; see its Documentation/networking/ip-sysctl.rst.
+func (r *run) acceptsRedirects(family, iface string) bool {
+	isOn := func(scope, setting string) bool {
+		text, err := os.ReadFile(r.path(filepath.Join("/proc/sys/net", family, "conf", scope, setting)))
+		return err == nil && strings.TrimSpace(string(text)) != "0"
+	}
+	forInterface := isOn(iface, "accept_redirects")
+	forAll := isOn("all", "accept_redirects")
+	switch forwards := isOn(iface, "forwarding"); {
+	case family == "ipv6":
+		return forInterface && !forwards
+	case forwards:
+		return forInterface && forAll
+	}
+	return forInterface || forAll
+}

@@ -1,0 +1,26 @@
+package check
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestRedirects(t *testing.T) {
+	for settingsThatAreOn, want := range map[string]string{
+		"ipv4/conf/lo/accept_redirects":                             "ok ICMP redirects cannot",
+		"ipv4/conf/eth0/accept_redirects":                           "warn ICMP redirects are accepted on eth0 (ipv4)",
+		"ipv4/conf/all/accept_redirects":                            "warn ICMP redirects are accepted on eth0 (ipv4)",
+		"ipv4/conf/eth0/accept_redirects ipv4/conf/eth0/forwarding": "ok ICMP redirects cannot",
+		"ipv6/conf/eth0/accept_redirects":                           "warn ICMP redirects are accepted on eth0 (ipv6)",
+		"ipv6/conf/eth0/accept_redirects ipv6/conf/eth0/forwarding": "ok ICMP redirects cannot",
+	} {
+		files := map[string]string{"proc/sys/net/ipv4/conf/eth0/accept_redirects": "0\n"}
+		for setting := range strings.FieldsSeq(settingsThatAreOn) {
+			files["proc/sys/net/"+setting] = "1\n"
+		}
+		r := subject(t, host(t, files))
+		r.Config.Kubeconfig = "/etc/headgate/kubeconfig"
+		r.checkRedirects(t.Context())
+		says(t, r, want)
+	}
+}
