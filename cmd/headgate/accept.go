@@ -22,6 +22,9 @@ has passed, or when you run this command.
 
 The command also ends the conditions MostRoutesLost and MostEndpointsLost, which report a deletion that was applied.
 
+With the condition EndpointsQuarantined, it confirms that those addresses still belong to the same pods. Do not run it
+after a rebuild of the cluster before you have replaced the kubeconfig: requests would reach other applications.
+
 Each host has its own daemon: run the command on each of them.
 
 If this host has no such loss, the command ends the condition WrongCluster or RoutesMissing. With WrongCluster, the
@@ -46,11 +49,14 @@ Exit codes:
 				return asked(err)
 			}
 			text := sentence("there is no loss to accept: exactly what the source lists is served")
-			if a.Held != nil {
+			switch {
+			case a.Held != nil:
 				text = sentence("accepted: the source listed %s before, and now lists %s", a.Held.Before, a.Held.Now)
-			} else if a.Group != "" {
+			case a.Endpoints > 0:
+				text = sentence("accepted: the quarantine of endpoints has ended (%d)", a.Endpoints)
+			case a.Group != "":
 				text = sentence("accepted: %s", a.Group)
-			} else if a.Dismissed {
+			case a.Dismissed:
 				text = sentence("accepted: the status no longer reports the loss of routes or endpoints")
 			}
 			return printAs(cmd.OutOrStdout(), output, a, text)

@@ -11,6 +11,8 @@ const (
 	HomeClusterUnavailable Code = "HomeClusterUnavailable"
 	ClusterProblem         Code = "ClusterProblem"
 	DeletionHeld           Code = "DeletionHeld"
+	EndpointsQuarantined   Code = "EndpointsQuarantined"
+	ClusterCARotated       Code = "ClusterCARotated"
 	StateTooOld            Code = "StateTooOld"
 	ServingLastKnownGood   Code = "ServingLastKnownGood"
 	SyncFailed             Code = "SyncFailed"
@@ -65,6 +67,16 @@ func sourceKinds() []Kind {
 			Code: DeletionHeld, Severity: Warning, Degrades: true, Topic: TopicHost,
 			Meaning: "The source suddenly lists far fewer objects, and the loss guard still serves the old ones.",
 			Remedy:  "headgate accept",
+		},
+		{
+			Code: EndpointsQuarantined, Severity: Warning, Degrades: true, Topic: TopicHost,
+			Meaning: "The cluster may have been rebuilt. Endpoints whose addresses may belong to other pods by now get no traffic.",
+			Remedy:  RunDoctor,
+		},
+		{
+			Code: ClusterCARotated, Severity: Warning, Topic: TopicHost,
+			Meaning: "The cluster has published a new CA. The host trusts it, but its credentials may end with the rotation.",
+			Remedy:  "headgate bootstrap --out FILE",
 		},
 		{
 			Code: StateTooOld, Severity: Warning, Degrades: true, Topic: TopicHost,

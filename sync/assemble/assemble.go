@@ -29,6 +29,7 @@ type Paths struct {
 	StateLog    string // pushed state; holds keys
 	Applied     string // which nginx.conf was applied last
 	Streams     string // the table of the stream process
+	Quarantine  string // the endpoints that other pods may have by now
 	Guard       string // how much was served
 	LastGood    string // versions that are served in place of a newer, broken one
 	Providers   string // last good keys of identity providers
@@ -69,6 +70,7 @@ func PathsOf(c config.Config) Paths {
 		Gateways:    filepath.Join(c.StateDir, "gateway-api"),
 		APIServers:  filepath.Join(c.StateDir, "api-servers.json"),
 		Streams:     filepath.Join(c.StateDir, "streams.json"),
+		Quarantine:  filepath.Join(c.StateDir, "quarantine.json"),
 		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
 		ACME:        filepath.Join(c.StateDir, "acme"),
 		ACMESocket:  run(nginxconf.ACMESocket),

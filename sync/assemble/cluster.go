@@ -37,6 +37,7 @@ func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 		Kind: "cluster", Detail: kubeconfig, Healthy: h.Healthy && len(h.Forbidden) == 0 && h.Kubeconfig == "",
 		Since: h.Since, Error: strings.Join(errs, "; "), APIServer: withoutPassword(h.Server), MissingPermissions: h.MissingPermissions,
 		PreviousKubeconfig: h.Kubeconfig != "" && h.Synced && h.Healthy && h.LastError == "" && len(h.Forbidden) == 0,
+		CARotated:          h.CARotated,
 	}
 	for _, server := range h.OtherServers {
 		source.OtherAPIServers = append(source.OtherAPIServers, withoutPassword(server))

@@ -136,6 +136,9 @@ type Config struct {
 	// Forward gets each build before the proxy does, and Forwarded signals that the kernel's answer asks for another. Both may be nil.
 	Forward   func(context.Context, *compose.Result)
 	Forwarded <-chan struct{}
+	// Corrections is called in place of a build while the source is incomplete. It returns replacements for objects of the state log,
+	// by their pointers. May be nil.
+	Corrections func(context.Context) map[string]*luastate.Object
 	// Adapt may be nil.
 	Adapt Adapt
 	// Log may be nil.

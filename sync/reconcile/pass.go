@@ -52,12 +52,12 @@ func (l *Loop) begin(ctx context.Context) {
 	l.publish()
 }
 
-// pass builds and applies the newest snapshot. It does nothing until the source is complete, so that half a cluster is never served.
+// pass builds and applies the newest snapshot. It builds nothing until the source is complete, so that half a cluster is never served.
 func (l *Loop) pass(ctx context.Context) error {
 	started := time.Now()
 	snap, complete := l.cfg.Source.Snapshot()
 	if !complete {
-		return nil
+		return l.correctStoredState(ctx)
 	}
 	if l.cfg.Adapt != nil {
 		var err error

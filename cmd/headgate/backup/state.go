@@ -29,6 +29,7 @@ func stateFolderOf(c config.Config) stateFolder {
 	rebuilt := []string{
 		paths.StateLog, paths.Applied, paths.Streams, paths.Guard, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
 		vipPaths.Routes, vipPaths.Services, in("expected-files.json"), paths.Served, in("clusters/endpoints"), paths.HomeCopy,
+		paths.Quarantine,
 	}
 	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.
 	lastGoodCode := []string{paths.Includes, in(pluginCopies), daemon.AcceptedFile(c.StateDir)}

@@ -73,6 +73,7 @@ func (c *Cluster) say(verb, format string, args ...any) {
 
 // Apply creates what is missing. It is safe to run it again, also after it has failed.
 func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
+	c.warnAboutVersions(ctx)
 	objects, err := plan.roleObjects()
 	if err != nil {
 		return err
@@ -173,6 +174,10 @@ func controllerField(kind string) string {
 func (c *Cluster) applyClasses(ctx context.Context, plan Plan) error {
 	for _, class := range plan.classes() {
 		stored, err := c.createIfMissing(ctx, class)
+		if class.GetKind() == "GatewayClass" && apierrors.IsNotFound(err) { // Gateway API has v1 only since its release 1.0
+			class.SetAPIVersion(gatewayGroup + "/v1beta1")
+			stored, err = c.createIfMissing(ctx, class)
+		}
 		if class.GetKind() == "GatewayClass" && apierrors.IsNotFound(err) {
 			c.say("skipped", "%s: the CRDs of Gateway API are not installed; if you install them, run this command again", describe(class))
 			continue

@@ -458,6 +458,19 @@ func TestJudgeVersion(t *testing.T) {
 	}
 }
 
+func TestUnsupportedKubernetes(t *testing.T) {
+	for version, warnings := range map[string][]string{
+		"v1.24.17":     {"warn Kubernetes v1.24.17 is not supported…upgrade Kubernetes to 1.25"},
+		"v1.25.0+k3s1": nil,
+		"v1.37.9":      nil,
+		"v1.38.0-rc.1": {"warn Kubernetes v1.38.0-rc.1 is not supported…upgrade headgate"},
+	} {
+		r := subject(t, "")
+		r.judgeVersion([]byte(`{"gitVersion":"` + version + `"}`))
+		says(t, r, append([]string{"ok the API server answers"}, warnings...)...)
+	}
+}
+
 func TestManifests(t *testing.T) {
 	root := host(t, map[string]string{
 		"good/a.yaml": "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {ports: [{port: 80}]}\n",

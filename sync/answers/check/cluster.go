@@ -49,12 +49,14 @@ func (r *run) cluster(ctx context.Context, config *rest.Config) {
 	if !r.version(ctx, config, client) {
 		return
 	}
-	r.area = "rbac"
 	clientset, err := kubernetes.NewForConfigAndClient(config, client)
 	if err != nil {
 		r.fail(r.newKubeconfig(), "no client can be made from the kubeconfig: %v", err)
 		return
 	}
+	r.warnAboutVersion(kubewatch.CheckGatewayAPI(ctx, clientset))
+	r.checkCARotation(ctx, config, client)
+	r.area = "rbac"
 	r.rights(ctx, clientset, config)
 	r.excessRights(ctx, clientset)
 	r.companionPolicy(ctx, clientset)
@@ -118,6 +120,13 @@ func (r *run) judgeVersion(body []byte) {
 		return
 	}
 	r.ok("the API server answers: Kubernetes %s", info.GitVersion)
+	r.warnAboutVersion(kubewatch.KubernetesVersions().Check(info.GitVersion))
+}
+
+func (r *run) warnAboutVersion(warning kubewatch.VersionWarning) {
+	if warning.Message != "" {
+		r.warn(warning.Fix, "%s", warning.Message)
+	}
 }
 
 // clock compares the server's time, which is in whole seconds, with the middle of the request.
@@ -152,7 +161,7 @@ func adviceOnConnection(err error, host string) string {
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &unknown):
-		return "write the cluster's CA into certificate-authority-data of the kubeconfig"
+		return "write the cluster's CA into certificate-authority-data of the kubeconfig; after a rebuild, run headgate bootstrap --out NEW"
 	case errors.As(err, &name):
 		return "write a server URL whose host is in the API server's certificate, or set tls-server-name in the kubeconfig"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:

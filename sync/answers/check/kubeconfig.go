@@ -23,8 +23,12 @@ func (r *run) kubeconfig(ctx context.Context) {
 	if file == "" {
 		return
 	}
+	serversFile := assemble.PathsOf(r.Config).APIServers
+	if r.endpointsOf != "" {
+		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsOf)
+	}
 	client, err := kubewatch.ClientConfig(kubewatch.Config{
-		Kubeconfig: file, Namespaces: r.Config.Namespaces, Secrets: assemble.Secrets(r.Config), Version: r.Version,
+		Kubeconfig: file, Namespaces: r.Config.Namespaces, Secrets: assemble.Secrets(r.Config), Version: r.Version, ServersFile: serversFile,
 	})
 	if err != nil {
 		r.fail(r.newKubeconfig(), "%v", err)
@@ -37,10 +41,6 @@ func (r *run) kubeconfig(ctx context.Context) {
 	}
 	r.credentials(client)
 	r.area = "cluster"
-	serversFile := assemble.PathsOf(r.Config).APIServers
-	if r.endpointsOf != "" {
-		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsOf)
-	}
 	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, client)
 	if working.Host != client.Host {
 		r.warn("repair that API server, or write another one into "+file,

@@ -33,6 +33,8 @@ func (r Reconfiguration) Changed() bool {
 type Acceptance struct {
 	// Held is the loss that was accepted; null if there was none.
 	Held *Held `json:"held"`
+	// Endpoints counts the endpoints whose quarantine has ended.
+	Endpoints int `json:"endpoints,omitempty"`
 	// Dismissed is true if nothing was held back, but the status reported a loss that had already been applied.
 	Dismissed bool `json:"dismissed,omitempty"`
 	// Group says what was accepted about this host's place in its group, such as a new cluster.

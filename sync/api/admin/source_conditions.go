@@ -7,6 +7,9 @@ import (
 	"headgate/internal/health"
 )
 
+const caRotated = "has published a new CA, which this host now trusts; " +
+	"replace the kubeconfig before the old CA and the old ServiceAccount key are removed"
+
 // sourceConditions describes the connection to the home cluster, or the folders of manifests.
 func (s Status) sourceConditions() (list health.List) {
 	if c, found := s.Source.condition(); found {
@@ -24,6 +27,9 @@ func (s Status) sourceConditions() (list health.List) {
 	}
 	if s.Source.StoredCopyError != "" {
 		list.Add(health.HomeClusterUnavailable, "changes of all clusters wait for the home cluster: %s", s.Source.StoredCopyError)
+	}
+	if s.Source.CARotated {
+		list.Add(health.ClusterCARotated, "the cluster %s", caRotated)
 	}
 	if credential := s.Source.Credential; s.CredentialExpiring() {
 		verb := "expires"
@@ -106,6 +112,9 @@ func (c Cluster) conditions() (list health.List) {
 			list = append(list, health.New(health.SourceFailing, "%s", detail).About(c.Name))
 		}
 		list[0] = list[0].LoweringGrade(detail)
+	}
+	if !c.Home && c.Source.CARotated {
+		list = append(list, health.New(health.ClusterCARotated, "cluster %s %s", c.Name, caRotated).About(c.Name))
 	}
 	if !c.Home && len(c.Source.MissingPermissions) > 0 {
 		list = append(list, health.New(health.PermissionMissing, "cluster %s: %s", c.Name, c.Source.describeMissingPermissions()).About(c.Name))

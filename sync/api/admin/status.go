@@ -152,6 +152,8 @@ type Source struct {
 	MissingPermissions []string `json:"missingPermissions,omitempty"`
 	// Credential is missing if the kubeconfig has no credential with a known expiry.
 	Credential *Credential `json:"credential,omitempty"`
+	// CARotated is true if the cluster has published a new CA since the kubeconfig came into use.
+	CARotated bool `json:"caRotated,omitempty"`
 }
 
 // Credential is the token or client certificate with which the daemon reads the cluster.

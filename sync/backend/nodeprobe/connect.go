@@ -21,6 +21,12 @@ func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) 
 	return connectFrom(ctx, netip.Addr{}, target, timeout)
 }
 
+// Accepts reports whether something listens at the target. conclusive is false if this host could not even try.
+func Accepts(ctx context.Context, target netip.AddrPort, timeout time.Duration) (accepted, conclusive bool) {
+	outcome := connect(ctx, target, timeout)
+	return outcome == reach.ProbeConnected, outcome != void
+}
+
 // connectFrom opens a TCP connection and closes it. The kernel measures the time-out (TCP_USER_TIMEOUT), so a process that gets no CPU
 // for a while still finds the answer that came in time.
 func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {

@@ -109,6 +109,13 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 	return next, nil
 }
 
+// EachWatch calls visit with the connection to each configured cluster.
+func (m *Manager) EachWatch(visit func(name string, watch *kubewatch.Source, guard *lossguard.Guard)) {
+	for name, one := range m.state.Load().members {
+		visit(name, one.source, one.guard)
+	}
+}
+
 func (m *member) file() string { return filepath.Join(m.folder, "objects.json") }
 
 func (m *member) load() {

@@ -21,6 +21,7 @@ import (
 	"headgate/sync/component/groupsync"
 	"headgate/sync/component/pluginfolder"
 	"headgate/sync/component/proxyupdate"
+	"headgate/sync/component/quarantine"
 	"headgate/sync/component/remotemetrics"
 	"headgate/sync/component/resources"
 	"headgate/sync/component/servedstate"
@@ -33,7 +34,7 @@ import (
 
 // newComponents is the list of host features. Their snapshot layers are applied in this order: for example, a plugin installed with
 // `headgate apply` replaces a plugin of the same name from the folder.
-func newComponents(h *component.Host, access home.Daemon, state servedstate.Daemon) *component.Set {
+func newComponents(h *component.Host, access home.Daemon, state servedstate.Daemon, endpoints *quarantine.Guard) *component.Set {
 	severalClusters := clusters.Component(h)
 	return component.NewSet(h.Log,
 		home.Component(h, access),
@@ -45,6 +46,7 @@ func newComponents(h *component.Host, access home.Daemon, state servedstate.Daem
 		acme.Component(h),
 		severalClusters,
 		clusters.Companions(h, severalClusters),
+		endpoints.Component(),
 		groupsync.Component(h),
 		servedstate.Component(h, state, severalClusters),
 		resources.Component(h),
@@ -55,7 +57,8 @@ func newComponents(h *component.Host, access home.Daemon, state servedstate.Daem
 
 // componentsForDocs returns components that can describe their API operations and metrics, but cannot run.
 func componentsForDocs() *component.Set {
-	return newComponents(&component.Host{Log: slog.New(slog.DiscardHandler)}, home.Daemon{}, servedstate.Daemon{})
+	host := &component.Host{Log: slog.New(slog.DiscardHandler)}
+	return newComponents(host, home.Daemon{}, servedstate.Daemon{}, quarantine.New(host, quarantine.Daemon{}))
 }
 
 // ComponentMetricDocs describes the metrics of all components for the reference page.

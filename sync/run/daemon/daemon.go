@@ -24,6 +24,7 @@ import (
 	"headgate/sync/backend/podreach"
 	"headgate/sync/backend/providers"
 	"headgate/sync/component"
+	"headgate/sync/component/quarantine"
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -86,6 +87,7 @@ type daemon struct {
 	apply  apply.Service
 
 	components *component.Set
+	quarantine *quarantine.Guard
 	grading    grading
 	symptoms   symptomState
 	// otherProcesses holds what the VIP process and the stream process have last reported to watchProcesses.
@@ -162,7 +164,9 @@ func (d *daemon) build(ctx context.Context) error {
 	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
 	d.geoip = geoip.Open(geoip.Config{Database: d.config.GeoIPDatabase, Table: d.paths.Countries, Log: d.log.With("component", "geoip")})
 	d.openDashboard(ctx)
-	d.components = newComponents(d.componentHost(), d.homeAccess(), d.servedStateAccess())
+	host := d.componentHost()
+	d.quarantine = quarantine.New(host, d.quarantineAccess())
+	d.components = newComponents(host, d.homeAccess(), d.servedStateAccess(), d.quarantine)
 	d.components.RegisterMetrics(d.metrics)
 	d.stackLayers()
 	d.buildLoop(ctx, binary)
@@ -239,6 +243,7 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 		builder.ways = d.ways
 		d.relay = d.newRelay()
 		c.Streams = d.relay
+		c.Corrections = d.storedCorrections()
 	}
 	d.inventory = newInventory(d)
 	c.Recorder = d.inventory.history

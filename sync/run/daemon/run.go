@@ -148,12 +148,15 @@ func (d *daemon) upstreams() []*model.Upstream {
 	return nil
 }
 
-// accept lets go of what the guard holds, and dismisses the report of a loss that has already been applied.
-// Only if there is neither does it accept this host's cluster for the group, so that one command never confirms two things.
+// accept lets go of what the guard holds, or ends the quarantine of endpoints, or dismisses the report of a loss that was applied.
+// Only if there is none of these does it accept this host's cluster for the group, so that one command never confirms two things.
 func (d *daemon) accept() (a admin.Acceptance, err error) {
 	if report := d.acceptLosses(); !report.Since.IsZero() {
 		d.symptoms.acceptLosses(releaseTime)
 		return admin.Acceptance{Held: assemble.Held(report)}, nil
+	}
+	if a.Endpoints = d.quarantine.Accept(); a.Endpoints > 0 {
+		return a, nil
 	}
 	a.Dismissed = d.symptoms.acceptLosses(0)
 	if keeper, enabled := component.Find[*servedstate.Keeper](d.components); enabled && !a.Dismissed {

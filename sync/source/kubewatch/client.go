@@ -1,6 +1,10 @@
 package kubewatch
 
-import "k8s.io/client-go/rest"
+import (
+	"log/slog"
+
+	"k8s.io/client-go/rest"
+)
 
 // ClientConfig reads the kubeconfig as a Source does, including the certificates that it names, but connects to nothing. The error says what
 // to write instead.
@@ -9,5 +13,5 @@ func ClientConfig(config Config) (*rest.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	return read.config, nil
+	return loadServers(config, slog.New(slog.DiscardHandler)).withAuthorities(read).config, nil
 }

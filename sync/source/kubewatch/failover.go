@@ -2,6 +2,7 @@ package kubewatch
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -44,7 +45,9 @@ func (s *Source) searchServers(ctx context.Context, moves chan<- move) {
 		}
 		// The server in use comes first, so that one lost packet does not make us read the whole cluster again.
 		preferred := slices.Concat([]netip.AddrPort{newest.server, {}}, others)
-		if server, found := firstReady(ctx, newest.kubeconfig.config, preferred, s.log); found && server != newest.server {
+		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
+		s.searchMetUnknownCA.Store(isUnknownCA(err))
+		if err == nil && server != newest.server {
 			select {
 			case moves <- move{from: newest, to: server}:
 			case <-ctx.Done():
@@ -73,7 +76,7 @@ func (s *Source) failOver(ctx context.Context, m move) {
 }
 
 // firstReady probes all servers at the same time, and returns the first of the list that is ready and accepts our credentials.
-func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPort, log *slog.Logger) (netip.AddrPort, bool) {
+func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPort, log *slog.Logger) (netip.AddrPort, error) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -88,14 +91,16 @@ func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPo
 			probes.Go(func() { result <- probeServer(ctx, redirected(config, server)) })
 		}
 	}
+	var failures []error
 	for _, server := range distinct {
 		err := <-results[server]
 		if err == nil {
-			return server, true
+			return server, nil
 		}
+		failures = append(failures, err)
 		log.Debug("an API server fails its probe", "apiServer", redirected(config, server).Host, "err", err)
 	}
-	return netip.AddrPort{}, false
+	return netip.AddrPort{}, errors.Join(failures...)
 }
 
 // probeServer asks for /readyz over a new connection, which is closed when ctx ends. The TLS handshake verifies the server before the

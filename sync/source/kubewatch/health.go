@@ -2,6 +2,7 @@ package kubewatch
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -54,6 +55,7 @@ type health struct {
 	since       time.Time
 	lastError   string
 	refused     bool // the last poll was answered with 401
+	unknownCA   bool // the last poll could not verify the server
 	lastContact time.Time
 	failures    int
 	forbidden   map[read]string // what to add to the role
@@ -71,7 +73,7 @@ func (h *health) condition() Health {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return Health{
-		Healthy: h.healthy, Since: h.since, LastError: h.lastError, LastContact: h.lastContact,
+		Healthy: h.healthy, Since: h.since, LastError: h.lastError, LastContact: h.lastContact, UnknownCA: h.unknownCA,
 		Forbidden: slices.Sorted(maps.Values(h.forbidden)), MissingPermissions: h.missing,
 	}
 }
@@ -128,6 +130,7 @@ func (h *health) take(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.refused = apierrors.IsUnauthorized(err)
+	h.unknownCA = isUnknownCA(err)
 	if err == nil {
 		h.failures = 0
 		h.lastError = ""
@@ -158,6 +161,8 @@ func (h *health) explain(err error) string {
 	switch {
 	case apierrors.IsUnauthorized(err):
 		return "it refuses our credentials (401): renew the token or certificate in " + h.kubeconfig
+	case isUnknownCA(err):
+		return "its certificate is signed by an unknown authority: if the cluster was rebuilt or has a new CA, replace " + h.kubeconfig
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timed) && timed.Timeout():
 		return "no answer in time"
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -174,6 +179,8 @@ func (h *health) explain(err error) string {
 	}
 	return text
 }
+
+func isUnknownCA(err error) bool { return errors.As(err, new(x509.UnknownAuthorityError)) }
 
 func (h *health) isRefused() bool {
 	h.mu.Lock()

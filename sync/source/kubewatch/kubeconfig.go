@@ -36,6 +36,8 @@ type loaded struct {
 	identity fingerprint
 	token    fingerprint // of the tokenFile's content; zero without one
 	files    []string    // the kubeconfig and the files it names
+	// writtenCA is the CA in the file. config may trust more; see withAuthorities.
+	writtenCA []byte
 }
 
 // loadKubeconfig reads the current context. Certificate files are read along with it: then they are replaced together, and
@@ -100,6 +102,7 @@ func loadKubeconfig(config Config) (loaded, error) {
 	cluster.QPS = 100
 	cluster.Burst = 200
 	result.config = cluster
+	result.writtenCA = cluster.CAData
 	return result, nil
 }
 

@@ -90,6 +90,8 @@ type storedServers struct {
 	// Cluster is the server URL in the kubeconfig with which the list was read.
 	Cluster string           `json:"cluster"`
 	Servers []netip.AddrPort `json:"servers"`
+	// Authorities verify these servers after a rotation of the cluster's CA.
+	Authorities learnedAuthorities `json:"authorities,omitzero"`
 }
 
 // loadServers starts with an empty list if the file is missing or damaged. The next successful read of the cluster repairs it.
@@ -134,13 +136,19 @@ func (k *knownServers) add(cluster string, listed []netip.AddrPort) {
 	if k.known.Cluster == cluster && slices.Equal(servers, k.known.Servers) && !k.unsaved {
 		return
 	}
-	k.known = storedServers{Cluster: cluster, Servers: servers}
+	k.known.Cluster = cluster
+	k.known.Servers = servers
+	k.save()
+}
+
+// save is called with k.mu held.
+func (k *knownServers) save() {
 	if k.file == "" {
 		return
 	}
 	err := statefile.Save(k.file, k.known, 0o640)
 	if err != nil && !k.unsaved {
-		k.log.Warn("the list of API servers cannot be saved: after a restart, only the one in the kubeconfig is known", "err", err)
+		k.log.Warn("the API servers and their CAs cannot be saved: after a restart, only those in the kubeconfig are known", "err", err)
 	}
 	k.unsaved = err != nil
 }

@@ -33,7 +33,7 @@ type session struct {
 	server     netip.AddrPort // the API server, if it is not the one in the kubeconfig
 	credential atomic.Pointer[Credential]
 	identity   atomic.Pointer[string] // see Reading.Cluster
-	learn      func(context.Context)  // keeps the list of API servers up to date
+	learn      func(context.Context)  // keeps the API servers and their CAs up to date
 
 	host      string // the server URL in the kubeconfig, which identifies the cluster
 	log       *slog.Logger
@@ -65,6 +65,7 @@ type session struct {
 	lists     []list
 	renew     chan renewal  // capacity 1: a new session has to take over
 	synced    chan struct{} // closed when every list is complete and taken in
+	inUse     chan struct{} // closed when snapshots begin to come from this session
 	began     time.Time     // everything was read after that
 	cancel    context.CancelFunc
 	// lastFailure is why a list or watch failed last.
@@ -98,6 +99,7 @@ func newSession(
 		log:    log.With("apiServer", cluster.Host),
 		tables: newTables(),
 		synced: make(chan struct{}),
+		inUse:  make(chan struct{}),
 		renew:  make(chan renewal, 1),
 		cancel: func() {},
 		began:  time.Now(),

@@ -83,6 +83,9 @@ type Source struct {
 	otherCluster fingerprint                 // of the kubeconfig that refuseOtherCluster has refused; owned by Run
 	confirmed    atomic.Pointer[fingerprint] // see ConfirmKubeconfig
 
+	// searchMetUnknownCA is true if the last search has found no working API server, but one with an unknown CA.
+	searchMetUnknownCA atomic.Bool
+
 	vet func(path, server string) error // see VetWith; may be nil
 
 	serverFailed chan struct{} // capacity 1: a session has failed a health check
@@ -193,6 +196,10 @@ type Health struct {
 	OtherServers []string
 	// Credential is the token or client certificate in use.
 	Credential Credential
+	// UnknownCA is true while no trusted CA has signed the certificate of the API server, as after a rebuild of the cluster.
+	UnknownCA bool
+	// CARotated is true if the cluster has published a new CA since the kubeconfig came into use.
+	CARotated bool
 }
 
 // Health reports on the connection in use, or, before there is one, of the one being tried.
@@ -225,6 +232,7 @@ func (s *Source) Health() Health {
 		h = Health{Since: since, LastError: trouble}
 	}
 	h.Kubeconfig = trouble
+	h.UnknownCA = !h.Healthy && (h.UnknownCA || s.searchMetUnknownCA.Load())
 	h.Troubled, h.Trouble = s.callbacks.last()
 	return h
 }
@@ -232,6 +240,7 @@ func (s *Source) Health() Health {
 func (s *Source) healthOf(one *session) Health {
 	h := one.health.condition()
 	h.Server = one.cluster.Host
+	h.CARotated = s.servers.predatesRotation(one.kubeconfig)
 	h.Credential = *one.credential.Load()
 	if one.server.IsValid() {
 		h.OtherServers = []string{one.host}
@@ -353,12 +362,15 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 
 // connect starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
 func (s *Source) connect(ctx context.Context, kubeconfig loaded, server netip.AddrPort) error {
-	fresh, err := newSession(s.config, kubeconfig, server, s.memo, s.log, s.callbacks)
+	fresh, err := newSession(s.config, s.servers.withAuthorities(kubeconfig), server, s.memo, s.log, s.callbacks)
 	if err != nil {
 		return err
 	}
 	fresh.health.failed = func() { wakeup.Send(s.serverFailed) }
-	fresh.learn = func(ctx context.Context) { s.servers.learn(ctx, fresh, s.config.Recheck) }
+	fresh.learn = func(ctx context.Context) {
+		fresh.running.Go(func() { s.followAuthorities(ctx, fresh) })
+		s.servers.learn(ctx, fresh, s.config.Recheck)
+	}
 	current := s.current.Load()
 	if current != nil {
 		for _, secret := range current.tables.snapshot().Secrets {
@@ -473,6 +485,8 @@ func (s *Source) swap() {
 	old := s.current.Swap(fresh)
 	s.swapped = time.Now()
 	s.mu.Unlock()
+	close(fresh.inUse)
+	s.searchMetUnknownCA.Store(false)
 	fresh.noticeClasses()
 	if s.config.StatusChanged != nil {
 		fresh.tables.reportStatuses(s.config.StatusChanged)

@@ -273,6 +273,7 @@ func (f *Filter) over(s *snapshot.Snapshot) *snapshot.Snapshot {
 	}
 	out := *s
 	for _, k := range f.kinds {
+		k.dropReassigned(s)
 		k.addTo(&out)
 	}
 	return &out

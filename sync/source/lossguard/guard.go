@@ -121,10 +121,10 @@ func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
 
 // pass judges the newest snapshot and says what is new about it.
 func (g *Guard) pass(now time.Time) (*snapshot.Snapshot, bool) {
+	g.mu.Lock() // before reading, so that the filter never gets an older snapshot after a newer one
+	defer g.mu.Unlock()
 	s, complete := g.config.Source.Snapshot()
 	signs := g.config.Signs()
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	if complete && signs.Healthy {
 		g.renewed(now)
 	}
@@ -199,6 +199,19 @@ func (g *Guard) Accept() Report {
 	g.logChanges(time.Now(), before, g.filter.Report())
 	wakeup.Send(g.changed)
 	return before
+}
+
+// DoubtedListing returns the endpoints that the source lists now, if the guard serves something else. Otherwise they are nil.
+func (g *Guard) DoubtedListing() (Owners, Report) {
+	g.pass(time.Now()) // the source may have changed a moment ago
+	g.mu.Lock()
+	report := g.filter.Report()
+	listing := g.filter.latest
+	g.mu.Unlock()
+	if report.Since.IsZero() {
+		return nil, report
+	}
+	return OwnersIn(listing), report
 }
 
 // SetLimits replaces Limits and MaxAge of Config.

@@ -47,5 +47,9 @@ func (o Options) gatewayRules() (rules []Rule) {
 			})
 		}
 	}
-	return rules
+	return append(rules, Rule{
+		Why:   "The installed release of Gateway API, so that doctor can warn about an unsupported one.",
+		Group: "apiextensions.k8s.io", Resource: "customresourcedefinitions", Names: []string{"gatewayclasses.gateway.networking.k8s.io"},
+		Verbs: []string{"get"}, role: gatewayRole,
+	})
 }

@@ -52,13 +52,7 @@ func (s *Server) changes() chan struct{} {
 
 // Stored returns the services of the last run, or nil if they are unknown. A damaged file is reported and moved aside.
 func (s *Server) Stored() *forward.Desired {
-	d, err := statefile.Load(s.File, func(text []byte) (*forward.Desired, error) {
-		lines, err := readLines(bytes.NewReader(text), s.Rest)
-		if err != nil {
-			return nil, err
-		}
-		return new(patched(forward.Desired{}, lines)), nil
-	})
+	d, err := statefile.Load(s.File, func(text []byte) (*forward.Desired, error) { return parseStored(text, s.Rest) })
 	if err != nil {
 		s.Log.Warn("cannot read the stored services; the daemon will send them again", "file", s.File, "err", err)
 	}

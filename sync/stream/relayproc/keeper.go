@@ -48,7 +48,8 @@ type Keeper struct {
 	cfg           Config
 	wake, changed chan struct{} // capacity 1: one pending signal is enough
 
-	mu       sync.Mutex // guards the five below
+	mu       sync.Mutex // guards the six below
+	original *desired   // the table from the file, until the first Apply
 	want     *desired
 	troubles map[relay.Key]string
 	failures int
@@ -86,6 +87,7 @@ func New(c Config) *Keeper {
 	if t, _ := statefile.Read(c.File, statefile.JSON[*relay.Table]); t != nil { // the next Apply replaces a damaged file
 		k.want = desire(*t)
 		k.stored = k.want
+		k.original = k.want
 		k.want.fromDisk = true
 	}
 	return k
@@ -101,6 +103,7 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 		t.AccessLog = k.cfg.AccessLog()
 	}
 	k.mu.Lock()
+	k.original = nil
 	before := cmp.Or(k.want, &desired{fromDisk: true})
 	addTLS(&t, m, before.Table)
 	if before.fromDisk || !reflect.DeepEqual(before.asked, t) { // cheaper than encoding: unchanged names and keys are the same slices

@@ -1,6 +1,7 @@
 package conditions
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"headgate/sync/answers/symptoms"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
+	"headgate/sync/component/quarantine"
 	"headgate/sync/component/servedstate"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
@@ -93,6 +95,10 @@ func sourceCauses() []cause {
 			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}
 		}},
 		{health.DeletionHeld, statusFails, func(h *host) { h.LossGuard.Held = &admin.Held{} }},
+		{health.EndpointsQuarantined, statusFails, func(h *host) {
+			h.Conditions = quarantine.Conditions([]quarantine.Endpoint{{Address: netip.MustParseAddrPort("10.244.1.2:80")}})
+		}},
+		{health.ClusterCARotated, noFailure, func(h *host) { h.Source.CARotated = true }},
 		{health.StateTooOld, statusFails, func(h *host) { h.LossGuard.TooOld = true }},
 		{health.ServingLastKnownGood, statusFails, func(h *host) { h.LastKnownGood = true }},
 		{health.SyncFailed, statusFails, func(h *host) {

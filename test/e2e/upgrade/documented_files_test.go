@@ -22,11 +22,12 @@ var sampleFolders = map[string]string{
 
 // withoutSample says why a documented path has no sample. List a file that release 0.4 does not write here, too.
 var withoutSample = map[string]string{
-	"/etc/headgate/kubeconfig":      "Kubernetes defines its format",
-	"/var/lib/headgate/served.json": "release 0.4 does not have it",
-	"/run/headgate/proxy/":          "sockets and working files of running processes; test/system/boot upgrades those processes",
-	"/run/headgate/tls/":            "the daemon writes it again from applied.json and includes.json",
-	"/tmp/headgate-acme.sh-*/":      "it is deleted after each challenge",
+	"/etc/headgate/kubeconfig":          "Kubernetes defines its format",
+	"/var/lib/headgate/served.json":     "release 0.4 does not have it",
+	"/var/lib/headgate/quarantine.json": "release 0.4 does not have it",
+	"/run/headgate/proxy/":              "sockets and working files of running processes; test/system/boot upgrades those processes",
+	"/run/headgate/tls/":                "the daemon writes it again from applied.json and includes.json",
+	"/tmp/headgate-acme.sh-*/":          "it is deleted after each challenge",
 }
 
 func TestEveryDocumentedFileHasASample(t *testing.T) {

@@ -1,7 +1,11 @@
 package cnilab
 
 import (
+	"io"
+	"log"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"sync"
@@ -23,6 +27,15 @@ func (l *Lab) CloseAPI() { l.must(l.apiPort.Close()) }
 func (l *Lab) OpenAPI() {
 	l.apiPort = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
 	l.API.Relay(l.t, l.apiPort)
+}
+
+// ReplaceAPI puts a server with another CA in the place of the API server, as a rebuild of the cluster does. CloseAPI removes it.
+func (l *Lab) ReplaceAPI() {
+	l.CloseAPI()
+	l.apiPort = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
+	server := &httptest.Server{Listener: l.apiPort, Config: &http.Server{ErrorLog: log.New(io.Discard, "", 0)}}
+	server.StartTLS()
+	l.t.Cleanup(server.Close)
 }
 
 // Bootstrap runs `headgate bootstrap` as the cluster's administrator, with the configuration of an edge host.

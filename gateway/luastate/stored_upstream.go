@@ -1,0 +1,88 @@
+package luastate
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// StoredUpstream is an upstream of the state log. A daemon that has not read its cluster yet has no model, but can still remove
+// peers from these.
+type StoredUpstream struct {
+	// Upstream has only the ID, Outside, the shares of the clusters, and the peers.
+	*model.Upstream
+	object *Object
+	fields fields
+}
+
+// ReadUpstreams reads all upstreams of a state log. pointers lead to the hashes of the bodies.
+func ReadUpstreams(pointers map[string]string, body func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
+	var upstreams []StoredUpstream
+	for pointer, hash := range pointers {
+		id, isUpstream := strings.CutPrefix(pointer, "upstream/")
+		if !isUpstream {
+			continue
+		}
+		u := StoredUpstream{Upstream: &model.Upstream{ID: model.UpstreamID(id)}}
+		text, err := body(hash)
+		if err == nil {
+			err = json.Unmarshal(text, &u.fields)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", pointer, err)
+		}
+		u.object = newObject(pointer, text)
+		u.readPeers()
+		upstreams = append(upstreams, u)
+	}
+	return upstreams, nil
+}
+
+// readPeers is the reverse of encodePeers and encodePods.
+func (u StoredUpstream) readPeers() {
+	var clusterOf map[string]uint8
+	u.Clusters, clusterOf = readClusters(u.fields)
+	u.Outside = read[bool](u.fields, fieldOutside)
+	u.Pods = map[netip.AddrPort]netip.AddrPort{}
+	ready := read[[]netip.AddrPort](u.fields, fieldPeers)
+	down := read[[]netip.AddrPort](u.fields, fieldDown)
+	weights := read[[]uint16](u.fields, fieldWeights)
+	pods := read[[]netip.AddrPort](u.fields, fieldPods)
+	for i, address := range slices.Concat(ready, read[[]netip.AddrPort](u.fields, fieldDraining)) {
+		u.Peers = append(u.Peers, model.Peer{
+			Address: address, Weight: max(1, at(weights, i)), Cluster: clusterOf[peer(address)],
+			Draining: i >= len(ready), Down: slices.Contains(down, address),
+		})
+		if pod := at(pods, i); pod.IsValid() {
+			u.Pods[address] = pod
+		}
+	}
+}
+
+// WithPeers returns the stored object with only some of its peers, and all its other settings.
+func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
+	if len(peers) == len(u.Peers) {
+		return u.object
+	}
+	smaller := *u.Upstream
+	smaller.Peers = peers
+	// These calls only handle JSON that was valid a moment ago, so they cannot fail.
+	var encoded fields
+	_ = json.Unmarshal(encodeUpstream(&smaller), &encoded)
+	if clusters := read[fields](u.fields, fieldClusters); clusters != nil {
+		clusters[fieldShares] = read[fields](encoded, fieldClusters)[fieldShares]
+		encoded[fieldClusters], _ = json.Marshal(clusters)
+	}
+	merged := maps.Clone(u.fields)
+	for _, name := range []string{fieldWeights, fieldDraining, fieldDown, fieldPods} {
+		delete(merged, name)
+	}
+	maps.Copy(merged, encoded)
+	body, _ := json.Marshal(merged)
+	return newObject(u.object.Pointer, body)
+}

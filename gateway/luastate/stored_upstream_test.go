@@ -1,0 +1,45 @@
+package luastate
+
+import (
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/gateway/model"
+)
+
+// Removing peers from a stored upstream must give what a build without them would have pushed.
+func TestStoredUpstreamWithFewerPeers(t *testing.T) {
+	address := netip.MustParseAddrPort
+	whole := model.Upstream{
+		ID: "shop/web/80", Algorithm: model.EWMA, Cookie: &model.Cookie{Key: "secret"},
+		Peers: []model.Peer{
+			{Address: address("10.0.0.1:30080"), Weight: 3},
+			{Address: address("10.0.0.2:80"), Weight: 1, Down: true, Cluster: 1},
+			{Address: address("[fd00::3]:80"), Weight: 1, Draining: true},
+		},
+		Pods: map[netip.AddrPort]netip.AddrPort{address("10.0.0.1:30080"): address("10.244.1.2:80")},
+		Clusters: &model.Clusters{
+			Shares: []model.ClusterShare{{Name: "blue", Weight: 9}, {Name: "green", Standby: true}},
+			First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
+		},
+	}
+	pointers := map[string]string{"upstream/shop/web/80": "hash", "host/shop.test": "other"}
+	stored, err := ReadUpstreams(pointers, func(string) ([]byte, error) { return encodeUpstream(&whole), nil })
+	if err != nil || len(stored) != 1 || !slices.Equal(stored[0].Peers, whole.Peers) {
+		t.Fatalf("read %+v, %v", stored, err)
+	}
+	for _, peers := range [][]model.Peer{whole.Peers, whole.Peers[1:], whole.Peers[:1], nil} {
+		built := whole
+		built.Peers = peers
+		var got, want any
+		err := errors.Join(json.Unmarshal(stored[0].WithPeers(peers).Body, &got), json.Unmarshal(encodeUpstream(&built), &want))
+		if diff := cmp.Diff(want, got); diff != "" || err != nil {
+			t.Errorf("with %v: %v (-want +got):\n%s", peers, err, diff)
+		}
+	}
+}

@@ -1,0 +1,202 @@
+// Package quarantine keeps requests away from pod addresses that may have a new owner. A host that cannot read its cluster serves the
+// last known endpoints. If the cluster was rebuilt meanwhile, its new pods get the same addresses, and the requests for the shop could
+// reach the payroll application.
+//
+// The sign of a rebuild is an API server with an unknown CA. An endpoint that has then accepted no connection for 30 seconds is removed
+// until a listing or `headgate accept` confirms it. See docs/operations/cluster-events.md.
+package quarantine
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/luastate"
+	"headgate/gateway/snapshot"
+	"headgate/internal/health"
+	"headgate/internal/statefile"
+	"headgate/internal/tick"
+	"headgate/internal/wakeup"
+	"headgate/sync/component"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/layers"
+	"headgate/sync/source/lossguard"
+)
+
+// Cluster is the connection to one cluster.
+type Cluster struct {
+	Watch     *kubewatch.Source
+	LossGuard *lossguard.Guard
+}
+
+// Daemon is what the component needs besides the component.Host.
+type Daemon struct {
+	// Clusters returns all clusters by name, with the home under "". home is its real name, or "" if there is only one cluster.
+	Clusters func() (all map[string]Cluster, home string)
+	// StoredUpstreams reads the state log.
+	StoredUpstreams func() ([]luastate.StoredUpstream, error)
+}
+
+// Guard probes the endpoints of clusters that cannot be read, and removes the quarantined ones from what is served. It is safe for
+// concurrent use.
+type Guard struct {
+	*layers.Notifier
+	host   *component.Host
+	daemon Daemon
+	log    *slog.Logger
+	doubts chan struct{} // capacity 1: some cluster has a fault
+
+	// built is the result of the last build, with all its peers. It is nil before the first build.
+	built atomic.Pointer[compose.Result]
+	// inForce is the sorted list of the quarantined endpoints. It is never nil.
+	inForce atomic.Pointer[[]Endpoint]
+	// removed are those of them that the last build would have served. It is nil before the first build.
+	removed atomic.Pointer[[]Endpoint]
+
+	mu      sync.Mutex // guards what follows
+	tracker *tracker
+	stored  []luastate.StoredUpstream // as they were before any removal; nil until they are needed
+}
+
+// New returns a Guard without quarantined endpoints.
+func New(h *component.Host, d Daemon) *Guard {
+	g := &Guard{
+		Notifier: layers.NewNotifier(), host: h, daemon: d, log: h.Log.With("component", "quarantine"),
+		doubts: make(chan struct{}, 1), tracker: newTracker(nil),
+	}
+	g.inForce.Store(new([]Endpoint))
+	return g
+}
+
+// Component connects the Guard to the daemon.
+func (g *Guard) Component() component.Component {
+	c := component.Component{Name: "quarantine"}
+	if g.host.Private || g.host.Cluster == nil && len(g.host.Config.Clusters) == 0 {
+		return c
+	}
+	c.Tasks = []component.Task{{Start: g.load}, {Run: g.followClusters}, {Run: g.probeWhileUnconfirmed}}
+	c.Layer = g
+	c.AfterBuild = g.removeFromBuild
+	c.Conditions = func() health.List { return Conditions(*cmp.Or(g.removed.Load(), g.inForce.Load())) }
+	return c
+}
+
+// Over implements layers.Layer. The layer changes no object, and only serves to start a sync run.
+func (*Guard) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
+
+// Conditions describes the quarantined endpoints.
+func Conditions(quarantined []Endpoint) (list health.List) {
+	if len(quarantined) > 0 {
+		list.Add(health.EndpointsQuarantined, "the cluster may have been rebuilt, so endpoints that other pods may have by now get no traffic "+
+			"(%d, such as %s); replace the kubeconfig, or run `headgate accept` if they are still the same pods",
+			len(quarantined), quarantined[0].Address)
+	}
+	return list
+}
+
+// Accept releases all endpoints, and returns their number.
+func (g *Guard) Accept() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	count := g.tracker.release()
+	g.publish()
+	return count
+}
+
+func (g *Guard) load(context.Context) error {
+	quarantined, err := statefile.Load(g.host.Paths.Quarantine, statefile.JSON[[]Endpoint])
+	if err != nil {
+		g.log.Warn("the list of quarantined endpoints cannot be read", "err", err)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.tracker = newTracker(quarantined)
+	g.publish()
+	return nil
+}
+
+// followClusters applies the rules once a second, and keeps the file up to date.
+func (g *Guard) followClusters(ctx context.Context) error {
+	var saved *[]Endpoint
+	var lastError error
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.After(time.Second):
+		}
+		g.applyRules(g.unconfirmedClusters())
+		if current := g.inForce.Load(); current != saved {
+			err := g.save(*current)
+			if err == nil {
+				saved = current
+			} else if lastError == nil { // a full disk must not stop the protection
+				g.log.Warn("the list of quarantined endpoints cannot be saved", "err", err)
+			}
+			lastError = err
+		}
+	}
+}
+
+func (g *Guard) save(quarantined []Endpoint) error {
+	if len(quarantined) == 0 {
+		return statefile.Remove(g.host.Paths.Quarantine)
+	}
+	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
+}
+
+func (g *Guard) applyRules(unconfirmed map[string]clusterState) {
+	var reassigned []Endpoint
+	for _, state := range unconfirmed {
+		if state.withheld {
+			reassigned = g.served().reassigned(unconfirmed)
+			break
+		}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, e := range reassigned {
+		g.tracker.quarantined[e] = true
+	}
+	g.tracker.update(time.Now(), unconfirmed)
+	g.publish()
+}
+
+// publish is called with g.mu held.
+func (g *Guard) publish() {
+	list := g.tracker.list()
+	if slices.Equal(list, *g.inForce.Load()) {
+		return
+	}
+	g.inForce.Store(&list)
+	g.Notify()
+	if len(list) == 0 {
+		g.log.Info("no endpoint is in quarantine any more")
+	} else {
+		g.log.Warn("endpoints get no traffic, because other pods may have their addresses", "count", len(list), "example", list[0].Address)
+	}
+}
+
+// unconfirmedClusters returns the clusters whose current listing is not served as it is, and starts the probes if one has a fault.
+func (g *Guard) unconfirmedClusters() map[string]clusterState {
+	unconfirmed := map[string]clusterState{}
+	clusters, _ := g.daemon.Clusters()
+	for name, cluster := range clusters {
+		connection := cluster.Watch.Health()
+		if !connection.Healthy || !connection.Synced {
+			unconfirmed[name] = clusterState{unknownCA: connection.UnknownCA}
+		} else if listing, report := cluster.LossGuard.DoubtedListing(); listing != nil {
+			unconfirmed[name] = clusterState{listing: listing, withheld: report.Withheld}
+		}
+		// A daemon that is still reading a working cluster for the first time has no reason to probe.
+		if _, doubtful := unconfirmed[name]; doubtful && (connection.Synced || connection.LastError != "") {
+			wakeup.Send(g.doubts)
+		}
+	}
+	return unconfirmed
+}

@@ -1,0 +1,117 @@
+package quarantine
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/sync/source/lossguard"
+)
+
+const (
+	// silenceLimit is longer than the restart of a container, and shorter than the rebuild of a cluster.
+	silenceLimit = 30 * time.Second
+	// minFailures keeps one lost probe from counting as silence on a large site, where a round of probes takes long.
+	minFailures = 2
+)
+
+// Endpoint is a pod or a NodePort. Cluster is "" for the home cluster.
+type Endpoint struct {
+	Cluster string         `json:"cluster,omitempty"`
+	Address netip.AddrPort `json:"address"`
+}
+
+// clusterState is what is known about a cluster whose current listing is not served as it is.
+type clusterState struct {
+	unknownCA bool
+	// listing is nil while the cluster cannot be read. Otherwise the loss guard serves objects that the listing lacks.
+	listing lossguard.Owners
+	// withheld means that nothing of the listing is served, but only the state from before the daemon's start.
+	withheld bool
+}
+
+// history is what the probes of one endpoint have shown.
+type history struct {
+	lastAccepted time.Time
+	failures     int // in a row
+	// vouchedFor is set by `headgate accept`, and lasts until the endpoint accepts a connection.
+	vouchedFor bool
+}
+
+// tracker decides which endpoints are in quarantine. It has no clock and does no I/O, and is not safe for concurrent use.
+type tracker struct {
+	// suspect has the clusters that have presented an unknown CA since their last listing was served.
+	suspect     map[string]bool
+	histories   map[Endpoint]history
+	quarantined map[Endpoint]bool
+}
+
+func newTracker(quarantined []Endpoint) *tracker {
+	t := &tracker{suspect: map[string]bool{}, histories: map[Endpoint]history{}, quarantined: map[Endpoint]bool{}}
+	for _, e := range quarantined {
+		t.quarantined[e] = true
+	}
+	return t
+}
+
+// noteAccepted records a probe that has connected. That does not end a quarantine, because another pod may have responded.
+func (t *tracker) noteAccepted(now time.Time, e Endpoint) {
+	t.quarantineIfSilent(now, e)
+	t.histories[e] = history{lastAccepted: now}
+}
+
+// noteFailure records a probe that has not connected.
+func (t *tracker) noteFailure(now time.Time, e Endpoint) {
+	h := t.histories[e]
+	h.lastAccepted = cmp.Or(h.lastAccepted, now)
+	h.failures++
+	t.histories[e] = h
+}
+
+func (t *tracker) quarantineIfSilent(now time.Time, e Endpoint) {
+	h := t.histories[e]
+	if t.suspect[e.Cluster] && !h.vouchedFor && h.failures >= minFailures && now.Sub(h.lastAccepted) >= silenceLimit {
+		t.quarantined[e] = true
+	}
+}
+
+// update applies the rules. A cluster that is missing from unconfirmed is served as it lists itself, so all doubts about it end.
+func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
+	for name, state := range unconfirmed {
+		t.suspect[name] = t.suspect[name] || state.unknownCA
+	}
+	maps.DeleteFunc(t.suspect, func(name string, _ bool) bool {
+		_, stays := unconfirmed[name]
+		return !stays
+	})
+	// The loss guard removes a listed address from the objects that it holds, so only its present owner gets requests.
+	confirmed := func(e Endpoint) bool {
+		state, doubtful := unconfirmed[e.Cluster]
+		return !doubtful || !state.withheld && len(state.listing[e.Address]) > 0
+	}
+	maps.DeleteFunc(t.histories, func(e Endpoint, _ history) bool { return confirmed(e) })
+	maps.DeleteFunc(t.quarantined, func(e Endpoint, _ bool) bool { return confirmed(e) })
+	for e := range t.histories {
+		t.quarantineIfSilent(now, e)
+	}
+}
+
+// release ends all quarantines on the administrator's word, and returns their number.
+func (t *tracker) release() int {
+	count := len(t.quarantined)
+	for e := range t.quarantined {
+		t.histories[e] = history{vouchedFor: true}
+	}
+	clear(t.quarantined)
+	return count
+}
+
+func (t *tracker) list() []Endpoint {
+	return slices.SortedFunc(maps.Keys(t.quarantined), compareEndpoints)
+}
+
+func compareEndpoints(a, b Endpoint) int {
+	return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), a.Address.Compare(b.Address))
+}

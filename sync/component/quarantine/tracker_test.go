@@ -1,0 +1,83 @@
+package quarantine
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/sync/source/lossguard"
+)
+
+func TestWhenAnEndpointIsQuarantined(t *testing.T) {
+	pod := Endpoint{Address: netip.MustParseAddrPort("10.244.1.2:8080")}
+	listsPod := lossguard.Owners{pod.Address: {{Pod: "web-0"}}}
+	states := map[string]map[string]clusterState{
+		"outage":     {"": {}},
+		"newCA":      {"": {unknownCA: true}},
+		"greenNewCA": {"": {}, "green": {unknownCA: true}},
+		"held":       {"": {listing: lossguard.Owners{}}},
+		"heldListed": {"": {listing: listsPod}},
+		"withheld":   {"": {listing: listsPod, withheld: true}},
+		"listed":     nil,
+	}
+	// "up" and "down" are probes, ten seconds apart. The other words change the state of the cluster.
+	for story, want := range map[string]bool{
+		"newCA up down down down":                               true,
+		"newCA up down down down up up":                         true,
+		"outage up down down down newCA":                        true, // the old cluster goes down before the new one exists
+		"newCA up down held down down":                          true,
+		"newCA up down down down outage up":                     true,
+		"newCA up down down down held":                          true,
+		"newCA up down down down withheld":                      true,
+		"newCA up down down down accept up down down down":      true,
+		"newCA up up up up":                                     false,
+		"newCA up down up down down":                            false,
+		"outage up down down down down":                         false,
+		"outage up down down down up newCA":                     false,
+		"greenNewCA up down down down":                          false,
+		"newCA up down down down heldListed":                    false,
+		"newCA up down down down listed outage down down down":  false,
+		"newCA up down down down accept down down down down up": false,
+	} {
+		now := time.Unix(1e9, 0)
+		tracker := newTracker(nil)
+		var state map[string]clusterState
+		for word := range strings.FieldsSeq(story) {
+			switch word {
+			case "up":
+				now = now.Add(10 * time.Second)
+				tracker.noteAccepted(now, pod)
+			case "down":
+				now = now.Add(10 * time.Second)
+				tracker.noteFailure(now, pod)
+			case "accept":
+				tracker.release()
+			default:
+				state = states[word]
+			}
+			tracker.update(now, state)
+		}
+		if got := tracker.quarantined[pod]; got != want {
+			t.Errorf("%s: quarantined is %t", story, got)
+		}
+	}
+}
+
+func TestStoredEndpointsThatAListingGivesToOthers(t *testing.T) {
+	address := netip.MustParseAddrPort
+	web := &model.Upstream{ID: "shop/web/80#tcp4", Peers: []model.Peer{
+		{Address: address("10.244.1.2:80")}, {Address: address("10.244.1.3:80")}, {Address: address("10.244.1.4:80")},
+	}}
+	listing := lossguard.Owners{
+		address("10.244.1.2:80"): {{Service: snapshot.Key{Namespace: "payroll", Name: "web"}}},
+		address("10.244.1.3:80"): {{Service: snapshot.Key{Namespace: "shop", Name: "web"}}},
+	}
+	view := servedView{upstreams: []*model.Upstream{web}}
+	got := view.reassigned(map[string]clusterState{"": {listing: listing, withheld: true}})
+	if len(got) != 1 || got[0].Address != address("10.244.1.2:80") {
+		t.Errorf("got %v", got)
+	}
+}

@@ -1,0 +1,183 @@
+package kubewatch
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/cert"
+)
+
+// This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
+// servers begin to use it, so a host can learn it over a connection that the old CA still verifies.
+
+const (
+	// RootCAConfigMap is the name of that ConfigMap.
+	RootCAConfigMap = "kube-root-ca.crt"
+	// maxConfigMapBytes is twice the limit of Kubernetes, which leaves room for the JSON encoding.
+	maxConfigMapBytes = 2 << 20
+)
+
+// The reasons for which ReadAuthorities returns no bundle although the API server works.
+var (
+	ErrAuthoritiesForbidden = errors.New("the roles do not allow reading it")
+	ErrAuthoritiesMissing   = errors.New("it does not exist")
+	ErrAuthoritiesUnrelated = errors.New("it does not verify the certificate of the API server")
+)
+
+// learnedAuthorities is the last bundle that a host has accepted.
+type learnedAuthorities struct {
+	// Anchor is the digest of the server URL and the CA of the kubeconfig that the trust comes from. No other kubeconfig uses Bundle.
+	Anchor string `json:"anchor"`
+	Bundle string `json:"bundle"`
+	// RotatedUnder identifies the kubeconfig that was in use when the cluster added a CA.
+	RotatedUnder string `json:"rotatedUnder,omitempty"`
+}
+
+// OwnNamespace returns the namespace of the kubeconfig's ServiceAccount. It returns "" if a rotation cannot be followed, because
+// the kubeconfig has no CA or names a proxy.
+func OwnNamespace(config *rest.Config) string {
+	if !canFailOver(config) {
+		return ""
+	}
+	return AccountOf(config).Namespace
+}
+
+// ReadAuthorities returns the CA bundle that the cluster publishes, but only if it verifies the very connection that has delivered it.
+func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Client, namespace string) (string, error) {
+	server, _, err := rest.DefaultServerUrlFor(config)
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), optionalTimeout)
+	defer cancel()
+	address := server.JoinPath("/api/v1/namespaces", namespace, "configmaps", RootCAConfigMap)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
+	if err != nil {
+		return "", err
+	}
+	request.Header.Set("Accept", "application/json")
+	response, err := client.Do(request)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = response.Body.Close() }() // only read
+	switch response.StatusCode {
+	case http.StatusOK:
+	case http.StatusForbidden:
+		return "", ErrAuthoritiesForbidden
+	case http.StatusNotFound:
+		return "", ErrAuthoritiesMissing
+	default:
+		return "", fmt.Errorf("the API server responds with status %d", response.StatusCode)
+	}
+	var published corev1.ConfigMap
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxConfigMapBytes)).Decode(&published); err != nil {
+		return "", fmt.Errorf("decode the response: %w", err)
+	}
+	bundle := published.Data[corev1.ServiceAccountRootCAKey]
+	if !verifiesConnection(bundle, response.TLS) {
+		return "", ErrAuthoritiesUnrelated
+	}
+	return bundle, nil
+}
+
+// verifiesConnection does not check the server's name, because the handshake has done that.
+func verifiesConnection(bundle string, connection *tls.ConnectionState) bool {
+	roots, err := cert.NewPoolFromBytes([]byte(bundle))
+	if err != nil || connection == nil || len(connection.PeerCertificates) == 0 {
+		return false
+	}
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, intermediate := range connection.PeerCertificates[1:] {
+		options.Intermediates.AddCert(intermediate)
+	}
+	_, err = connection.PeerCertificates[0].Verify(options)
+	return err == nil
+}
+
+// addsAuthority reports whether a bundle has a certificate that trusted lacks.
+func addsAuthority(bundle, trusted []byte) bool {
+	offered, _ := cert.ParseCertsPEM(bundle) // an invalid bundle adds nothing
+	known, _ := cert.ParseCertsPEM(trusted)
+	return slices.ContainsFunc(offered, func(c *x509.Certificate) bool { return !slices.ContainsFunc(known, c.Equal) })
+}
+
+func (l loaded) anchor() string {
+	return fmt.Sprintf("%x", sha256.Sum256(slices.Concat([]byte(l.config.Host+"\n"), l.writtenCA)))
+}
+
+// withAuthorities returns a kubeconfig that trusts the learned bundle besides the CA in its file.
+func (k *knownServers) withAuthorities(file loaded) loaded {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if learned := k.known.Authorities; learned.Anchor == file.anchor() {
+		file.config = rest.CopyConfig(file.config)
+		file.config.CAData = slices.Concat(file.writtenCA, []byte("\n"+learned.Bundle))
+	}
+	return file
+}
+
+// acceptAuthorities stores a bundle that ReadAuthorities has returned.
+func (k *knownServers) acceptAuthorities(file loaded, bundle string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	before := k.known.Authorities
+	next := learnedAuthorities{Anchor: file.anchor(), Bundle: bundle}
+	// The first bundle is no sign of a rotation: some distributions always publish several CAs.
+	if before.Anchor == next.Anchor {
+		next.RotatedUnder = before.RotatedUnder
+		if addsAuthority([]byte(bundle), slices.Concat(file.writtenCA, []byte("\n"+before.Bundle))) {
+			next.RotatedUnder = fmt.Sprintf("%x", file.identity)
+		}
+	}
+	if next != before || k.unsaved {
+		k.known.Authorities = next
+		k.save()
+	}
+}
+
+// predatesRotation reports whether the cluster has added a CA since this kubeconfig came into use.
+func (k *knownServers) predatesRotation(file loaded) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.known.Authorities.RotatedUnder == fmt.Sprintf("%x", file.identity)
+}
+
+// followAuthorities polls the bundle until ctx ends, and asks for a new session when the trusted CAs have changed.
+func (s *Source) followAuthorities(ctx context.Context, one *session) {
+	namespace := OwnNamespace(one.cluster)
+	if namespace == "" || !s.config.SaveServers || !await(ctx, one.inUse) {
+		return
+	}
+	poll := time.NewTicker(s.config.Recheck)
+	defer poll.Stop()
+	for renewing := false; ; {
+		if bundle, err := ReadAuthorities(ctx, one.cluster, one.http, namespace); err != nil {
+			one.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // doctor reports it
+		} else {
+			s.servers.acceptAuthorities(one.kubeconfig, bundle)
+		}
+		trusted := s.servers.withAuthorities(one.kubeconfig).config.CAData
+		if !renewing && (addsAuthority(trusted, one.cluster.CAData) || addsAuthority(one.cluster.CAData, trusted)) {
+			one.log.Info("the cluster's CA bundle has changed: connecting again with it")
+			one.ask(relist)
+			renewing = true
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-poll.C:
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package kubewatch
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilversion "k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/snapshot"
+)
+
+// VersionRange names the minor releases of a project that headgate supports. A test compares them with docs/reference/versions.md.
+type VersionRange struct{ Project, Oldest, Newest string }
+
+// KubernetesVersions returns the supported releases of Kubernetes.
+func KubernetesVersions() VersionRange { return VersionRange{"Kubernetes", "1.25", "1.37"} }
+
+// GatewayAPIVersions returns the supported releases of Gateway API.
+func GatewayAPIVersions() VersionRange { return VersionRange{"Gateway API", "1.0", "1.7"} }
+
+// VersionWarning describes a version outside the supported range. The zero value means that there is nothing to warn about.
+type VersionWarning struct{ Message, Fix string }
+
+// Check accepts versions such as "v1.34.1+k3s1". A version that cannot be parsed causes no warning.
+func (r VersionRange) Check(installed string) VersionWarning {
+	minor, err := utilversion.ParseMajorMinor(installed)
+	switch {
+	case err != nil:
+	case minor.LessThan(utilversion.MustParseMajorMinor(r.Oldest)):
+		return r.tooOld(installed)
+	case minor.GreaterThan(utilversion.MustParseMajorMinor(r.Newest)):
+		return VersionWarning{r.unsupported(installed), "upgrade headgate"}
+	}
+	return VersionWarning{}
+}
+
+func (r VersionRange) tooOld(installed string) VersionWarning {
+	return VersionWarning{r.unsupported(installed), fmt.Sprintf("upgrade %s to %s or newer", r.Project, r.Oldest)}
+}
+
+func (r VersionRange) unsupported(installed string) string {
+	return fmt.Sprintf("%s %s is not supported, and may work only in part: this release supports %s to %s",
+		r.Project, installed, r.Oldest, r.Newest)
+}
+
+// CheckGatewayAPI reads the release from the annotation of a CRD. Without the right to read that, it can only recognize the releases
+// before 1.0, which lack the API version v1.
+func CheckGatewayAPI(ctx context.Context, client kubernetes.Interface) VersionWarning {
+	kind, _ := snapshot.KindNamed(gatewayClassKind)
+	served := ServedVersion(ctx, client, kind)
+	if served == "" {
+		return VersionWarning{}
+	}
+	if served != kind.Version {
+		return GatewayAPIVersions().tooOld("0.x")
+	}
+	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
+	defer cancel()
+	text, err := client.Discovery().RESTClient().Get().SetHeader("Accept", "application/json").
+		AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", kind.Resource+"."+kind.Group).DoRaw(ctx)
+	var crd metav1.PartialObjectMetadata
+	if err != nil || json.Unmarshal(text, &crd) != nil {
+		return VersionWarning{}
+	}
+	return GatewayAPIVersions().Check(crd.Annotations[kind.Group+"/bundle-version"])
+}

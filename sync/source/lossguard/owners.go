@@ -1,0 +1,77 @@
+package lossguard
+
+import (
+	"iter"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// Owner is a pod to which a listing gives an IP address and a port. Pod is "" if the EndpointSlice names none.
+type Owner struct {
+	Service snapshot.Key
+	Pod     string
+}
+
+// Owners maps the endpoints of a listing, ready or not, to their pods. A pod appears once for each Service that selects it. The port
+// is part of the key, because all pods in a node's host network share its IP address.
+type Owners map[netip.AddrPort][]Owner
+
+// OwnersIn indexes the EndpointSlices of a snapshot.
+func OwnersIn(listing *snapshot.Snapshot) Owners {
+	owners := Owners{}
+	for slice := range listing.EndpointSlices.All() {
+		for _, endpoint := range slice.Endpoints {
+			for address := range addressesOf(slice, endpoint) {
+				owners[address] = append(owners[address], Owner{slice.Service, endpoint.Pod})
+			}
+		}
+	}
+	return owners
+}
+
+func addressesOf(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) iter.Seq[netip.AddrPort] {
+	return func(yield func(netip.AddrPort) bool) {
+		for _, ip := range endpoint.Addresses {
+			for _, port := range slice.Ports {
+				if !yield(netip.AddrPortFrom(ip, port.Number)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// givesToAnotherPod reports whether the listing has a held endpoint's address, but not for that endpoint's pod.
+func (o Owners) givesToAnotherPod(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) bool {
+	samePod := func(owner Owner) bool {
+		return owner.Service.Namespace == slice.Service.Namespace && owner.Pod == endpoint.Pod
+	}
+	for address := range addressesOf(slice, endpoint) {
+		if len(o[address]) > 0 && !slices.ContainsFunc(o[address], samePod) {
+			return true
+		}
+	}
+	return false
+}
+
+// dropReassigned removes the held endpoints whose addresses other pods have got. They stay removed if those pods go away, too.
+func (k kept) dropReassigned(listing *snapshot.Snapshot) {
+	var owners Owners
+	for key, h := range k.held {
+		slice, isSlice := h.object.(*snapshot.EndpointSlice)
+		if !isSlice {
+			return
+		}
+		if owners == nil {
+			owners = OwnersIn(listing)
+		}
+		reassigned := func(endpoint snapshot.Endpoint) bool { return owners.givesToAnotherPod(slice, endpoint) }
+		if slices.ContainsFunc(slice.Endpoints, reassigned) {
+			smaller := *slice
+			smaller.Endpoints = slices.DeleteFunc(slices.Clone(slice.Endpoints), reassigned)
+			k.held[key] = held{&smaller, h.since}
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package lossguard
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
+)
+
+func listingOfOnePod(namespace, service, pod, address string) *snapshot.Snapshot {
+	key := snapshot.Key{Namespace: namespace, Name: service}
+	at := netip.MustParseAddrPort(address)
+	return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
+		Meta: snapshot.Meta{Key: key}, Service: key, Ports: []snapshot.EndpointPort{{Number: at.Port()}},
+		Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{at.Addr()}, Pod: pod, Ready: service == "web"}},
+	})}
+}
+
+func TestAnEndpointOfAnotherPodIsNotHeld(t *testing.T) {
+	shop := listingOfOnePod("shop", "web", "web-0", "10.244.1.2:8080")
+	for name, c := range map[string]struct {
+		listing  *snapshot.Snapshot
+		wantHeld int
+	}{
+		"a pod of another namespace":      {listingOfOnePod("payroll", "api", "web-0", "10.244.1.2:8080"), 0},
+		"another pod of the namespace":    {listingOfOnePod("shop", "api", "api-0", "10.244.1.2:8080"), 0},
+		"the same pod in another Service": {listingOfOnePod("shop", "api", "web-0", "10.244.1.2:8080"), 1},
+		"another port in a host network":  {listingOfOnePod("payroll", "api", "api-0", "10.244.1.2:9090"), 1},
+	} {
+		now := time.Unix(1e9, 0)
+		filter := NewFilter(Limits{Minimum: 1}, Sizes{})
+		filter.Pass(now, shop, Signs{Healthy: true})
+		for step, listing := range []*snapshot.Snapshot{c.listing, {}} { // the other pod goes away again
+			served := filter.Pass(now, listing, Signs{})
+			slice := served.EndpointSlices.Find(snapshot.Key{Namespace: "shop", Name: "web"}.SortKey())
+			if got := endpoints(slice); got != c.wantHeld {
+				t.Errorf("%s, step %d: %d endpoints are held, want %d", name, step, got, c.wantHeld)
+			}
+		}
+	}
+}

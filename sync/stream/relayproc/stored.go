@@ -1,0 +1,38 @@
+package relayproc
+
+import (
+	"encoding/json"
+	"net/netip"
+	"slices"
+
+	"headgate/internal/wakeup"
+	"headgate/sync/stream/relay"
+)
+
+// ExcludeStoredPeers serves the table from before the daemon's start without some peers. It does nothing after the first Apply.
+func (k *Keeper) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	var table relay.Table
+	if k.original == nil || json.Unmarshal(k.original.encoded, &table) != nil { // decoding makes a deep copy
+		return
+	}
+	isExcluded := func(p relay.Peer) bool { return excluded[p.Address] }
+	exclude := func(peers *[]relay.Peer, clusters []relay.Cluster) {
+		*peers = slices.DeleteFunc(*peers, isExcluded)
+		for i := range clusters {
+			clusters[i].Peers = slices.DeleteFunc(clusters[i].Peers, isExcluded)
+		}
+	}
+	for i := range table.Streams {
+		stream := &table.Streams[i]
+		exclude(&stream.Peers, stream.Clusters)
+		for j := range stream.Backends {
+			exclude(&stream.Backends[j].Peers, stream.Backends[j].Clusters)
+		}
+	}
+	if next := desire(table); next.hash != k.want.hash {
+		k.want = next
+		wakeup.Send(k.wake)
+	}
+}

@@ -1,0 +1,39 @@
+package docs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/sync/source/kubewatch"
+)
+
+func TestSupportedVersionsAreThoseOfTheCode(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/reference/versions.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range []kubewatch.VersionRange{kubewatch.KubernetesVersions(), kubewatch.GatewayAPIVersions()} {
+		if row := fmt.Sprintf("| %s | %s to %s |", r.Project, r.Oldest, r.Newest); !strings.Contains(string(page), row) {
+			t.Errorf("docs/reference/versions.md lacks the row %s", row)
+		}
+	}
+}
+
+// A reader who appends such a block to the file from `headgate init` gets a section twice.
+func TestAdditionsFitTheFileOfInit(t *testing.T) {
+	sectionOfInit := regexp.MustCompile("# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
+	pages, _ := filepath.Glob("../../../docs/*/*.md") // the pattern is valid
+	for _, name := range pages {
+		page, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if found := sectionOfInit.FindSubmatch(page); found != nil {
+			t.Errorf("%s: init writes the section %s: say in a comment on that line where the keys go", name, found[1])
+		}
+	}
+}

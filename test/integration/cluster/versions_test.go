@@ -1,0 +1,24 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+	"headgate/test/kit/apiserver"
+)
+
+func TestBootstrapWithAnUnsupportedGatewayAPI(t *testing.T) {
+	t.Parallel()
+	c := apiserver.Start(t)
+	kind, _ := snapshot.KindNamed("GatewayClass")
+	kind.Version = "v1beta1"
+	c.Install(t, kind)
+	bootstrap(t, c.KubeconfigPath, "", 0, "created GatewayClass headgate", "WARNING Gateway API 0.x is not supported")
+
+	newer := strings.Replace(apiserver.CRD(kind), "annotations: {", "annotations: {gateway.networking.k8s.io/bundle-version: v1.99.0, ", 1)
+	c.Apply(t, newer+"  - {name: v1, served: true, storage: false, "+
+		"schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}")
+	c.AwaitResource(t, kind.Group+"/v1", kind.Resource)
+	bootstrap(t, c.KubeconfigPath, "", 0, "WARNING Gateway API v1.99.0 is not supported", "upgrade headgate")
+}

@@ -1,0 +1,158 @@
+package cni
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"headgate/test/kit/cnilab"
+	"headgate/test/kit/product"
+)
+
+// entrance is one of the ways in which an edge host passes a connection to a pod.
+type entrance struct{ name, address string }
+
+// The steps share one lab, because most of the cost is its start.
+func TestEndpointsWhoseOwnerHasGone(t *testing.T) {
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
+	const balancer = ", type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, allocateLoadBalancerNodePorts: false"
+	l.Expose("kernel", `metallb.io/loadBalancerIPs: "10.50.0.150,fd00:50::200"`, port+balancer)
+	l.Expose("stream", `metallb.io/loadBalancerIPs: "10.50.0.151,fd00:50::201", headgate.io/access-log: "true"`,
+		"ports: [{port: 81, targetPort: 8080}]"+balancer)
+	edge := l.Local.AddEdge(brisk + `
+upstreams: {readTimeout: 10m}
+loadBalancer: {pools: [{name: lan, addresses: [10.50.0.150/31, "fd00:50::200/127"]}]}`).Start()
+	entrances := []entrance{
+		{"nginx", edge.IPv4.String() + ":80"}, {"the stream process", "10.50.0.151:81"},
+		{"the kernel", "10.50.0.150:80"}, {"the kernel with IPv6", "[fd00:50::200]:80"},
+	}
+	pods := l.Pods()
+	checkResetsForADeadNode(t, l, entrances)
+	checkQuarantineAfterARebuild(t, l, edge, entrances, pods[:2])
+}
+
+// The third node dies. The second pod only becomes unready, and keeps its connections.
+func checkResetsForADeadNode(t *testing.T, l *cnilab.Lab, entrances []entrance) {
+	t.Helper()
+	alive, dead := l.Pods()[1], l.Pods()[2]
+	toAlive, toDead := map[entrance]net.Conn{}, map[entrance]net.Conn{}
+	for _, e := range entrances {
+		toAlive[e] = connectTo(t, l, e, alive)
+		toDead[e] = connectTo(t, l, e, dead)
+	}
+	dead.Node.Cut()
+	dead.SetReady(corev1.ConditionFalse)
+	alive.SetReady(corev1.ConditionFalse)
+	for _, e := range entrances {
+		if _, err := io.ReadAll(toDead[e]); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("an idle connection through %s to the dead node stays open", e.name)
+		}
+	}
+	for _, e := range entrances {
+		_, sendErr := toAlive[e].Write([]byte("?"))
+		if _, err := toAlive[e].Read(make([]byte, 1)); err != nil || sendErr != nil {
+			t.Errorf("the connection through %s to the living pod: %v, %v", e.name, sendErr, err)
+		}
+	}
+	alive.SetReady(corev1.ConditionTrue)
+}
+
+// The second pod goes silent and comes back, which is how a new pod with its address looks. One host keeps its daemon running, and the
+// other restarts it and so has only its stored state.
+func checkQuarantineAfterARebuild(t *testing.T, l *cnilab.Lab, restarted *cnilab.Edge, entrances []entrance, pods []*cnilab.Pod) {
+	t.Helper()
+	running := l.Local.AddEdge(brisk + "status: {enabled: false}").Start()
+	entrances = append(slices.Clone(entrances), entrance{"nginx of the other host", running.IPv4.String() + ":80"})
+	expectPods := func(want ...*cnilab.Pod) {
+		t.Helper()
+		for _, e := range entrances {
+			l.Await(func() error { return servedBy(t, l, e, want) })
+		}
+	}
+	expectPods(pods...)
+
+	l.ReplaceAPI()
+	restarted.Daemon.Stop(syscall.SIGTERM)
+	restarted.StartDaemon()
+	pods[1].Drop("tcp dport 8080")
+	for _, edge := range []*cnilab.Edge{restarted, running} {
+		l.Await(func() error {
+			text, _ := os.ReadFile(edge.Path("state/quarantine.json"))
+			if !strings.Contains(string(text), pods[1].IPv4.String()) || !strings.Contains(string(text), pods[1].IPv6.String()) {
+				return fmt.Errorf("%s has quarantined %q", edge.Name, text)
+			}
+			return nil
+		})
+	}
+	pods[1].Accept()
+	awaitOutput(t, l, running, "status", "may have been rebuilt", "unknown authority")
+	awaitOutput(t, l, restarted, "status", "may have been rebuilt", "unknown authority")
+	expectPods(pods[0])
+
+	awaitOutput(t, l, restarted, "accept", "quarantine of endpoints has ended")
+	for _, e := range entrances[:len(entrances)-1] {
+		l.Await(func() error { return servedBy(t, l, e, pods) })
+	}
+	l.CloseAPI()
+	l.OpenAPI()
+	expectPods(pods...)
+	awaitOutput(t, l, restarted, "status", "synced, healthy")
+}
+
+// servedBy checks that a series of connections reaches exactly these pods.
+func servedBy(t *testing.T, l *cnilab.Lab, e entrance, want []*cnilab.Pod) error {
+	t.Helper()
+	var greetings strings.Builder
+	for range 30 {
+		conn, greeting := upgrade(t, l, e)
+		_ = conn.Close()
+		greetings.WriteString(greeting)
+	}
+	for _, pod := range l.Pods() {
+		if reached := strings.Contains(greetings.String(), pod.Name); reached != slices.Contains(want, pod) {
+			return fmt.Errorf("through %s, %s is reached: %t", e.name, pod.Name, reached)
+		}
+	}
+	return nil
+}
+
+// connectTo returns an idle connection to one particular pod.
+func connectTo(t *testing.T, l *cnilab.Lab, e entrance, pod *cnilab.Pod) (conn net.Conn) {
+	t.Helper()
+	l.Await(func() error {
+		var greeting string
+		if conn, greeting = upgrade(t, l, e); !strings.Contains(greeting, pod.Name) {
+			return errors.Join(fmt.Errorf("%s leads to %q", e.name, greeting), conn.Close())
+		}
+		return nil
+	})
+	t.Cleanup(func() { _ = conn.Close() })
+	product.Must(t, conn.(*net.TCPConn).SetKeepAlive(false))
+	product.Must(t, conn.SetDeadline(time.Now().Add(cnilab.WaitTimeout)))
+	return conn
+}
+
+// upgrade opens a WebSocket, and returns the line in which the pod names itself. That is "" if no pod responds.
+func upgrade(t *testing.T, l *cnilab.Lab, e entrance) (net.Conn, string) {
+	t.Helper()
+	conn := l.Client.Connect(e.address)
+	product.Must(t, conn.SetDeadline(time.Now().Add(cnilab.ClientTimeout)))
+	_, _ = fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: kernel\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n") // the read fails, too
+	lines := bufio.NewScanner(conn)
+	for upgraded := lines.Scan() && strings.Contains(lines.Text(), " 101 "); upgraded && lines.Scan(); {
+		if strings.HasPrefix(lines.Text(), "{") {
+			return conn, lines.Text()
+		}
+	}
+	return conn, ""
+}
