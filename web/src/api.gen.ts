@@ -629,6 +629,7 @@ export interface AcmeManaged {
 
 export interface AdminAcceptance {
   held: AdminHeld | null;
+  endpoints?: number;
   dismissed?: boolean;
   group?: string;
 }
@@ -822,6 +823,7 @@ export interface AdminSource {
   otherApiServers?: string[];
   missingPermissions?: string[];
   credential?: AdminCredential;
+  caRotated?: boolean;
 }
 
 export interface AdminStateLog {
