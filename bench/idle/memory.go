@@ -30,7 +30,7 @@ const (
 	siteHosts         = 40
 	pathsPerHost      = 5
 	siteClients       = 512
-	requestsPerClient = 25
+	requestsPerClient = 10
 )
 
 const hostManifests = `---
@@ -64,7 +64,7 @@ func reportMemory(ctx context.Context, out io.Writer, p plan) error {
 			sizes = measureMemory(t, p.headgate, workers)
 		})
 		if err != nil {
-			return err
+			return fmt.Errorf("with %d workers: %w", workers, err)
 		}
 		cells := []string{fmt.Sprint(workers, " workers")}
 		for i, name := range append(unitNames(), "total") {
@@ -97,8 +97,9 @@ func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
 	h.await(t, "the site is served", func(s admin.Status) bool {
 		return s.Counts.Routes >= siteHosts*pathsPerHost && s.Revision.Applied == s.Revision.Desired
 	})
-	var clients errgroup.Group
-	for i := range siteClients {
+	clients, running := errgroup.WithContext(t.Context())
+	clients.SetLimit(8) // the pod runs in this process, and must not starve
+	for i := 0; i < siteClients && running.Err() == nil; i++ {
 		clients.Go(func() error { return h.browse(t, fmt.Sprintf("h%d.test", i%siteHosts)) })
 	}
 	product.Must(t, clients.Wait())
