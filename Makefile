@@ -232,7 +232,7 @@ bench-programs: ## build everything that bench-report runs
 	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
 
 bench-report: need-root bench-programs ## run the main benchmarks and write docs/performance.md (root, idle machine; FOR=13m: time limit; SKIP=NAME,NAME)
-	@bin/bench-report -skip '$(SKIP)' $(if $(FOR),-for $(FOR))
+	@bin/bench-report -skip '$(SKIP)' -keep '$(KEEP)' $(if $(FOR),-for $(FOR))
 
 bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh bench

@@ -27,7 +27,10 @@ func (all results) bars() ([]bar, error) {
 	for _, rival := range []struct {
 		row, program string
 		position     int
-	}{{"site_nginx", "nginx", 0}, {"site_haproxy", "HAProxy", 0}, {"site_haproxy3", "HAProxy", 1}} {
+	}{
+		{"site_nginx", "nginx", 0}, {"site_haproxy", "HAProxy", 0}, {"site_haproxy3", "HAProxy", 1},
+		{"site_traefik", "Traefik", 0}, {"site_caddy", "Caddy", 0},
+	} {
 		ratio, valueErr := all.value("site." + rival.row + ".median")
 		version, versionErr := all.version("site", rival.program, rival.position)
 		if err := errors.Join(valueErr, versionErr); err != nil {

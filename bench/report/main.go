@@ -30,13 +30,14 @@ func main() {
 	root := flag.String("root", ".", "the `folder` of the repository")
 	pagesOnly := flag.Bool("pages-only", false, "measure nothing, and write the pages from "+publishedFile)
 	skip := flag.String("skip", "", "`names` of benchmarks to leave out, separated by commas; the page says that they were not measured")
+	keep := flag.String("keep", "", "`names` of benchmarks whose published results stay; the page says that they are older")
 	timeLimit := flag.Duration("for", time.Hour, "leave out the benchmarks that have not ended after this `time`")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM) //nolint:forbidigo // main makes the context
 	err := os.Chdir(*root)
 	if err == nil && !*pagesOnly {
-		err = measureAndPublish(ctx, strings.FieldsFunc(*skip, func(r rune) bool { return r == ',' }), *timeLimit)
+		err = measureAndPublish(ctx, splitNames(*skip), splitNames(*keep), *timeLimit)
 	}
 	if err == nil {
 		err = writePublishedPages()
@@ -48,12 +49,25 @@ func main() {
 	}
 }
 
-func measureAndPublish(ctx context.Context, skip []string, timeLimit time.Duration) error {
+func splitNames(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
+
+func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.Duration) error {
 	here, err := currentOrigin(ctx)
 	if err != nil {
 		return err
 	}
 	r := runner{folder: workFolder, origin: here, skip: skip, timeLimit: timeLimit, progress: os.Stdout}
+	if len(keep) > 0 {
+		var published results
+		if err := readJSON(publishedFile, &published); err != nil {
+			return err
+		}
+		if r.kept, err = published.keep(keep, here); err != nil {
+			return err
+		}
+	}
 	all, err := r.runAll(ctx, plan())
 	if err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"headgate/bench/stage"
 )
 
-// origin says what was measured, and where. Only results with equal origins may share a page.
+// origin says what was measured, and where. All results of one run have the same origin.
 type origin struct {
 	Commit  string `json:"commit"`
 	Machine string `json:"machine"`

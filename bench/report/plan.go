@@ -9,17 +9,23 @@ type benchmark struct {
 
 // plan lists the benchmarks. The most important ones come first, because a time limit cuts off the last ones.
 //
-// The whole run should fit into twenty minutes on two cores, so most benchmarks repeat less often than their own make targets do.
+// The whole run should fit into half an hour on two cores, so most benchmarks repeat less often than their own make targets do.
 // templates/page.tmpl tells the reader how often: change both together.
 func plan() []benchmark {
 	const cpu = "bin/bench-cpu -pairs 3 -latency 0 "
 	const vip = "bin/bench-vip -router= "
 	return []benchmark{
-		{"site", cpu + "-starts 3 -only site_haproxy,site_haproxy3,site_nginx,site_protected"},
+		{"site", cpu + "-only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},
 		{"vip", vip + "-keepalived=false -repeats 3 -events 'planned_stop|link_down|silent_cut|proxy_dead|proxy_hung'"},
 		{"keepalived", vip + "-repeats 0 -rivals 1 -events 'planned_stop|link_down|proxy_dead'"},
+		{"keepalived_fast", vip + "-repeats 0 -rivals 1 -advert-interval 20ms -events link_down"},
+		{"storm", "bin/bench-cpu -scenario failover-storm -pairs 2"},
+		{"tail", "bin/bench-cpu -scenario tail-latency -pairs 3"},
+		{"scrape", "bin/bench-cpu -scenario scrape -pairs 3"},
+		{"memory", "bin/bench-idle -memory"},
 		{"propagation", "bin/bench-propagation -events 100"},
 		{"rollout", "bin/bench-rollout -requests 50000"},
+		{"scale_memory", "bin/bench-scale -ingresses 10000 -memory"},
 		{"scale", "bin/bench-scale -ingresses 10000"},
 		{"scale_small", "bin/bench-scale -ingresses 200"},
 		{"idle", "QUICK=1 bin/bench-idle"},

@@ -104,8 +104,9 @@ func TestMissedBudgetsAreMarked(t *testing.T) {
 
 func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 	site := result{Name: "site"}
-	err := site.parse("versions  headgate 0.4.0, nginx/1.22.1, HAProxy version 2.6.12-1, HAProxy version 3.0.11-1\n" +
-		`RESULT {"site_nginx": {"median": 2}, "site_haproxy": {"median": 0.25}, "site_haproxy3": {"median": 0.5}}`)
+	err := site.parse("versions  headgate 0.4.0, nginx/1.22.1, HAProxy version 2.6.12-1, HAProxy version 3.0.11-1, traefik 3.7.1\n" +
+		`RESULT {"site_nginx": {"median": 2}, "site_haproxy": {"median": 0.25}, "site_haproxy3": {"median": 0.5}, ` +
+		`"site_traefik": {"median": 0.4}, "not_installed": ["caddy"]}`)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,10 +116,34 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 	}
 	for i, want := range []bar{
 		{"tuned nginx 1.22.1", 0.5, 0, 53}, {"headgate", 1, 34, 105},
-		{"tuned HAProxy 3.0.11", 2, 68, 210}, {"tuned HAProxy 2.6.12", 4, 102, 420},
+		{"tuned HAProxy 3.0.11", 2, 68, 210}, {"tuned Traefik 3.7.1", 2.5, 102, 263}, {"tuned HAProxy 2.6.12", 4, 136, 420},
 	} {
 		if bars[i] != want {
 			t.Errorf("bar %d is %+v, want %+v", i, bars[i], want)
+		}
+	}
+}
+
+func TestThePageNamesResultsThatWereKept(t *testing.T) {
+	r := newRunner(t)
+	r.timeLimit = 0
+	published := results{{Name: "rollout", Origin: origin{"older", "Xeon", "02"}, Figures: map[string]any{"errors": 0.0, "requests": 777.0}}}
+	_, err := published.keep([]string{"rollout"}, origin{Machine: "EPYC"})
+	wantError(t, err, "another type of machine")
+	_, err = published.keep([]string{"typo"}, r.origin)
+	wantError(t, err, `"typo"`)
+
+	if r.kept, err = published.keep([]string{"rollout"}, r.origin); err != nil {
+		t.Fatal(err)
+	}
+	all, err := r.runAll(t.Context(), plan())
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := renderPages(all, readmeStart+readmeEnd)
+	for _, want := range []string{"commit `abc`", "from an earlier run: rollout.", "| rollout | `older` |", "777"} {
+		if !strings.Contains(files[pageFile], want) {
+			t.Errorf("the page lacks %q (%v)", want, err)
 		}
 	}
 }

@@ -17,6 +17,8 @@ type result struct {
 	Name    string `json:"name"`
 	Command string `json:"command"`
 	Origin  origin `json:"origin"`
+	// Kept results were taken over from an earlier run, and the page says so.
+	Kept bool `json:"kept,omitempty"`
 	// Skipped results have none of the fields below.
 	Skipped bool    `json:"skipped,omitempty"`
 	Seconds float64 `json:"seconds"`
@@ -53,9 +55,31 @@ func (r *result) parse(output string) error {
 // results are those of one run, in the order of the plan.
 type results []result
 
+// Measured leaves out the results that were kept from an earlier run.
+func (all results) Measured() results {
+	return slices.DeleteFunc(slices.Clone(all), func(r result) bool { return r.Kept })
+}
+
+// keep returns the results with some names, marked as kept. They must be from the same type of machine.
+func (all results) keep(names []string, here origin) (kept results, err error) {
+	for _, name := range names {
+		r, err := all.named(name)
+		if err != nil {
+			return nil, fmt.Errorf("%w; remove it from KEEP", err)
+		}
+		if r.Origin.Machine != here.Machine {
+			return nil, fmt.Errorf("%s was measured on another type of machine (%s); remove it from KEEP", name, r.Origin.Machine)
+		}
+		r.Kept = true
+		kept = append(kept, r)
+	}
+	return kept, nil
+}
+
 func (all results) checkOrigins() error {
-	for _, r := range all {
-		if first := all[0]; r.Origin != first.Origin {
+	measured := all.Measured()
+	for _, r := range measured {
+		if first := measured[0]; r.Origin != first.Origin {
 			return fmt.Errorf("%s is from %s, but %s is from %s; run make bench-report again", r.Name, r.Origin, first.Name, first.Origin)
 		}
 	}
@@ -71,11 +95,11 @@ func (all results) named(name string) (result, error) {
 }
 
 // value returns the number at a path such as "vip.link_down.median_ms": the name of a benchmark, followed by keys of its RESULT line
-// or positions in a list. The number is NaN if the benchmark was skipped.
+// or positions in a list. The number is NaN if the benchmark was skipped, or lacked the program that the path names.
 func (all results) value(path string) (float64, error) {
 	steps := strings.Split(path, ".")
 	r, err := all.named(steps[0])
-	if err != nil || r.Skipped {
+	if err != nil || r.Skipped || r.lacksProgramIn(path) {
 		return math.NaN(), err
 	}
 	var node any = r.Figures
@@ -87,6 +111,12 @@ func (all results) value(path string) (float64, error) {
 		return 0, fmt.Errorf("the results have no number at %s", path)
 	}
 	return number, nil
+}
+
+// lacksProgramIn reports whether a text, such as "site.site_caddy.median", names an optional program that was not installed.
+func (r result) lacksProgramIn(text string) bool {
+	missing, _ := r.Figures["not_installed"].([]any)
+	return slices.ContainsFunc(missing, func(program any) bool { return strings.Contains(strings.ToLower(text), fmt.Sprint(program)) })
 }
 
 // child returns a member of a JSON object or list, or nil.
@@ -105,10 +135,10 @@ func child(node any, step string) any {
 // version returns the version of a program that a benchmark has used. If it has used several, position counts them from 0.
 func (all results) version(benchmark, program string, position int) (string, error) {
 	r, err := all.named(benchmark)
-	if err != nil || r.Skipped {
+	if err != nil || r.Skipped || r.lacksProgramIn(program) {
 		return "", err
 	}
-	found := regexp.MustCompile(regexp.QuoteMeta(program)+`[ /a-z]+(\d+\.\d+\.\d+)`).FindAllStringSubmatch(r.Versions, -1)
+	found := regexp.MustCompile("(?i)"+regexp.QuoteMeta(program)+`[ /a-z]+(\d+\.\d+\.\d+)`).FindAllStringSubmatch(r.Versions, -1)
 	if position >= len(found) {
 		return "", fmt.Errorf("the benchmark %s names too few versions of %s: %q", benchmark, program, r.Versions)
 	}
@@ -118,17 +148,22 @@ func (all results) version(benchmark, program string, position int) (string, err
 // Minutes is how long the whole run took.
 func (all results) Minutes() float64 {
 	var seconds float64
-	for _, r := range all {
+	for _, r := range all.Measured() {
 		seconds += r.Seconds
 	}
 	return seconds / 60
 }
 
 // Skipped lists the names of the benchmarks that were left out.
-func (all results) Skipped() string {
+func (all results) Skipped() string { return all.names(func(r result) bool { return r.Skipped }) }
+
+// Kept lists the names of the benchmarks whose results are from an earlier run.
+func (all results) Kept() string { return all.names(func(r result) bool { return r.Kept }) }
+
+func (all results) names(wanted func(result) bool) string {
 	var names []string
 	for _, r := range all {
-		if r.Skipped {
+		if wanted(r) {
 			names = append(names, r.Name)
 		}
 	}

@@ -22,16 +22,18 @@ import (
 
 const (
 	// benchmarkTimeout keeps a benchmark that hangs from blocking the others.
-	benchmarkTimeout = 5 * time.Minute
+	benchmarkTimeout = 8 * time.Minute
 	// cleanupTimeout is how long an interrupted benchmark may take to stop its processes.
 	cleanupTimeout = 30 * time.Second
 )
 
 // runner runs benchmarks, and keeps two files for each in its folder: the result as NAME.json, and the whole output as NAME.txt.
 type runner struct {
-	folder   string
-	origin   origin
-	skip     []string // names of benchmarks
+	folder string
+	origin origin
+	skip   []string // names of benchmarks
+	// kept are published results of an earlier commit. Their benchmarks do not run.
+	kept     results
 	progress io.Writer
 	// timeLimit is for one call of runAll. Benchmarks that have not ended by then count as skipped.
 	timeLimit time.Duration
@@ -54,6 +56,10 @@ func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 		skipped := result{Name: b.name, Command: b.command, Origin: r.origin, Skipped: true}
 		if slices.Contains(r.skip, b.name) {
 			all = append(all, skipped)
+			continue
+		}
+		if kept, err := r.kept.named(b.name); err == nil {
+			all = append(all, kept)
 			continue
 		}
 		if earlier, found := saved[b.name]; found {
