@@ -19,7 +19,7 @@ func TestErrorsNameAKnownReason(t *testing.T) {
 	successes := []string{"200", "NO_CONTENT", "ngx.HTTP_OK", "ngx.OK"}
 	// These files serve no clients, record the reason in a separate statement, or leave it to telemetry/failures.lua.
 	mayExit := strings.Fields(`control/ listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
-		init/phases/tls.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua filter/plugins/handler.lua
+		init/parts/certificates.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua filter/plugins/handler.lua
 		filter/clientcertificate/handler.lua`)
 	for _, f := range list() {
 		for _, match := range named.FindAllStringSubmatch(string(f.content), -1) {
