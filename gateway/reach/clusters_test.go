@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 const greenNodePorts = "21:31000 22:31000 23:31000"
@@ -161,5 +163,52 @@ func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 				t.Errorf("frozen is %t and blue's peers are down is %t, want frozen %t", w.planner.Frozen(), w.choice().AllDown, frozen)
 			}
 		})
+	}
+}
+
+func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
+	const otherRoutes = allRoutes + " 10.245.2.0/24>22 10.245.3.0/24>23"
+	server := netip.MustParseAddrPort("10.245.1.9:80")
+	for name, useServer := range map[string]func(*world){
+		"endpoint": func(w *world) {
+			w.others = append(w.others, &reach.Backend{Terms: reach.Terms{Upstream: "bank/old/80"}, Endpoints: []reach.Endpoint{{Address: server}}})
+		},
+		"URL": func(w *world) {
+			w.Upstreams = sorted.Of(&model.Upstream{ID: "bank/auth/80", Peers: []model.Peer{{Address: server}}})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, green := withGreen(t, 245, snapshot.Share{})
+			w.settle()
+			useServer(w)
+			w.replan()
+			w.step()
+			w.expectNow(otherRoutes, allPods)
+			w.expectPeersOf(green, "10.245.2.2 10.245.3.2")
+			if why := w.planner.Report().Only("green/n1").Nodes[0].Why; !strings.Contains(why, "which the home cluster uses") {
+				t.Errorf("the report on green's node says %q", why)
+			}
+		})
+		t.Run(name+" behind a deleted node", func(t *testing.T) {
+			w, _ := withGreen(t, 245, snapshot.Share{})
+			w.settle()
+			rest := &snapshot.Snapshot{Nodes: w.cluster.Clusters[1].Objects.Nodes[1:]}
+			w.cluster.Clusters = []*snapshot.Cluster{w.cluster.Clusters[0], {Name: "green", Objects: rest}}
+			w.settle()
+			useServer(w)
+			w.replan()
+			w.step()
+			w.expectNow(otherRoutes, allPods)
+		})
+	}
+}
+
+func TestANodeOfAnotherClusterCannotRemoveARouteOfTheHome(t *testing.T) {
+	w, green := withGreen(t, 245, snapshot.Share{})
+	w.cluster.Clusters[1].Objects.Nodes[0].InternalIPs = []netip.Addr{ip("10.244.1.77")}
+	w.expect(allRoutes+" 10.245.2.0/24>22 10.245.3.0/24>23", allPods)
+	w.expectPeersOf(green, "10.245.2.2 10.245.3.2")
+	if len(w.plan.Problems) > 0 {
+		t.Errorf("the home has problems: %v", w.plan.Problems)
 	}
 }

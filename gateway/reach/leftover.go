@@ -86,6 +86,9 @@ func (p *Planner) harmful(r Route) bool {
 	if !o.Routes || !r.direct() && !o.VXLAN || p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed {
 		return true
 	}
+	if p.otherNodes[r.Via] && p.capturedServer(r.To) != "" {
+		return true
+	}
 	_, owner := p.blocks.find(r.To)
 	return owner != nil && !slices.Contains(owner.addresses, r.Via) &&
 		slices.ContainsFunc(owner.uses, func(u use) bool { return r.To.Contains(u.address.Addr()) })

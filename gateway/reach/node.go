@@ -131,6 +131,9 @@ func (p *Planner) destinations(n *node) []destination {
 		_, d.hop = p.hops.find(to)
 		if _, owner := p.blocks.find(to); owner != n {
 			d.stray, d.lender, d.refused = true, owner, p.guard.refuse(to)
+			if d.refused == "" && !n.cluster.isHome() {
+				d.refused = p.capturedServer(to)
+			}
 			if d.refused == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !private(to.Addr()) {
 				d.refused = "it is a public address in no node's block; list its network in reach.podCIDRs"
 			}

@@ -33,9 +33,11 @@ type Input struct {
 	Deny     *List
 	Snapshot *snapshot.Snapshot
 	Backends sorted.List[*Backend]
-	Host     Host
-	Observed Observed
-	Probes   map[ProbeKey]Probe
+	// Upstreams tell the planner which servers outside the clusters are in use.
+	Upstreams sorted.List[*model.Upstream]
+	Host      Host
+	Observed  Observed
+	Probes    map[ProbeKey]Probe
 	// Applied is true if the proxy has the peers of the last plan. No route counts as drained while it has not.
 	Applied bool
 	Now     time.Time
@@ -82,6 +84,11 @@ type Planner struct {
 
 	podNetworks map[string]PodNetwork // see Table.PodNetworks
 
+	home        *cluster
+	homeServers []netip.Addr // sorted; see updateHomeServers
+	// otherNodes is true for the node addresses of clusters other than the home. It remembers a deleted node while a route leads to it.
+	otherNodes map[netip.Addr]bool
+
 	adopted   bool
 	holders   map[netip.Prefix]*path
 	leftovers map[netip.Prefix]*leftover
@@ -117,11 +124,11 @@ const maxRounds = 8
 
 // Plan takes the next step. It looks at every node, but only at the endpoints of those where something has changed.
 func (p *Planner) Plan(in Input) Plan {
-	moved := in.movedSince(&p.in)
+	before := p.in
 	p.in = in
 	p.recheck = nil
 	p.next = time.Time{}
-	if moved {
+	if p.updateHomeServers(&before) || in.movedSince(&before) {
 		p.survey()
 	}
 	p.takeBackends(in.Backends)

@@ -56,6 +56,9 @@ func (p *Planner) survey() {
 		p.surveyCluster(c)
 	}
 	p.separateClusters(clusters)
+	p.home = clusters[max(0, slices.IndexFunc(clusters, (*cluster).isHome))]
+	p.dropNodesInHomeBlocks()
+	p.noteOtherNodes()
 	for _, c := range clusters {
 		c.objects = nil // or the nodes would keep an old snapshot in memory
 	}
@@ -224,6 +227,9 @@ func (p *Planner) assignBlocks() {
 		n.blocks = nil
 		for _, block := range claimed {
 			why := p.guard.refuse(block)
+			if why == "" && !n.cluster.isHome() {
+				why = p.capturedServer(block)
+			}
 			if outer, owner := p.blocks.find(block); why == "" && owner != nil && owner != n {
 				why = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
 			}

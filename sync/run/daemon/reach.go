@@ -15,7 +15,9 @@ func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time
 	if b.ways == nil {
 		return r
 	}
-	plan := b.ways.Plan(reach.Input{Options: b.reach, Deny: b.DenyList(), Snapshot: s, Backends: r.Backends, Now: now})
+	plan := b.ways.Plan(reach.Input{
+		Options: b.reach, Deny: b.DenyList(), Snapshot: s, Backends: r.Backends, Upstreams: r.Model.Upstreams, Now: now,
+	})
 	if b.UseWays(plan.Table, plan.Problems) {
 		r = b.Builder.Build(s, now)
 	}
