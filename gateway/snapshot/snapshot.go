@@ -146,6 +146,8 @@ type Meta struct {
 	// FormerUID is the UID that an object with sticky sessions had in the cluster that was the home before, or "". The keys of its
 	// cookies are derived from that UID, so that sessions survive a change of the home.
 	FormerUID string `json:"FormerUID,omitempty"`
+	// UnknownFields are the fields in the spec of a Gateway API object that the cluster's CRDs have, and headgate does not know.
+	UnknownFields FieldPaths `json:"UnknownFields,omitempty"`
 	// Draft is set while the object's manifest has a mistake. It holds what could be read, with the same Meta. It is only used to
 	// find what is protected, and is never served. The object itself is the last good version, or the draft if there is none.
 	Draft Object `json:"-"`

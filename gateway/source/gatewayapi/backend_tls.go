@@ -98,6 +98,9 @@ func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
 	read := &readPolicy{bundles: bundles, clients: map[snapshot.Key]policyClient{}}
 	var tls model.BackendTLS
 	tls, read.refused = readValidation(v)
+	if why := unknownGuard(&p.Meta, guardsBackendTLS, ""); why != "" {
+		read.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
+	}
 	if p.Unreadable {
 		read.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, "the manifest cannot be read; correct it; until then the backends get no requests")
 	}

@@ -17,6 +17,9 @@ type ruleAccess struct {
 // standsInFor reports whether the rules of t are a better answer than those of a newer version with these faults. They are not if
 // gateway/compose would have to close some of them, or if they were meant for another place.
 func (t *route) standsInFor(newer *route, faults []*fault) bool {
+	if unknownGuard(newer.meta, guardsSection, "") != "" {
+		return false
+	}
 	if named := policiesOn(t.key(), newer.object); named != nil && !slices.Equal(named, policiesOn(t.key(), t.object)) {
 		return false
 	}

@@ -76,6 +76,7 @@ func (g *gateway) readListeners(look *lookup, p *parent, specs []gatewayv1.Liste
 			l.readTLS(look, c, g.acme)
 			g.verifyClients(look, l, c)
 			l.readAllowedRoutes(c)
+			l.refused = cmp.Or(l.refused, g.unknownOnListener(p, l))
 			l.port.Closed = l.port.Closed || l.refused != nil
 		}
 		p.listeners = append(p.listeners, l)

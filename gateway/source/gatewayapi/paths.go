@@ -105,6 +105,7 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		broken = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	closed := ctx.faults.closedBy(foreign.Closing(ctx.foreign, r.name), ctx.claim)
+	closed = cmp.Or(closed, ctx.unknownOnRule(r.field))
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
 	configured := noFilters
 	if refs := ctx.configuredForSection(ctx.claim.Key(), ctx.sections...); refs != nil {

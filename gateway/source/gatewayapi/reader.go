@@ -57,6 +57,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 // publish passes a claim on unless it is the same as before; nil withdraws it.
 func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	if c != nil {
+		warnOfUnknownFields(c)
 		slices.SortFunc(c.Problems, problem.Compare)
 		c.Problems = slices.Compact(c.Problems)
 	}

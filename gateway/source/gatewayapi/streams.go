@@ -1,6 +1,7 @@
 package gatewayapi
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,6 +19,7 @@ const maxStreamBackends, maxStreamWeight = 16, 1_000_000
 func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) []claim.Stream {
 	plain, secured := streamBackends(ctx, rules, on)
 	closed := ctx.faults.closedBy(foreign.Closing(ctx.foreign, ""), ctx.claim)
+	closed = cmp.Or(closed, ctx.unknownOnRule("spec.rules[0]"))
 	var streams []claim.Stream
 	for _, a := range on {
 		s := claim.Stream{Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain, Policies: a.listener.policies}

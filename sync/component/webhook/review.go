@@ -1,8 +1,8 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -100,14 +100,11 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 
 func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c judge.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
-		list := kind.ListAt(r.Kind.Version)
-		api := list.New()
-		if err := json.Unmarshal(raw, api); err != nil {
-			return nil, fmt.Errorf("it is not a valid %s: %w", kind.Name, err)
-		}
-		o, err := list.Trim(api)
+		versioned := kind
+		versioned.List = kind.ListAt(r.Kind.Version)
+		o, err := versioned.DecodeFromCluster(raw)
 		if o == nil {
-			return nil, fmt.Errorf("it is not a valid %s: %w", kind.Name, err)
+			return nil, cmp.Or(err, fmt.Errorf("this is not a valid %s", kind.Name))
 		}
 		o.Metadata().Namespace = r.Namespace
 		return o, nil

@@ -1,7 +1,6 @@
 package kubewatch
 
 import (
-	"fmt"
 	"reflect"
 	"strings"
 	"sync"
@@ -103,11 +102,7 @@ func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	typed := kind.New()
-	if err := json.Unmarshal(text, typed); err != nil {
-		return nil, fmt.Errorf("this is not a valid %s of %s: %w", kind.Name, kind.APIVersion(), err)
-	}
-	return kind.Trim(typed)
+	return kind.DecodeFromCluster(text)
 }
 
 // transformNamed is a cache.TransformFunc for Secrets that are read by their names.

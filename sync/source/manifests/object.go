@@ -301,7 +301,7 @@ const noSuchField = "there is no such field: correct its spelling (capitals coun
 
 // strict decodes JSON as the API server does with fieldValidation=Strict.
 func strict(raw []byte, into any) []finding {
-	unknown, err := kjson.UnmarshalStrict(raw, into)
+	unknown, err := snapshot.DecodeStrictly(raw, into)
 	if err != nil {
 		return []finding{wrongType(err)}
 	}

@@ -56,7 +56,7 @@ var libraries = map[string]string{
 	"sigs.k8s.io/gateway-api": "cmd migrate sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
 	"k8s.io/client-go":        "sync/component cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
-	"sigs.k8s.io/json":        "sync/source/manifests",
+	"sigs.k8s.io/json":        "sync/source/manifests gateway/snapshot",
 	"sigs.k8s.io/yaml":        "cmd migrate sync/source gateway/compose/composetest gateway/filter/blocktest",
 	"sigs.k8s.io/kustomize":   "migrate/gitops",
 	"gopkg.in/evanphx":        "migrate/gitops",

@@ -1,0 +1,149 @@
+package snapshot
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	kjson "sigs.k8s.io/json"
+)
+
+// FieldPaths lists paths such as "spec.listeners[0].filters", one on each line. It is a string so that Meta stays comparable.
+type FieldPaths string
+
+// List returns the paths.
+func (p FieldPaths) List() []string {
+	if p == "" {
+		return nil
+	}
+	return strings.Split(string(p), "\n")
+}
+
+// TooManyUnknown is listed among the unknown fields of an object that has too many to find them all.
+const TooManyUnknown = "spec"
+
+const (
+	// unknownPerPass is the number of unknown fields after which sigs.k8s.io/json stops reporting them.
+	unknownPerPass = 100
+	maxPasses      = 32
+)
+
+// DecodeStrictly decodes JSON as the API server does with fieldValidation=Strict, and returns an error for each unknown or duplicate
+// field. It also accepts the fields that Gateway API 1.7 has renamed.
+func DecodeStrictly(raw []byte, into any) (wrongFields []error, err error) {
+	wrongFields, err = kjson.UnmarshalStrict(raw, into)
+	if err != nil || len(wrongFields) == 0 {
+		return wrongFields, err
+	}
+	var object map[string]any
+	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
+		return nil, err
+	}
+	if !renameSessionFields(object) {
+		return wrongFields, nil
+	}
+	return decodeMapping(object, into)
+}
+
+func decodeMapping(object map[string]any, into any) (wrongFields []error, err error) {
+	raw, err := json.Marshal(object)
+	if err != nil {
+		return nil, err
+	}
+	return kjson.UnmarshalStrict(raw, into)
+}
+
+// DecodeFromCluster reads an object that the API server has accepted. The cluster may have other CRDs of Gateway API than headgate was
+// built with, so unknown fields in the spec are not an error. They are recorded in Meta.UnknownFields.
+func (k Kind) DecodeFromCluster(raw []byte) (Object, error) {
+	api := k.New()
+	unknown, err := k.decodeInto(raw, api)
+	if err != nil {
+		return nil, fmt.Errorf("this is not a valid %s of %s: %w", k.Name, k.APIVersion(), err)
+	}
+	if k.Feature == ReferenceGrants && len(unknown) > 0 {
+		return nil, fmt.Errorf("headgate does not know the field %.200q, which may limit the grant, so the grant permits nothing; "+
+			"remove the field, or upgrade headgate", unknown[0])
+	}
+	object, err := k.Trim(api)
+	if object != nil {
+		object.Metadata().UnknownFields = FieldPaths(strings.Join(unknown, "\n"))
+	}
+	return object, err
+}
+
+func (k Kind) decodeInto(raw []byte, api any) (unknown []string, err error) {
+	if k.Group != GatewayGroup { // the Go types of other custom resources have only the fields that headgate reads
+		return nil, json.Unmarshal(raw, api)
+	}
+	if wrongFields, err := DecodeStrictly(raw, api); err != nil || len(wrongFields) == 0 {
+		return nil, err
+	}
+	return k.unknownInSpec(raw)
+}
+
+// unknownInSpec lists all unknown fields of a spec. It may need several passes: a new default in every match of a large route must not
+// hide an unknown filter behind it.
+func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
+	var object map[string]any
+	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
+		return nil, err
+	}
+	object = map[string]any{"spec": object["spec"]}
+	renameSessionFields(object)
+	removeFields(object, "", func(path string, value any) bool { return strings.HasSuffix(path, ".filters") && hasNoFilters(value) })
+
+	var unknown []string
+	for range maxPasses {
+		wrongFields, err := decodeMapping(object, k.New())
+		if err != nil {
+			return nil, err
+		}
+		found := map[string]bool{}
+		for _, wrong := range wrongFields {
+			if field, ok := errors.AsType[kjson.FieldError](wrong); ok {
+				found[field.FieldPath()] = true
+				unknown = append(unknown, field.FieldPath())
+			}
+		}
+		if len(wrongFields) < unknownPerPass {
+			return unknown, nil
+		}
+		removeFields(object, "", func(path string, _ any) bool { return found[path] })
+	}
+	return append(unknown, TooManyUnknown), nil
+}
+
+// hasNoFilters is true for the empty values that charts write, such as {} and {requests: []}.
+func hasNoFilters(value any) bool {
+	isEmptyList := func(value any) bool {
+		list, isList := value.([]any)
+		return value == nil || isList && len(list) == 0
+	}
+	phases, isMapping := value.(map[string]any)
+	for _, filters := range phases {
+		if !isEmptyList(filters) {
+			return false
+		}
+	}
+	return isMapping || isEmptyList(value)
+}
+
+// removeFields deletes the selected fields at any depth of a decoded JSON value.
+func removeFields(value any, path string, selected func(path string, value any) bool) {
+	switch value := value.(type) {
+	case []any:
+		for i, item := range value {
+			removeFields(item, fmt.Sprintf("%s[%d]", path, i), selected)
+		}
+	case map[string]any:
+		for name, inner := range value {
+			if innerPath := strings.TrimPrefix(path+"."+name, "."); selected(innerPath, inner) {
+				delete(value, name)
+			} else {
+				removeFields(inner, innerPath, selected)
+			}
+		}
+	}
+}

@@ -1,0 +1,112 @@
+package gatewayapi_test
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/snapshot"
+)
+
+// fromCluster stores an object as the watch does, so its spec may have unknown fields.
+func (s scene) fromCluster(name, spec string) snapshot.Object {
+	s.t.Helper()
+	raw, err := yaml.YAMLToJSON([]byte("{spec: {" + spec + "}, status: {novelty: 1}}"))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	kind, _ := snapshot.KindNamed(strings.Fields(name)[0])
+	object, err := kind.DecodeFromCluster(raw)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	unknown := object.Metadata().UnknownFields
+	s.Put(name, object)
+	object.Metadata().UnknownFields = unknown
+	return object
+}
+
+func TestUnknownFieldsOfAGateway(t *testing.T) {
+	const tls = "tls: {certificateRefs: [{name: cert}]}"
+	for name, c := range map[string]struct {
+		listener, spec   string
+		closed, reported bool
+	}{
+		"filters of 1.7":           {tls + ", filters: {requests: [{type: ExternalAuth}]}", "", true, true},
+		"empty filters":            {tls + ", filters: {requests: []}", "", false, false},
+		"client validation of 1.2": {"tls: {certificateRefs: [{name: cert}], frontendValidation: {}}", "", true, true},
+		"new client validation":    {tls, "tls: {frontend: {default: {revoked: [a]}}}", true, true},
+		"new limit on routes":      {tls + ", allowedRoutes: {names: [a]}", "", true, true},
+		"new defaults":             {tls + ", idle: 5s", "scale: Auto", false, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(t)
+			s.fromCluster("Gateway a/edge",
+				"gatewayClassName: us, listeners: [{name: secure, port: 443, protocol: HTTPS, "+c.listener+"}, "+webListener+"], "+c.spec)
+			s.expect("edge.web = 0 ok")
+			result := s.Build()
+			if closed := result.Model.Gateways.Listeners[0].Closed; closed != c.closed || len(result.Problems) > 0 != c.reported {
+				t.Errorf("the listener is closed: %t, want %t; problems:\n%s", closed, c.closed, composetest.Problems(result))
+			}
+		})
+	}
+}
+
+func TestUnknownFieldsOfARule(t *testing.T) {
+	const backend = "backendRefs: [{name: app, port: 80}]"
+	var defaults strings.Builder // more than the decoder reports at once
+	for i := range 150 {
+		fmt.Fprintf(&defaults, "a%d: 1, ", i)
+	}
+	for rule, closed := range map[string]bool{
+		backend + ", matches: [{clients: [10.0.0.0/8]}]":                                      true,
+		backend + ", filters: [{type: CORS, cors: {}, login: {}}]":                            true,
+		"backendRefs: [{name: app, port: 80, filters: [{type: CORS, cors: {strict: true}}]}]": true,
+		defaults.String() + backend + ", matches: [{clients: []}]":                            true,
+		defaults.String() + backend:                                                           false,
+		backend + ", sessionPersistence: {idleTimeout: 1h}":                                   false,
+		backend + ", sessionPersistence: {cookie: {path: /cart}}":                             false,
+	} {
+		s := newScene(t)
+		s.edge(webListener)
+		s.Spec("HTTPRoute a/web", toEdge, toApp)
+		s.expect("web = ok") // this open version must not stand in for the next one
+		s.fromCluster("HTTPRoute a/web", toEdge+", rules: [{"+rule+"}]")
+		result := s.Build()
+		if served := len(result.Model.Hosts[0].Routes[0].Backends) > 0; served == closed || len(result.Problems) == 0 {
+			t.Errorf("%s: served is %t; problems:\n%s", rule, served, composetest.Problems(result))
+		}
+	}
+}
+
+func TestSessionFieldsOfGatewayAPI17(t *testing.T) {
+	for newer, older := range map[string]string{
+		"cookie: {name: basket, path: /, lifetimeType: Permanent}": "sessionName: basket, cookieConfig: {lifetimeType: Permanent}",
+		"type: Header, header: {name: X-Basket}":                   "type: Header, sessionName: X-Basket",
+	} {
+		for _, name := range []string{"HTTPRoute a/web", "GRPCRoute a/web"} {
+			got := newScene(t).fromCluster(name, "rules: [{sessionPersistence: {"+newer+"}}]")
+			want := newScene(t).Spec(name, "rules: [{sessionPersistence: {"+older+"}}]")
+			if !reflect.DeepEqual(got, want) {
+				t.Errorf("%s with %s is not read like %s", name, newer, older)
+			}
+		}
+	}
+}
+
+func TestUnknownFieldsOfGrantsAndBackendTLSFailClosed(t *testing.T) {
+	kind, _ := snapshot.KindNamed("ReferenceGrant")
+	if grant, err := kind.DecodeFromCluster([]byte(`{"spec": {"from": [{"name": "one"}]}}`)); grant != nil || err == nil {
+		t.Errorf("a grant with an unknown field gives %v and the error %v", grant, err)
+	}
+	s := newScene(t)
+	s.edge(webListener)
+	s.Spec("HTTPRoute a/web", toEdge, toApp)
+	s.fromCluster("BackendTLSPolicy a/tls",
+		`targetRefs: [{group: "", kind: Service, name: app}], validation: {hostname: app.example, wellKnownCACertificates: System, pins: [a]}`)
+	s.expect("tls = edge !Accepted:Invalid", "upstreams =")
+}
