@@ -42,6 +42,14 @@ ingress-nginx, MetalLB and keepalived have commands of their own. It writes thes
 With --in-place, headgate.yaml adopts the classes and Gateways of the old gateway, so that no chart or manifest has to
 change. Only the objects that headgate cannot serve as they are get copies.
 
+--in-place is a preview. If somebody later changes access rules of the old gateway, the affected routes fail closed
+until you convert again. headgate does not notice these edits, so convert again after each of them:
+  - the old gateway's own configuration: arguments, files, entry points and new global plugins
+  - Secrets and consumers that a middleware, plugin or policy refers to
+  - HTTPProxies, VirtualServers, Traefik's TCP and UDP routes, and router priorities
+  - new Ingresses and routes of a class or Gateway that was copied as a whole, and that Gateway's listeners
+A new check for a host of another namespace is reported, but closes nothing.
+
 If access control cannot be converted, the route fails closed and returns an error. If such a cause is harmless, give its ID
 to --accept. A later run with --force keeps your edits of objects.yaml.
 From a cluster, migrate reads only the Secrets that the objects reference.

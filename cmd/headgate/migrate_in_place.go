@@ -19,7 +19,7 @@ type inPlaceFlags struct {
 
 func (f *inPlaceFlags) define(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.BoolVar(&f.enabled, "in-place", false, "serve Ingresses, routes and Gateways as they are, and copy only those that need it")
+	flags.BoolVar(&f.enabled, "in-place", false, "preview: serve Ingresses, routes and Gateways as they are, and copy only those that need it")
 	flags.StringArrayVar(&f.classes, "class-address", nil, "with --in-place: `CLASS=ADDRESS` at which headgate serves a class; repeatable")
 	flags.StringArrayVar(&f.gateways, "gateway-address", nil,
 		"with --in-place: `NAMESPACE/NAME=ADDRESS` at which headgate serves a Gateway; repeatable")

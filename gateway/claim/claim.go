@@ -54,6 +54,10 @@ type Claim struct {
 	Gateway *Gateway
 	// Clients are the only addresses that the paths and streams are open to; nil means all.
 	Clients *model.Clients
+	// LosesClientIP is set if the trusted proxies of the object's class are not in force. Checks of the client IP then fail closed.
+	LosesClientIP bool
+	// StringPrefixes is set if the object's checks were written for a gateway in which the prefix /admin also matches /admin.php.
+	StringPrefixes bool
 	// OnlyDenyList is set if Clients comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
 	// BanGuards is the part of Guards that only refuses some paths, methods or user agents, and so is no substitute for a login.

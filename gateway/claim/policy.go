@@ -18,6 +18,9 @@ type PolicyRef struct {
 	// Replaces are the foreign objects in whose place the configuration attaches the policy. The reference closes if they have changed.
 	// Key is the zero value if they are left out without a replacement.
 	Replaces Fingerprints
+	// Unfollowed is set in a reference without a policy, which only closes. It names an edit of the old gateway's objects that headgate
+	// cannot follow. If that edit has deleted an object, By is that object.
+	Unfollowed string
 }
 
 // Attached is what the policies of a path come to. Paths with the same policies share it.

@@ -82,3 +82,9 @@ func (c *Claim) ByMatch(paths []Path) map[MatchKey]*Path {
 	}
 	return index
 }
+
+// WhyNoClientIP explains why a check of the client IP fails closed while LosesClientIP is set.
+func (c *Claim) WhyNoClientIP() string {
+	return "access depends on the client IP, but the trusted proxies in the ConfigMap of class " + c.ListedClass + " are not in force; " +
+		"have the administrator write them into headgate.yaml, as the problem SharedSetting of that ConfigMap says"
+}

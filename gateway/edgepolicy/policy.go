@@ -204,3 +204,8 @@ func matchesAny(patterns []string, namespace string) bool {
 		return matches
 	})
 }
+
+// ChecksClientIP reports whether the client IP decides whom the policy admits.
+func (p *Policy) ChecksClientIP() bool {
+	return len(p.ExemptNetworks) > 0 || slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.Name == "clients" })
+}

@@ -20,6 +20,8 @@ type Ingress struct {
 
 // IngressOptions are what the administrator's configuration says about all Ingresses.
 type IngressOptions struct {
+	// FirewallBlocks makes ModSecurity refuse what it finds, on the Ingresses that enable it.
+	FirewallBlocks bool
 	// GlobalAuth holds the defaults of auth-url and its companions. It is nil if there are none, and empty if they are invalid.
 	GlobalAuth *annotations.Values
 	// NoAuthLocations are the beginnings of paths that need no authentication.

@@ -36,7 +36,7 @@ func (r *Reader) Read(on claim.Key, in map[string]string) []Finding {
 			findings = append(findings, f)
 		}
 	}
-	return sorted(findings)
+	return sortFindings(findings)
 }
 
 // OfService returns the findings among the annotations of a backend, sorted.
@@ -57,10 +57,10 @@ func OfService(s *snapshot.Service) []Finding {
 			}
 		}
 	}
-	return sorted(findings)
+	return sortFindings(findings)
 }
 
-func sorted(findings []Finding) []Finding {
+func sortFindings(findings []Finding) []Finding {
 	slices.SortFunc(findings, func(a, b Finding) int { return cmp.Compare(a.What, b.What) })
 	return findings
 }

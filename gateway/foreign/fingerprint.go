@@ -49,29 +49,44 @@ func NewObjects(s *snapshot.Snapshot) *Objects {
 	return o
 }
 
-// ReadObjects indexes decoded manifests, which need their metadata.namespace. It skips the kinds that are not foreign.
-func ReadObjects(manifests []map[string]any) (*Objects, error) {
-	s := &snapshot.Snapshot{}
+// ReadSnapshot reads the foreign objects, Ingresses, Gateways and routes among decoded manifests, which need their metadata.namespace.
+// It leaves out the manifests that cannot be read.
+func ReadSnapshot(manifests []map[string]any) *snapshot.Snapshot {
+	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for _, manifest := range manifests {
-		apiVersion, _ := manifest["apiVersion"].(string)
-		name, _ := manifest["kind"].(string)
-		kind, found := snapshot.ForeignFilterKind(apiVersion, name)
-		if !found {
-			kind, found = snapshot.ForeignKind(apiVersion, name)
-		}
+		kind, found := kindOfManifest(manifest)
 		if !found {
 			continue
 		}
 		object, err := decode(kind, manifest)
 		if err != nil {
-			return nil, fmt.Errorf("reading a %s: %w", name, err)
+			continue
 		}
 		if !kind.Namespaced {
 			object.Metadata().Namespace = ""
 		}
-		kind.Patch(s, map[snapshot.Key]snapshot.Object{object.Metadata().Key: object})
+		if byKind[kind.Name] == nil {
+			byKind[kind.Name] = map[snapshot.Key]snapshot.Object{}
+		}
+		byKind[kind.Name][object.Metadata().Key] = object
 	}
-	return NewObjects(s), nil
+	s := &snapshot.Snapshot{}
+	for _, kind := range snapshot.Kinds() {
+		kind.Patch(s, byKind[kind.Name])
+	}
+	return s
+}
+
+func kindOfManifest(manifest map[string]any) (snapshot.Kind, bool) {
+	apiVersion, _ := manifest["apiVersion"].(string)
+	name, _ := manifest["kind"].(string)
+	if kind, found := snapshot.ForeignFilterKind(apiVersion, name); found {
+		return kind, true
+	}
+	if kind, found := snapshot.KindNamed(name); found && isStandardOriginal(name) {
+		return kind, strings.HasPrefix(apiVersion, kind.Group+"/")
+	}
+	return snapshot.ForeignKind(apiVersion, name)
 }
 
 func decode(kind snapshot.Kind, manifest map[string]any) (snapshot.Object, error) {
@@ -79,11 +94,7 @@ func decode(kind snapshot.Kind, manifest map[string]any) (snapshot.Object, error
 	if err != nil {
 		return nil, err
 	}
-	raw := kind.New()
-	if err := json.Unmarshal(text, raw); err != nil {
-		return nil, err
-	}
-	return kind.Trim(raw)
+	return kind.DecodeFromCluster(text)
 }
 
 // Update returns the objects of a newer snapshot, and whether they differ. The receiver may be nil.
@@ -115,25 +126,31 @@ func shortHash(texts ...string) string {
 
 // parts hashes an object and all members of its chains. It returns nil if the object does not exist.
 func (o *Objects) parts(object claim.Key) []string {
+	if object.Kind == snapshot.KindIngressRoute {
+		return hashesOf(o.rulesOfIngressRoute(object))
+	}
 	var parts []string
 	queue := []claim.Key{object}
 	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
 		for _, p := range o.byKey[queue[i]] {
 			parts = appendNew(parts, shortHash(queue[i].String(), p.Digest))
 			for _, member := range p.Members {
-				queue = appendNew(queue, o.membersNamed(member, p.Namespace)...)
+				queue = appendNew(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, p.Namespace)...)
 			}
 		}
 	}
 	return parts
 }
 
-func (o *Objects) membersNamed(member snapshot.Key, namespaceOfChain string) []claim.Key {
-	if name, found := strings.CutSuffix(member.Name, traefikCRDs); found {
-		return o.byTraefikName[[2]string{snapshot.KindMiddleware, normalizeForTraefik(name)}]
+// traefikObjectsNamed resolves a reference that a chain or an IngressRoute of the namespace has. The objects need not exist.
+func (o *Objects) traefikObjectsNamed(kind string, ref snapshot.Key, namespace string) []claim.Key {
+	if name, found := strings.CutSuffix(ref.Name, traefikCRDs); found {
+		if objects := o.byTraefikName[[2]string{kind, normalizeForTraefik(name)}]; len(objects) > 0 {
+			return objects
+		}
 	}
-	member.Namespace = cmp.Or(member.Namespace, namespaceOfChain)
-	return []claim.Key{{Kind: snapshot.KindMiddleware, Key: member}}
+	ref.Namespace = cmp.Or(ref.Namespace, namespace)
+	return []claim.Key{{Kind: kind, Key: ref}}
 }
 
 func appendNew[T comparable](list []T, more ...T) []T {
@@ -168,7 +185,7 @@ func (o *Objects) verify(r claim.Replaced) string {
 	parts := o.parts(r.Object)
 	confirmed := strings.Split(r.Fingerprint, ".")
 	switch {
-	case len(parts) > maxChainMembers+1:
+	case len(parts) > maxChainMembers+1 && r.Object.Kind != snapshot.KindIngressRoute:
 		return fmt.Sprintf("%s has more than %d members; write fingerprint: %s for it in headgate.yaml", name, maxChainMembers, Unchecked)
 	case r.Fingerprint == "":
 		return fmt.Sprintf("the replacement of %s is not confirmed; write fingerprint: %s for it in headgate.yaml",

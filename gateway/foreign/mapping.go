@@ -18,6 +18,8 @@ type Mappings struct {
 	// Adopting is set if the configuration serves objects of another controller. Their authors are not expected to edit them, so a
 	// problem then advises a mapping instead of an edit.
 	Adopting bool `json:"Adopting,omitempty"`
+	// Following is the key followOldGateway; see Follow.
+	Following bool `json:"Following,omitempty"`
 }
 
 // Mapper applies Mappings to findings. It decides whether something is mapped. Whether a mapped object has changed since is checked

@@ -12,6 +12,12 @@ import (
 // traefikCRDs ends the name by which Traefik refers to an object of Kubernetes, as in "shop-auth@kubernetescrd".
 const traefikCRDs = "@kubernetescrd"
 
+const (
+	traefikRouter = "traefik.ingress.kubernetes.io/router."
+	// RouterMiddlewares is the annotation with which an Ingress names Middlewares of Traefik.
+	RouterMiddlewares = traefikRouter + "middlewares"
+)
+
 var objectText = regexp.MustCompile(`^[A-Z][A-Za-z0-9]{0,62}/([a-z0-9-]{1,63}/)?[A-Za-z0-9][A-Za-z0-9._-]{0,252}(@[a-z]{1,32})?$`)
 
 // ValidObject reports whether a text can name a foreign object in the configuration.
@@ -20,7 +26,7 @@ func ValidObject(text string) bool { return objectText.MatchString(text) }
 // ReferredKind returns the kind of the objects that an annotation lists, or "" if the annotation holds its rules itself.
 func ReferredKind(annotation string) string {
 	switch annotation {
-	case "traefik.ingress.kubernetes.io/router.middlewares", "traefik.ingress.kubernetes.io/service.middlewares":
+	case RouterMiddlewares, "traefik.ingress.kubernetes.io/service.middlewares":
 		return snapshot.KindMiddleware
 	case "traefik.ingress.kubernetes.io/router.tls.options":
 		return snapshot.KindTLSOption

@@ -26,7 +26,7 @@ const (
 	// ForeignAccessControl: access control that headgate does not enforce, such as a policy of another product, closes paths.
 	ForeignAccessControl Reason = "ForeignAccessControl"
 	// MappingNotConfirmed: an object of another product that a policy replaces has changed since its fingerprint was written into the
-	// configuration, or cannot be read.
+	// configuration, or cannot be read. The same applies to the original of a copy, and to access rules that were added after a migration.
 	MappingNotConfirmed Reason = "MappingNotConfirmed"
 	// InvalidPolicy: a field of an EdgePolicy is unknown or has a wrong value.
 	InvalidPolicy Reason = "InvalidPolicy"

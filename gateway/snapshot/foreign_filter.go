@@ -28,7 +28,8 @@ func traefikFilters() []PolicyKind {
 	for _, apiVersion := range []string{"traefik.io/v1alpha1", "traefik.containo.us/v1alpha1"} {
 		kinds = append(kinds,
 			PolicyKind{APIVersion: apiVersion, Kind: KindMiddleware, Resource: "middlewares", restricts: middlewareRestricts},
-			PolicyKind{APIVersion: apiVersion, Kind: KindTLSOption, Resource: "tlsoptions", restricts: mentions("clientauth")})
+			PolicyKind{APIVersion: apiVersion, Kind: KindTLSOption, Resource: "tlsoptions", restricts: mentions("clientauth")},
+			PolicyKind{APIVersion: apiVersion, Kind: KindIngressRoute, Resource: "ingressroutes", restricts: mentions("middlewares")})
 	}
 	return kinds
 }
@@ -88,7 +89,12 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules)}
 	if k.Kind == KindMiddleware {
 		out.Members = decodeLeniently[struct{ Middlewares []Key }](rules["chain"]).Middlewares
+		out.AdmitsAll = !hasMoreThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")(rules)
 	}
+	if k.Kind == KindIngressRoute {
+		out.Routers = readRouters(rules, meta.Annotations)
+	}
+	out.Ignored = IgnoresForeign(meta.Annotations)
 	return out
 }
 

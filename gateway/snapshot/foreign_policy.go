@@ -37,6 +37,10 @@ type ForeignPolicy struct {
 	Digest string `json:"Digest,omitempty"`
 	// Members are the Middlewares of a chain, as they are written: a namespace may be missing.
 	Members []Key `json:"Members,omitempty"`
+	// AdmitsAll is set for a Middleware that only changes the prefix or the scheme of a request.
+	AdmitsAll bool `json:"AdmitsAll,omitempty"`
+	// Routers are the routes of an IngressRoute.
+	Routers []ForeignRouter `json:"Routers,omitempty"`
 }
 
 // PolicyTarget is a reference to one object, or a selector.

@@ -26,12 +26,15 @@ func (m *migration) writeAdoption() error {
 		return nil
 	}
 	m.reportUnusedAddresses()
+	m.file.Derive("followOldGateway",
+		"fail closed after later edits of access rules; remove this before you uninstall the old gateway", "true")
+	m.sharePublishedAddresses()
 	m.file.IngressClasses = m.Adoption.Classes
 	m.file.Gateways = m.Adoption.Gateways
 	m.file.Policies = m.Adoption.Policies
 	err := errors.Join(
 		m.file.WriteList("ingressClasses", "the classes that are served in place; each Ingress in except is copied, or was not reachable"),
-		m.file.WriteList("gateways", "the Gateways that are served in place"),
+		m.file.WriteList("gateways", "the Gateways that have addresses on the edge hosts"),
 		m.file.WriteList("policies", "the EdgePolicies for unchanged objects, and the objects of the old gateway that they replace"),
 	)
 	if err != nil {
@@ -43,6 +46,16 @@ func (m *migration) writeAdoption() error {
 	return nil
 }
 
+// sharePublishedAddresses handles a Gateway that was given the address on which the Ingresses are published. It cannot have that alone.
+func (m *migration) sharePublishedAddresses() {
+	for i, g := range m.Adoption.Gateways {
+		if slices.ContainsFunc(g.Addresses, m.file.Publishes) {
+			m.Adoption.Gateways[i].Exclusive = false
+			m.say(report.Alike, "Gateway "+g.Name, "its address is in publish.addresses, so it also serves Ingresses and other Gateways")
+		}
+	}
+}
+
 func (m *migration) reportUnusedAddresses() {
 	for _, name := range slices.Sorted(maps.Keys(m.InPlace.ClassAddresses)) {
 		hasName := func(c config.IngressClass) bool { return c.Name == name || slices.Contains(c.Aliases, name) }
@@ -51,8 +64,9 @@ func (m *migration) reportUnusedAddresses() {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.InPlace.GatewayAddresses)) {
-		if !slices.ContainsFunc(m.Adoption.Gateways, func(g config.Gateway) bool { return g.Name == name }) {
-			m.say(report.Different, "--gateway-address "+name, "no Gateway of this name is served in place, so the address is not used")
+		hasAddresses := func(g config.Gateway) bool { return slices.Equal(g.Addresses, m.InPlace.GatewayAddresses[name]) }
+		if !slices.ContainsFunc(m.Adoption.Gateways, hasAddresses) {
+			m.say(report.Different, "--gateway-address "+name, "the old gateway has no Gateway of this name, so the address is not used")
 		}
 	}
 }
@@ -79,6 +93,7 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 		}
 	}
 	edge := m.file.Config
+	edge.FollowOldGateway = false // these files lack the copies
 	edge.IngressClasses = slices.Clone(edge.IngressClasses)
 	edge.Gateways = slices.Clone(edge.Gateways)
 	for i := range edge.IngressClasses { // the problems of a shadowed object are only warnings
@@ -139,11 +154,20 @@ func (m *migration) planInPlace(apply string) {
 		m.step("Compare the responses. headgate now serves your objects beside the old gateway, and writes no status to them.", commands...)
 		m.step("Move the clients: run this command again with --take-over --force, and follow its plan.")
 	}
+	m.planDetaching()
 	m.step("When the old gateway gets no more requests, uninstall it. Keep your Ingresses, routes and Gateways, the Secrets that they " +
 		"name, and the CRDs of the old gateway as long as a chart creates such objects.")
 	m.report.WayBack = []report.Step{
 		{Text: "Set shadow: true for each class and Gateway in headgate.yaml, and restart headgate. It keeps serving, but writes no status."},
 		{Text: "Let the old controller write statuses again, or give it its DNS records back. Your objects were never changed."},
+	}
+}
+
+// planDetaching must come before each step that deletes objects of the old gateway.
+func (m *migration) planDetaching() {
+	if m.file.FollowOldGateway {
+		m.step("Before you delete any object of the old gateway, detach the copies, or they fail closed: fix the problems that " +
+			"'headgate status' lists, remove followOldGateway from headgate.yaml, and run 'headgate reload' on each edge host.")
 	}
 }
 

@@ -35,7 +35,8 @@ func (m *migration) judge(ctx context.Context) {
 			byFile[name], files = o, append(files, lint.File{Name: name, Content: []byte(report.Compact(withoutAddress(o)))})
 		}
 		edge := m.file.Config
-		edge.Gateways = nil // these files lack the adopted ones
+		edge.Gateways = nil           // these files lack the adopted ones
+		edge.FollowOldGateway = false // and the originals
 		if gateway.OwnAddress != "" {
 			edge.LoadBalancer.Pools = []config.Pool{{Name: frame.Pool, Addresses: []string{"198.51.100.0/24"}}} // the Gateways that lint assumes take addresses, too
 		}

@@ -48,12 +48,14 @@ func (m *migration) plan() {
 		if m.HasAddresses {
 			text += " The Gateways ask for the addresses of the old ones: give headgate those in a pool once the old gateway has let them go."
 		}
+		m.planDetaching()
 		m.step(text, apply, "headgate status --wait")
 	} else {
 		m.step("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, and external-dns passes over them.",
 			apply, "headgate status --wait")
 		m.step("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
 		m.step("Move the clients: run this command again with --take-over --force, and follow its plan.")
+		m.planDetaching()
 	}
 	m.step("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
 	m.report.WayBack = []report.Step{

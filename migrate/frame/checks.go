@@ -30,8 +30,6 @@ type Check struct {
 	Ports []int
 	// Rules have the check as a part of their own policies or filters. Those that name Policy need not be listed.
 	Rules []*Rule
-	// Partial is set by the frame if a route of the input does not have the check, for example because a nearer policy replaces it.
-	Partial bool
 }
 
 // Guard adds a gateway-wide check to the installation.
@@ -84,6 +82,38 @@ func closesRoutes(fields ...Field) bool {
 	return slices.ContainsFunc(reaching(fields), func(f *finding) bool { return f.level == report.Closed })
 }
 
+// gatewayCheck is a check on one Gateway.
+type gatewayCheck struct {
+	*Check
+	// lacking are the objects with a rule that reaches a backend without the check.
+	lacking []*Object
+	// complete is set if the Gateway applies the check to all its hosts.
+	complete bool
+}
+
+// sourcesWithout returns the objects with a rule that reaches a backend without the check.
+func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
+	for _, r := range g.routes {
+		if slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 && !check.isOn(r, rule) }) {
+			sources = appendNew(sources, r.Source)
+		}
+	}
+	return sources
+}
+
+// warnAbout is needsPerson for a Gateway. The warning is reported only if the Gateway is written, which a migration in place may avoid.
+func (c *Conversion) warnAbout(g *Gateway, at Field, format string, args ...any) {
+	g.warnings = append(g.warnings, func() { c.needsPerson(at, format, args...) })
+}
+
+func (c *Conversion) reportGatewayWarnings() {
+	for _, g := range c.gateways {
+		for _, warn := range g.warnings {
+			warn()
+		}
+	}
+}
+
 // placement is a policy on a Gateway.
 type placement struct {
 	gateway *Gateway
@@ -101,11 +131,14 @@ func (c *Conversion) guardGateways() {
 				if _, placed := exempt[placement{g, check.Policy}]; placed || !check.concerns(g) {
 					continue
 				}
+				onGateway := gatewayCheck{Check: check, lacking: g.sourcesWithout(check)}
 				if check.Policy == nil || check.closes() {
 					c.refuseNewHosts(g, check)
 				} else if hosts, placed := c.place(g, check); placed {
 					exempt[placement{g, check.Policy}] = hosts
+					onGateway.complete = len(hosts) == 0
 				}
+				g.checks = append(g.checks, onGateway)
 			}
 			in.Closed = in.Closed || g.Closed
 		}
@@ -119,16 +152,16 @@ func (c *Conversion) guardGateways() {
 // so the hosts of the routes that lack the check today must be exempt.
 func (c *Conversion) place(g *Gateway, check *Check) (exempt []string, placed bool) {
 	exempt = g.hostsWithout(check)
-	check.Partial = check.Partial || len(exempt) > 0
 	if why := g.whyUnguardable(exempt); why != "" {
-		c.needsPerson(check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
+		c.warnAbout(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
 			"each route that you add later must name the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
 		return nil, false
 	}
 	policy := check.Policy
 	if len(exempt) > 0 {
 		policy = c.PolicyIn(policy.Namespace, check.From, policy.Name+"-gateway", withExceptions(policy.Spec, exempt))
-		c.needsPerson(check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
+		policy.exemptsHosts = true
+		c.warnAbout(g, check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
 			"a route that you add later for one of these hosts must name the EdgePolicy %s itself",
 			g.Namespace, g.Name, strings.Join(exempt, ", "), check.Policy.Name)
 	}
@@ -211,14 +244,14 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	}
 	hosts := g.servedHosts()
 	if g.whyUnguardable(hosts) != "" {
-		c.needsPerson(check.From, "it guards all routes, but a Gateway cannot have this check; "+
+		c.warnAbout(g, check.From, "it guards all routes, but a Gateway cannot have this check; "+
 			"copy it to each route that you add later to Gateway %s/%s", g.Namespace, g.Name)
 		return
 	}
 	refuseAll := Map{"clients": Map{"deny": []string{"0.0.0.0/0", "::/0"}}}
 	policy := c.PolicyIn(g.Namespace, check.From, g.Name+"-known-hosts", withExceptions(refuseAll, hosts))
 	g.addPolicy(policy)
-	c.needsPerson(check.From, "it guards all routes, but a Gateway cannot have this check, so Gateway %s/%s returns 403 for new hosts; "+
+	c.warnAbout(g, check.From, "it guards all routes, but a Gateway cannot have this check, so Gateway %s/%s returns 403 for new hosts; "+
 		"copy the check to each route that you add later, and add its host to except of the EdgePolicy %s", g.Namespace, g.Name, policy.Name)
 }
 

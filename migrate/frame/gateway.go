@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -41,6 +42,11 @@ type Gateway struct {
 	listeners map[*Object][]gatewayv1.Listener
 	layout    gateways.Layout
 	routes    []*Route
+	// checks are the gateway-wide checks that concern it. warnings say how it falls short of them.
+	checks   []gatewayCheck
+	warnings []func()
+	// addresses are those that the person has chosen for the copy of a Gateway.
+	addresses []netip.Addr
 	// secrets are those of the listeners that were made, by port, protocol and host.
 	secrets map[string]snapshot.Key
 }
@@ -261,6 +267,7 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	c.namePolicies(m, g.Policies, sourcesOf(g.routes))
 	c.nameReplaced(m, g.From, g.Policies)
 	c.holdAddresses(m)
+	c.giveAddresses(m, g)
 	m.Routes = sourcesOf(g.routes)
 	for _, set := range g.sets {
 		spec := Plain(set.Key("spec").value)

@@ -16,6 +16,7 @@ import (
 //	inplace_requests.go   compares an Ingress with its converted routes, request by request
 //	inplace_gateways.go   adopts Gateways and their routes
 //	inplace_policies.go   attaches policies, and maps the foreign objects that they replace
+//	inplace_originals.go  lets the daemon notice later edits of the objects that are not served in place
 
 // InPlace holds the choices for a migration that leaves objects where they are.
 type InPlace struct {
@@ -51,6 +52,7 @@ func (c *Conversion) adopt(originals map[any]string) {
 	c.adoptClasses()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Keeps(r.Source) })
 	c.dropUnusedGateways()
+	c.confirmUncopied()
 	for _, r := range c.routes {
 		nameWriter(r.Source)
 	}
@@ -106,5 +108,9 @@ func (r *run) meetsAdopted(gateway *Manifest) bool {
 	if own := r.sharesAddresses; own != nil {
 		return own.Namespace != gateway.Namespace || own.Name != gateway.Name
 	}
-	return r.Adoption != nil && (len(r.Adoption.Gateways) > 0 || len(r.Adoption.Classes) > 0 && len(r.Installations) > 1)
+	if r.Adoption == nil {
+		return false
+	}
+	// The copies of a class with its own address, which may be a private one, must not appear on the shared addresses either.
+	return len(r.Adoption.Gateways)+len(r.options.InPlace.ClassAddresses) > 0 || len(r.Adoption.Classes) > 0 && len(r.Installations) > 1
 }

@@ -63,6 +63,7 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 		}
 	}
 	for _, g := range candidates {
+		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()]
 		if why := copied[g]; why == "" {
 			c.keepGateway(g)
 		} else if len(g.routes) == 0 {
@@ -82,6 +83,9 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	}
 	if changed(g) {
 		return "headgate needs other listeners or TLS settings than it has"
+	}
+	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.complete }) {
+		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
 	for _, f := range c.foreignPolicies(g.Source) {
 		if f.Effect == foreign.Closes && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.Object) {
@@ -154,7 +158,7 @@ func (c *Conversion) foreignPolicies(target *Object) (findings []foreign.Finding
 
 func (c *Conversion) keepGateway(g *Gateway) {
 	name := g.Source.Namespace + "/" + g.Source.Name
-	entry := config.Gateway{Name: name, Addresses: c.options.InPlace.GatewayAddresses[name], Shadow: !c.options.TakeOver}
+	entry := config.Gateway{Name: name, Addresses: g.addresses, Exclusive: true, Shadow: !c.options.TakeOver}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 	c.Adoption.Kept = slices.Concat(c.Adoption.Kept, []*Object{g.Source}, g.sets)
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
@@ -164,6 +168,23 @@ func (c *Conversion) keepGateway(g *Gateway) {
 			c.keepRoute(r)
 		}
 	}
+}
+
+// giveAddresses puts the copy of a Gateway onto the addresses that were chosen for its original, and reserves them for it. The copy also
+// names them itself, so that a host with an older headgate.yaml does not serve it on all addresses.
+func (c *Conversion) giveAddresses(m *Manifest, g *Gateway) {
+	spec, _ := m.Body["spec"].(Map)
+	if len(g.addresses) == 0 || spec == nil {
+		return
+	}
+	var addresses []any
+	for _, a := range g.addresses {
+		addresses = append(addresses, Map{"type": "IPAddress", "value": a.String()})
+	}
+	spec["addresses"] = addresses
+	m.addressed = true
+	entry := config.Gateway{Name: g.Namespace + "/" + g.Name, Addresses: g.addresses, Exclusive: true}
+	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 }
 
 func (c *Conversion) keepRoute(r *Route) {

@@ -113,6 +113,8 @@ func (p *classPlan) whyNotAdopted() string {
 		return p.installation.PrivateDefault
 	case p.gateway == nil:
 		return "all of them ask for client certificates"
+	case !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return k.Policy == nil || k.closes() }):
+		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
 	case len(p.addresses) == 0 && (p.gateway.label != "" || len(p.installations) > 1 || len(p.Products) > 1):
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
 			"give --class-address %s=ADDRESS", p.names[0])
@@ -214,6 +216,9 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if p.servesIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
+	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.lacking, o) }) {
+		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
+	}
 	var checks []string
 	for _, r := range p.routesOf(o) {
 		if why := p.whyOtherListener(r); why != "" {
@@ -311,7 +316,7 @@ func (p *classPlan) write() {
 			class.Except = append(class.Except, o.Namespace+"/"+o.Name)
 		}
 	}
-	class.Policies = p.gatewayEntries(p.gateway, p.ingresses)
+	class.Policies = p.classEntries()
 	if secret := p.gateway.DefaultCertificate; secret.Name != "" && secret != p.gateway.placeholderCertificate() {
 		if len(p.addresses) > 0 {
 			class.DefaultCertificate = secret.String()
@@ -334,7 +339,9 @@ func (p *classPlan) keep(o *Object) {
 	for _, r := range p.routesOf(o) {
 		if at := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) }); at >= 0 {
 			// whyCopied has checked that all other rules have the same policies.
-			p.attachTo(o, attachment{policies: r.policiesOf(r.Rules[at]), closed: r.Rules[at].closed, findings: p.foreignAnnotations(o)})
+			ofClass := p.classPolicies()
+			own := slices.DeleteFunc(r.policiesOf(r.Rules[at]), func(policy *Policy) bool { return slices.Contains(ofClass, policy) })
+			p.attachTo(o, attachment{policies: own, closed: r.Rules[at].closed, findings: p.foreignAnnotations(o)})
 			return
 		}
 	}

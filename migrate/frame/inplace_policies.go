@@ -33,17 +33,7 @@ func keyOf(o *Object) claim.Key {
 
 // mapper reads the foreign objects of the input as the daemon will.
 func (r *run) mapper() foreign.Mapper {
-	if r.foreignObjects == nil {
-		var manifests []Map
-		for _, o := range r.in.all() {
-			if foreign.Readable(keyOf(o)) {
-				manifests = append(manifests, o.Copy())
-			}
-		}
-		objects, _ := foreign.ReadObjects(manifests) // it takes any mapping as a foreign object
-		r.foreignObjects = cmp.Or(objects, foreign.NewObjects(&snapshot.Snapshot{}))
-	}
-	return foreign.Mapper{Objects: r.foreignObjects}
+	return foreign.Mapper{Objects: r.originals().Objects}
 }
 
 // followsNames reports whether the policies are exactly those of the filters that the object names.
@@ -115,16 +105,32 @@ func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
 	}
 }
 
-// gatewayEntries returns the policies for an Ingress class that takes the place of a generated Gateway.
-func (c *Conversion) gatewayEntries(g *Gateway, ingresses []*Object) (entries []config.DefaultPolicy) {
-	if g.Closed {
-		entries = append(entries, config.DefaultPolicy{Use: g.Namespace + "/" + ClosedPolicy})
-	}
-	for _, p := range g.Policies {
-		entries = append(entries, c.entryFor(p, ingresses[0], nil))
-		for _, o := range ingresses[1:] {
-			c.qualified(p, o)
+// classPolicies returns the policies for an Ingress class that takes the place of a generated Gateway. The class gets each gateway-wide
+// check without the Gateway's exceptions: an Ingress redirects before its checks run, and one that lacks the check is copied.
+func (p *classPlan) classPolicies() []*Policy {
+	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
+	for _, placed := range p.gateway.checks {
+		if placed.Policy != nil && !placed.closes() {
+			policies = appendNew(policies, placed.Policy)
 		}
+	}
+	return policies
+}
+
+// classEntries returns the key policies of the class.
+func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
+	if p.gateway.Closed {
+		entries = append(entries, config.DefaultPolicy{Use: p.gateway.Namespace + "/" + ClosedPolicy})
+	}
+	for _, policy := range p.classPolicies() {
+		entries = append(entries, p.entryFor(policy, p.ingresses[0], nil))
+		for _, o := range p.ingresses[1:] {
+			p.qualified(policy, o)
+		}
+	}
+	for _, object := range readableObjects(p.installation.Defaults) {
+		replaced := p.withFingerprint(p.ingresses[0], claim.Replaced{Object: object})
+		entries = append(entries, config.DefaultPolicy{Replaces: []config.Replaced{replaced}})
 	}
 	return entries
 }
@@ -149,8 +155,11 @@ func (c *Conversion) qualified(p *Policy, user *Object) string {
 }
 
 // foreignSources returns the middlewares, plugins and policies that some policies were made from.
-func foreignSources(policies []*Policy) (objects []claim.Key) {
-	for _, f := range fieldsOf(policies) {
+func foreignSources(policies []*Policy) []claim.Key { return readableObjects(fieldsOf(policies)) }
+
+// readableObjects returns the foreign objects that have these fields, as far as the daemon can read them.
+func readableObjects(fields []Field) (objects []claim.Key) {
+	for _, f := range fields {
 		if f.object != nil && foreign.Readable(keyOf(f.object)) {
 			objects = appendNew(objects, keyOf(f.object))
 		}

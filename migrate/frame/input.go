@@ -10,13 +10,14 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
 )
 
 // FromAnnotation names the origin of each object that a conversion writes. Such objects are not read again.
-const FromAnnotation = "migrate.headgate.io/from"
+const FromAnnotation = foreign.FromAnnotation
 
 // Object is an object of the input. Its Field is the whole manifest.
 type Object struct {

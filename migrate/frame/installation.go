@@ -25,8 +25,11 @@ type Installation struct {
 	Gateways []*Gateway
 	// Closed is set if a setting that may restrict all of its routes is not converted.
 	Closed bool
-	// PrivateDefault says why an Ingress without annotations is not on the main address, or is "". Its class is then not served in place.
+	// PrivateDefault says why an Ingress without annotations would be more exposed in headgate, or is "".
+	// Its class is then not served in place.
 	PrivateDefault string
+	// Defaults are settings for all its routes that could gain a check later, such as the default TLSOption of Traefik.
+	Defaults []Field
 	// RisksInPlace are other ways in which serving its class in place could publish an Ingress that is added later.
 	RisksInPlace []string
 }

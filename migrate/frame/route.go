@@ -102,6 +102,8 @@ type Policy struct {
 
 	from     []Field
 	manifest *Manifest
+	// exemptsHosts is set for the variant of a gateway-wide check that leaves some hosts out.
+	exemptsHosts bool
 }
 
 // From returns the first field that the policy was made from.

@@ -87,7 +87,7 @@ type run struct {
 	sharesAddresses *Gateway
 	redirects       redirectMode
 	equivalents     map[claim.Key][]*Policy
-	foreignObjects  *foreign.Objects
+	knownOriginals  *foreign.Originals
 }
 
 // Convert converts the objects of those products that the input shows. It changes the marks in the input, so call it once.
@@ -130,6 +130,7 @@ func Convert(in *Input, products []Product, o Options) *Result {
 		if o.InPlace != nil {
 			c.adopt(originals)
 		}
+		c.reportGatewayWarnings()
 		c.planCertificates()
 		for _, g := range c.gateways {
 			c.writeGateway(g)

@@ -111,6 +111,7 @@ func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
 		c.namePolicies(m, policies, sources)
 	}
 	c.nameReplaced(m, from, slices.Concat(r.Policies, p.policies))
+	c.nameOriginals(m, r)
 	m.Routes = sources
 	c.Manifests = append(c.Manifests, m)
 }

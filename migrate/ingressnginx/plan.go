@@ -224,7 +224,9 @@ func (m *migration) planRemoval() {
 	m.step(stop, start)
 	if kept := m.stillRead(); len(kept) > 0 {
 		m.step(Step{Text: "Delete ingress-nginx only when you no longer need the way back, and keep what headgate still reads: " + strings.Join(kept, ", ") +
-			". 'helm uninstall' and the deletion of its namespace take these along, so move them into manifests of your own first."}, Step{})
+			". 'helm uninstall' and the deletion of its namespace take these along, so move them into manifests of your own first. " +
+			"Without the controller's ConfigMap a new edge host serves nothing, unless you have moved its settings into headgate.yaml " +
+			"(docs/howto/from-ingress-nginx.md)."}, Step{})
 	}
 }
 

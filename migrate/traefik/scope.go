@@ -121,11 +121,26 @@ func (t *translation) installationFor(o *frame.Object, provider string) (_ *inst
 
 // guardGateways makes gateway-wide checks of those middlewares of an entry point that may refuse requests.
 func (t *translation) guardGateways(e *entryPoint) {
+	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, st := range t.named(e.installation, middlewares.value, middlewares.from) {
 		// A middleware that is not converted closes its routes, unless the person who migrates has accepted it as harmless.
 		if st.guards && (st.policy != nil || st.from.Closes()) || len(st.only) > 0 {
 			e.model.Guard(&frame.Check{From: st.from, Policy: st.policy, Ports: []int{e.port, e.inner}})
+		}
+	}
+}
+
+// noteDefaultTLSOptions records the TLS options that a new Ingress would get. An Ingress class cannot ask for client certificates, so the
+// class is not served in place if those options do.
+func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
+	if !e.onMainAddress() || e.port != 443 {
+		return
+	}
+	for _, option := range t.optionsFor(e, "", nil) {
+		e.model.Defaults = append(e.model.Defaults, option)
+		if option.Get("clientAuth").Exists() && option.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
+			e.model.PrivateDefault = "its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
 		}
 	}
 }

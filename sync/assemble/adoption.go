@@ -1,6 +1,8 @@
 package assemble
 
 import (
+	"net/netip"
+
 	"headgate/gateway/claim"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/foreign"
@@ -17,9 +19,27 @@ func Adoption(c config.Config) kubewatch.Adoption {
 
 func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 	for _, g := range c.Gateways {
-		list = append(list, gatewayapi.Adopted{Key: objectKeys(g.Name)[0], Addresses: g.Addresses, Shadow: g.Shadow})
+		list = append(list, gatewayapi.Adopted{
+			Key: objectKeys(g.Name)[0], Addresses: g.Addresses, Shadow: g.Shadow, ExposesIngresses: c.ExposesIngresses(g),
+		})
 	}
 	return list
+}
+
+// exclusiveAddresses returns the Gateways that own each exclusive address, or nil if there is no such address.
+func exclusiveAddresses(c config.Config) map[netip.Addr][]snapshot.Key {
+	owners := map[netip.Addr][]snapshot.Key{}
+	for _, g := range c.Gateways {
+		for _, a := range g.Addresses {
+			if g.Exclusive {
+				owners[a] = append(owners[a], objectKeys(g.Name)...)
+			}
+		}
+	}
+	if len(owners) == 0 {
+		return nil
+	}
+	return owners
 }
 
 func adoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
@@ -55,7 +75,7 @@ func defaultPolicies(written []config.DefaultPolicy) (list []edgepolicy.Default)
 }
 
 func mappings(c config.Config) foreign.Mappings {
-	m := foreign.Mappings{Adopting: c.Adopting()}
+	m := foreign.Mappings{Adopting: c.Adopting(), Following: c.FollowOldGateway}
 	for _, d := range topLevelPolicies(c) {
 		if len(d.Targets) > 0 || len(d.Replaces) > 0 {
 			m.Entries = append(m.Entries, d)

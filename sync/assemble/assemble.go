@@ -283,6 +283,7 @@ func Build(c config.Config) compose.Options {
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
 		Policies:               topLevelPolicies(c),
 		Mappings:               mappings(c),
+		ExclusiveAddresses:     exclusiveAddresses(c),
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],

@@ -30,6 +30,8 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 			listed.Defaults = new(sourceWithoutClasses(*own, acme))
 			listed.Defaults.AnnotationDefaults = own.ClassAnnotations(c)
 			listed.Defaults.TypedResponseHeaders = c.AllowedResponseHeaders
+			listed.Defaults.FirewallBlocks = own.ModSecurity.Block && !c.ModSecurity.Block
+			listed.LosesClientIP = own.LosesClientIP(c)
 		}
 		source.Classes = append(source.Classes, listed)
 	}

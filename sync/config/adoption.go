@@ -16,6 +16,8 @@ type Gateway struct {
 	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Addresses replace those that the Gateway asks for.
 	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow" json:"Addresses"`
+	// Exclusive keeps Ingresses and other Gateways off the addresses.
+	Exclusive bool `mapstructure:"exclusive" yaml:"exclusive,omitempty" json:"Exclusive,omitempty"`
 	// Shadow serves the Gateway beside its controller, and writes nothing about it to the cluster.
 	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
@@ -36,7 +38,8 @@ func (c Config) Adopting() bool {
 func (c Config) ReadsForeignFilters() bool {
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
 	needsThem := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
-	return len(c.Gateways) > 0 || slices.ContainsFunc(c.Policies, replaces) || slices.ContainsFunc(c.IngressClasses, needsThem)
+	return c.FollowOldGateway || len(c.Gateways) > 0 ||
+		slices.ContainsFunc(c.Policies, replaces) || slices.ContainsFunc(c.IngressClasses, needsThem)
 }
 
 var (
@@ -62,12 +65,29 @@ func (v *checker) gateways(c *Config) {
 			switch at := fmt.Sprintf("%s.addresses[%d]", key, k); {
 			case slices.ContainsFunc(c.IngressClasses, func(class IngressClass) bool { return slices.Contains(class.Addresses, a) }):
 				v.fail(at, "%s belongs to an entry of ingressClasses: give the Gateway another address", a)
+			case g.Exclusive && c.Publishes(a):
+				v.fail(at, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", a)
+			case !g.Exclusive && slices.ContainsFunc(c.Gateways, func(o Gateway) bool { return o.Exclusive && slices.Contains(o.Addresses, a) }):
+				v.fail(at, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", a)
 			case c.isOwnAddress(a):
 			case g.Shadow || !c.LoadBalancer.Enabled(): // an address of a pool is served only once it is in the status
 				v.fail(at, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https", a)
 			}
 		}
 	}
+}
+
+// Publishes reports whether an address is in publish.addresses.
+func (c Config) Publishes(a netip.Addr) bool {
+	return slices.ContainsFunc(c.Publish.Addresses, func(text string) bool {
+		published, err := netip.ParseAddr(text)
+		return err == nil && published == a
+	})
+}
+
+// ExposesIngresses reports whether an address of the Gateway also serves the Ingresses, although they are not published there.
+func (c Config) ExposesIngresses(g Gateway) bool {
+	return !g.Exclusive && slices.ContainsFunc(g.Addresses, func(a netip.Addr) bool { return c.isOwnAddress(a) && !c.Publishes(a) })
 }
 
 // isOwnAddress reports whether an address is a VIP, or that of a listener.

@@ -63,8 +63,12 @@ type Config struct {
 	WatchIngressWithoutClass bool `mapstructure:"watchIngressWithoutClass"`
 
 	// [Gateways of another controller](adoption.md) that are served by name, on the given addresses. With shadow, headgate writes
-	// nothing about a Gateway and its routes to the cluster.
-	Gateways []Gateway `mapstructure:"gateways" values:"list of {name, addresses, shadow}" show:"plain"`
+	// nothing about a Gateway and its routes to the cluster. With exclusive, the addresses serve no Ingress and no other Gateway.
+	Gateways []Gateway `mapstructure:"gateways" values:"list of {name, addresses, exclusive, shadow}" show:"plain"`
+
+	// After a migration in place, routes [fail closed](migration-in-place.md#later-edits) if somebody changes access rules of the old
+	// gateway that headgate cannot follow. Turn it off before you uninstall the old gateway.
+	FollowOldGateway bool `mapstructure:"followOldGateway"`
 
 	// Prefix of the annotations that are read.
 	AnnotationsPrefix string `mapstructure:"annotationsPrefix" default:"nginx.ingress.kubernetes.io" values:"DNS name" show:"plain"`

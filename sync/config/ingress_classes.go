@@ -51,6 +51,29 @@ func PerClass(key string) bool {
 	}, key)
 }
 
+// LosesClientIP reports whether the configuration of a class trusts a proxy that the common one does not trust in the same way.
+// nginx has only the common settings, so all clients behind that proxy would appear with the proxy's address.
+func (c Config) LosesClientIP(common Config) bool {
+	source := c.clientIPSource()
+	return source != "" && slices.ContainsFunc(c.TrustedProxies, func(proxy netip.Prefix) bool {
+		includesProxy := func(network netip.Prefix) bool {
+			return network.Bits() <= proxy.Bits() && network.Contains(proxy.Addr())
+		}
+		return source != common.clientIPSource() || !slices.ContainsFunc(common.TrustedProxies, includesProxy)
+	})
+}
+
+// clientIPSource identifies how a trusted proxy passes on the client IP. It is "" if no proxy does.
+func (c Config) clientIPSource() string {
+	switch {
+	case c.Listeners.ProxyProtocol:
+		return "PROXY protocol"
+	case c.UseForwardedHeaders || c.Headers.RealIP:
+		return "header " + strings.ToLower(c.Headers.ForwardedFor)
+	}
+	return ""
+}
+
 // SettingsConfigMaps returns the ConfigMaps of ingress-nginx that hold settings: the common one, and those of the classes.
 func (c Config) SettingsConfigMaps() []string {
 	names := []string{c.Compat.IngressNginx.ConfigMap}

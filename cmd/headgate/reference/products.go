@@ -74,8 +74,8 @@ In a cluster, they are read once a GatewayClass names headgate, and stored over 
 ## Filters
 
 Ingresses and routes refer to these kinds by name, in an annotation or an 'ExtensionRef' filter. headgate reads them only to check the
-[fingerprints](adoption.md#fingerprints) of the objects that EdgePolicies replace, and only if headgate.yaml has 'gateways', 'shadow' or
-'replaces'.
+[fingerprints](adoption.md#fingerprints) of the objects that EdgePolicies replace, and only if headgate.yaml has 'gateways', 'shadow',
+'replaces' or 'followOldGateway'. IngressRoutes are read along with them, to notice [later edits](migration-in-place.md#later-edits).
 
 | product | kinds |
 |---|---|

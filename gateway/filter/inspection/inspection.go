@@ -77,6 +77,7 @@ func missing(asked model.Firewall, o filter.FirewallOptions) string {
 
 func fromIngress(in *filter.Ingress) {
 	if firewall := annotations.Get[model.Firewall](in.Values); firewall.Enabled {
+		firewall.Block = firewall.Block || in.FirewallBlocks
 		in.Add(Filter{firewall})
 		in.Guards += fmt.Sprint("firewall", firewall.CoreRules) // a last good version without it is no substitute
 	}

@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/foreign"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -20,6 +21,8 @@ type Adopted struct {
 	Addresses []netip.Addr `json:"Addresses"`
 	// Shadow is set while the other controller still serves the Gateway, and writes its status.
 	Shadow bool `json:"Shadow,omitempty"`
+	// ExposesIngresses is set if the addresses also serve Ingresses, and the administrator may not expect that.
+	ExposesIngresses bool `json:"ExposesIngresses,omitempty"`
 }
 
 // NoController is the controller in the status entries for a shadowed Gateway. Such entries are shown by commands, but never written.
@@ -49,6 +52,11 @@ func (s Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gat
 func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 	out := &claim.Addresses{Field: "spec.addresses", Labels: g.gateway.Labels}
 	out.Wanted = adopted.Addresses
+	if adopted.ExposesIngresses {
+		g.claim.Problems = append(g.claim.Problems, g.claim.Warning(out.Field, problem.DoubtfulInput,
+			"its addresses also serve Ingresses and other Gateways, which may be private; write exclusive: true in its entry of gateways "+
+				"in headgate.yaml, or add the addresses to publish.addresses to share them on purpose"))
+	}
 	if g.gateway.Status.Ours { // the addresses of the other controller are no lease
 		out.Status = g.gateway.Status
 		out.Status.Named = false

@@ -16,6 +16,7 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 	findings := in.reader.foreign.Read(in.Key(), all)
 	if in.ListedClass != "" {
 		foreign.CloseEntryPoints(findings)
+		in.StringPrefixes = mapper.Following && all[foreign.RouterMiddlewares] != ""
 	}
 	findings, replacements := mapper.Replace(findings, foreign.Place{})
 	in.Policies = edgepolicy.Targeting(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })

@@ -49,6 +49,8 @@ type Source struct {
 	LimitInFlightStatus int `json:"LimitInFlightStatus"`
 	// LimitForGroup has the hosts of the group count limit-rps and limit-rpm together.
 	LimitForGroup bool `json:"LimitForGroup,omitzero"`
+	// FirewallBlocks is set for a class whose own ConfigMap has "SecRuleEngine On".
+	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off. Typed annotations can then set only TypedResponseHeaders.
 	IgnoreSnippets       bool     `json:"IgnoreSnippets"`
 	TypedResponseHeaders []string `json:"TypedResponseHeaders"`
@@ -75,6 +77,7 @@ func (s Source) newReader() *reader {
 	known := all.NewReader(s.AnnotationPrefix)
 	options := filter.IngressOptions{
 		NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus, LimitForGroup: s.LimitForGroup,
+		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := known.Parse(s.GlobalAuth); len(errs) > 0 {
 		options.GlobalAuth = &annotations.Values{} // closes the paths; the configuration has checked it before

@@ -1,11 +1,14 @@
 package ingress
 
 import (
+	"cmp"
+	"regexp"
 	"slices"
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -22,6 +25,8 @@ type Class struct {
 	WithoutClass bool `json:"WithoutClass,omitzero"`
 	// Shadow is set while another controller still owns the class.
 	Shadow bool `json:"Shadow,omitzero"`
+	// LosesClientIP becomes claim.Claim.LosesClientIP.
+	LosesClientIP bool `json:"LosesClientIP,omitzero"`
 	// Defaults takes the place of the Source for reading the annotations of the class's Ingresses. It is nil unless the class has a
 	// ConfigMap of its own.
 	Defaults *Source `json:"Defaults,omitempty"`
@@ -94,5 +99,21 @@ func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *c
 		if draft, has := src.Draft.(*snapshot.Ingress); !hasClass(src) || has && !hasClass(draft) {
 			change(claim.Key{Kind: Kind, Key: src.Key}, r.parseWithDraft(src))
 		}
+	}
+}
+
+var testsClientIP = regexp.MustCompile(`\b(allow|deny)\s+["']?[0-9a-fA-F]*[.:]|remote_addr|\bgeo\s`)
+
+// requireClientIP closes an Ingress that restricts access by the client IP, if its class would see the address of a proxy instead.
+func (in *parser) requireClientIP() {
+	if !in.LosesClientIP {
+		return
+	}
+	own := in.snippetsOf()
+	global := in.reader.GlobalSnippets
+	snippets := []string{own.Server, own.Configuration, global.HTTP, global.Server, global.Location}
+	if in.Clients != nil || in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippets, testsClientIP.MatchString) {
+		in.Withheld = cmp.Or(in.Withheld, in.WhyNoClientIP())
+		in.note(in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP()).Until(problem.PathsClosed))
 	}
 }

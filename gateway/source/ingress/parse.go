@@ -40,6 +40,7 @@ func (r *reader) newParser(src *snapshot.Ingress) *parser {
 		in.reader = class.reader
 		in.ListedClass = class.Name
 		in.Shadow = class.Shadow
+		in.LosesClientIP = class.LosesClientIP
 		in.Class = class.hostClass()
 	}
 	return in
@@ -49,6 +50,7 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	in := r.newParser(src)
 	completeCanary := in.asCanary(in.reader.annotations)
 	in.readFilters()
+	in.requireClientIP()
 	completeCanary()
 	in.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
 	in.Policies = append(in.Policies, edgepolicy.Named(in.Key(), src.Annotations)...)

@@ -40,6 +40,7 @@ func (r *run) protection(ctx context.Context) {
 	}
 	r.built = result
 	r.policyTargets()
+	r.unfollowedCopies()
 	closed := closures(result)
 	for _, p := range closed {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)

@@ -64,6 +64,9 @@ func (r *classReading) reportConflicts(common config.Config) {
 			if config.PerClass(setting) || r.Config.Text(setting) == common.Text(setting) {
 				continue
 			}
+			if setting == "modsecurity.block" && r.Config.ModSecurity.Block { // a class can turn blocking on for itself, but not off
+				continue
+			}
 			if !isBlockList(setting) {
 				r.Applied = slices.DeleteFunc(r.Applied, func(applied string) bool { return applied == name })
 			}

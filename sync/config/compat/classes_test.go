@@ -65,3 +65,55 @@ func TestAClassKeepsItsRestrictionsWithoutItsConfigMap(t *testing.T) {
 		t.Errorf("a ConfigMap that was never read does not hold the configuration back: %+v", r.Problems)
 	}
 }
+
+func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
+	file := fileWithClass()
+	file.StateDir = t.TempDir()
+	start := func(s *snapshot.Snapshot) Result {
+		kept, err := Load(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return Apply(file, s, Restore(file, kept).Kept, nil)
+	}
+	onlyCommon := &snapshot.Snapshot{ConfigMaps: withClassConfigMap(nil, nil).ConfigMaps[:1]}
+	for missing, s := range map[string]*snapshot.Snapshot{"edge/common": {}, "edge/internal": onlyCommon} {
+		if r := start(s); r.Unknown == "" || r.UnknownConfigMap != missing {
+			t.Errorf("a new host does not wait for %s: %+v", missing, r.Problems)
+		}
+	}
+
+	kept := Kept{Classes: map[string]Kept{"internal": {}}} // as release 0.4 has stored it
+	for range 2 {
+		if err := kept.Save(file.StateDir); err != nil {
+			t.Fatal(err)
+		}
+		r := start(&snapshot.Snapshot{})
+		if r.Unknown != "" || len(r.Problems) != 2 || !r.Problems[0].Warning || !r.Problems[1].Warning {
+			t.Errorf("a host that has always served without them does not continue with warnings: %+v", r.Problems)
+		}
+		kept = r.Kept
+	}
+}
+
+func TestAClassLosesTheClientIPUnlessItsProxiesAreTrusted(t *testing.T) {
+	trusting := func(key, network string) map[string]string {
+		return map[string]string{key: "true", "proxy-real-ip-cidr": network}
+	}
+	ofClass := trusting("use-forwarded-headers", "10.1.0.0/16")
+	for _, c := range []struct {
+		common, class map[string]string
+		lost          bool
+	}{
+		{nil, ofClass, true},
+		{trusting("use-forwarded-headers", "10.1.0.0/24"), ofClass, true},
+		{trusting("use-proxy-protocol", "10.1.0.0/16"), ofClass, true},
+		{trusting("enable-real-ip", "10.0.0.0/8"), ofClass, false},
+		{ofClass, nil, false},
+	} {
+		common := Apply(fileWithClass(), withClassConfigMap(c.common, c.class), Kept{}, nil).Config
+		if lost := common.OfClass["internal"].LosesClientIP(common); lost != c.lost {
+			t.Errorf("with %v for all and %v for the class, the client IP is lost: %t", c.common, c.class, lost)
+		}
+	}
+}

@@ -23,7 +23,7 @@ type Result struct {
 	Problems []problem.Problem
 	// AppliedToClass has the same for each class with a ConfigMap of its own.
 	AppliedToClass map[string][]string
-	// Unknown says why UnknownConfigMap cannot be read, if it never was: restrictions may be missing from Config.
+	// Unknown says why UnknownConfigMap is missing or unreadable, if it was never read: restrictions may be missing from Config.
 	Unknown, UnknownConfigMap string
 
 	object problem.Object
@@ -61,7 +61,7 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 func (r *reading) apply(configMap string, verify Verify) {
 	name, named := config.ParseKey(configMap)
 	if r.last.ConfigMap != name.String() {
-		r.last = Kept{}
+		r.last = Kept{servedWithout: r.last.servedWithout}
 	}
 	r.last.Classes = nil
 	r.Config = r.file
@@ -179,8 +179,14 @@ func (r *reading) without(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 		r.fail("", "it cannot be read: %s; until then none of its keys applies", unreadable)
 	case known:
 		r.fail("", "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
+	case r.last.servedWithout:
+		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
+			"without it and continues, but a new host would serve nothing; create it, or remove "+r.namedBy).AsWarning())
 	default:
-		r.fail("", "it does not exist, so none of its keys applies; create it, or correct %s", r.namedBy)
+		advice := "create it, or move its settings into headgate.yaml and remove " + r.namedBy
+		r.Unknown = "it does not exist; " + advice
+		r.UnknownConfigMap = name.String()
+		r.fail("", "it does not exist, and a host that has never read it applies nothing; %s", advice)
 	}
 }
 

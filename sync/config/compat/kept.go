@@ -22,6 +22,9 @@ type Kept struct {
 	Classes map[string]Kept `json:"classes,omitempty"`
 	// Ports are the ConfigMaps of TCP and UDP services, as they were last read.
 	Ports []*snapshot.ConfigMap `json:"ports,omitempty"`
+
+	// servedWithout is set if this host has already served without ever having read the ConfigMap, as releases up to 0.4 did.
+	servedWithout bool
 }
 
 // File is where a daemon keeps its Kept.
@@ -32,9 +35,19 @@ func Load(c config.Config) (Kept, error) {
 	if len(c.ConfigMaps()) == 0 {
 		return Kept{}, nil
 	}
-	k, err := statefile.Read(File(c.StateDir), statefile.JSON[Kept])
+	stored, err := statefile.Read(File(c.StateDir), statefile.JSON[*Kept])
+	if stored == nil || err != nil {
+		return Kept{}, err
+	}
+	// The daemon writes the file only when it applies a configuration. So a file without a ConfigMap shows that it has served without one.
+	k := *stored
+	k.servedWithout = k.ConfigMap == ""
+	for name, class := range k.Classes {
+		class.servedWithout = class.ConfigMap == ""
+		k.Classes[name] = class
+	}
 	k.Ports = slices.DeleteFunc(k.Ports, func(o *snapshot.ConfigMap) bool { return o == nil })
-	return k, err
+	return k, nil
 }
 
 // Save replaces the file.

@@ -23,14 +23,14 @@ func newProgrammed(c config.Config) *programmed.Host {
 
 // hostAddresses are the VIPs, else the addresses that the listeners name, else the one with which this host reaches the cluster.
 func (d *daemon) hostAddresses(f *inForce) (addresses []netip.Addr) {
-	ofClass := func(a netip.Addr) bool { return f.options.Settings.Classes.At(a) != "" } // no Gateway is served there
-	if vips := slices.DeleteFunc(slices.Clone(f.options.VIPs), ofClass); len(vips) > 0 {
+	reserved := func(a netip.Addr) bool { return f.options.Settings.Classes.At(a) != "" || f.options.IsExclusive(a) }
+	if vips := slices.DeleteFunc(slices.Clone(f.options.VIPs), reserved); len(vips) > 0 {
 		return vips
 	}
 	for _, l := range f.options.Listeners {
 		addresses = append(addresses, l.Address.Addr())
 	}
-	if addresses = slices.DeleteFunc(slices.DeleteFunc(addresses, ofClass), netip.Addr.IsUnspecified); len(addresses) > 0 {
+	if addresses = slices.DeleteFunc(slices.DeleteFunc(addresses, reserved), netip.Addr.IsUnspecified); len(addresses) > 0 {
 		return addresses
 	}
 	for _, server := range d.source.apiServers() {

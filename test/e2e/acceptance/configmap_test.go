@@ -22,7 +22,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-const readsConfigMap = "compat: {ingressNginx: {configMap: default/nginx}}\n"
+// startWithConfigMap begins with an empty ConfigMap, because a new host serves nothing without one.
+func startWithConfigMap(t *testing.T, extra string) *gateway {
+	t.Helper()
+	files := map[string]string{"nginx.yaml": entries{}.named("nginx")}
+	return startWithFiles(t, files, "compat: {ingressNginx: {configMap: default/nginx}}\n"+extra)
+}
 
 type entries map[string]string
 
@@ -68,7 +73,7 @@ func (g *gateway) hasExactly(h http.Header, want entries) {
 
 func TestConfigMapRestrictions(t *testing.T) {
 	t.Parallel()
-	g := start(t, readsConfigMap+"useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
+	g := startWithConfigMap(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	auth := g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(protected("plain"), protected("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
 		protected("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),
@@ -157,7 +162,7 @@ func (g *gateway) viaBalancer(address, preface string, header ...string) http.He
 
 func TestConfigMapClientAddress(t *testing.T) {
 	t.Parallel()
-	g := start(t, readsConfigMap)
+	g := startWithConfigMap(t, "")
 	g.applyAuth(protected("plain"))
 	const v1 = "PROXY TCP4 192.168.0.1 192.168.0.11 56324 "
 	const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\xa8\x00\x02\xc0\xa8\x00\x0b\xdc\x04\x20\xfb"
@@ -185,7 +190,7 @@ func TestConfigMapClientAddress(t *testing.T) {
 
 func TestConfigMapHeaders(t *testing.T) {
 	t.Parallel()
-	g := start(t, readsConfigMap)
+	g := startWithConfigMap(t, "")
 	g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(protected("plain"), protected("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.named("own"),
 		ingress("replies", "replies.test", "/", "Prefix", "auth"))
@@ -215,7 +220,7 @@ func TestConfigMapHeaders(t *testing.T) {
 func TestConfigMapCompression(t *testing.T) {
 	t.Parallel()
 	needDebianModule(t, "Brotli")
-	g := start(t, readsConfigMap)
+	g := startWithConfigMap(t, "")
 	g.applyAuth(protected("plain"))
 	g.setConfigMap(entries{
 		"use-gzip": "true", "gzip-level": "5", "gzip-min-length": "1k", "gzip-types": "text/html application/json",
@@ -234,7 +239,7 @@ func TestConfigMapCompression(t *testing.T) {
 
 func TestConfigMapTLS(t *testing.T) {
 	t.Parallel()
-	g := start(t, readsConfigMap)
+	g := startWithConfigMap(t, "")
 	g.applyAuth(ingress("a", "*.a.test", "/", "Prefix", "echo", tlsSection("a", "*.a.test")), tlsSecret(t, "a", "a", "*.a.test"))
 	suite := func(name string) string {
 		conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{InsecureSkipVerify: true, ServerName: name})
@@ -265,7 +270,7 @@ func TestConfigMapTLS(t *testing.T) {
 
 func TestConfigMapDefaults(t *testing.T) {
 	t.Parallel()
-	g := start(t, readsConfigMap+"errorBackend: default/echo\nhttp: {largeHeaderBufferSize: 64KiB}\n")
+	g := startWithConfigMap(t, "errorBackend: default/echo\nhttp: {largeHeaderBufferSize: 64KiB}\n")
 	g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(ingress("a", "a.test", "/", "Prefix", "auth"),
 		ingress("own", "own.test", "/", "Prefix", "auth", annotations("proxy-buffer-size", "4k", "custom-http-errors", "418", "proxy-body-size", "1m")))
@@ -305,7 +310,7 @@ func TestConfigMapDefaults(t *testing.T) {
 func TestConfigMapAccessLog(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(product.PublicDir(t), "access.log")
-	g := start(t, readsConfigMap+"accessLog: {path: "+file+"}")
+	g := startWithConfigMap(t, "accessLog: {path: "+file+"}")
 	g.applyAuth(ingress("a", "a.test", "/shop", "Prefix", "echo"))
 	g.setConfigMap(entries{
 		"log-format-escape-json": "true", "skip-access-log-urls": "/shop/health",
@@ -329,7 +334,7 @@ func TestConfigMapAccessLog(t *testing.T) {
 // These keys only tune nginx: it must serve with them, and have them in its file.
 func TestConfigMapDirectives(t *testing.T) {
 	t.Parallel()
-	g := start(t, readsConfigMap)
+	g := startWithConfigMap(t, "")
 	g.applyAuth(protected("plain"))
 	data, directives := entries{}, []string{}
 	for _, row := range [][3]string{
@@ -367,4 +372,15 @@ func TestConfigMapDirectives(t *testing.T) {
 	g.setConfigMap(data)
 	g.mentions(g.NginxConf(), directives...)
 	g.hasExactly(g.wants("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header, entries{"A.B": "1", "X.Real.IP": ""})
+}
+
+func TestConfigMapOfAClassTurnsBlockingOn(t *testing.T) {
+	t.Parallel()
+	needDebianModule(t, "ModSecurity")
+	data := entries{"enable-modsecurity": "true", "enable-owasp-modsecurity-crs": "true", "modsecurity-snippet": "SecRuleEngine On"}
+	g := startWithFiles(t, map[string]string{"nginx.yaml": data.named("nginx")},
+		"ingressClasses: [{name: edge, addresses: [127.0.0.1], configMap: default/nginx}]")
+	g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo")))
+	g.wants("http://crs.test/?q=shoes", "200 echo")
+	g.wants("http://crs.test/?"+scriptArgument, "403")
 }

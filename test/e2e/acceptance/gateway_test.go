@@ -37,9 +37,18 @@ type gateway struct {
 // start runs headgate with the usual configuration, extra top-level keys in YAML, and variables of its environment.
 func start(t *testing.T, extra string, variables ...string) *gateway {
 	t.Helper()
+	return startWithFiles(t, nil, extra, variables...)
+}
+
+// startWithFiles is like start, but writes manifests first. They are given by the names of their files.
+func startWithFiles(t *testing.T, files map[string]string, extra string, variables ...string) *gateway {
+	t.Helper()
 	g := &gateway{owner: t, t: t, echoes: map[string]*backend.Backend{}, dns: startNameServer(t)}
 	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extra))
 	g.Env = append(g.Env, variables...)
+	for name, text := range files {
+		g.Write(name, text)
+	}
 	g.Start()
 	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 	return g

@@ -189,7 +189,8 @@ func TestSnippetCases(t *testing.T) {
 	}
 	// The ConfigMap has the name of the case that expects its problems.
 	manifests = append(manifests, fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}", httpSnippet, mainSnippet))
-	g := start(t, trusting+"compat: {ingressNginx: {configMap: default/s60}}\n")
+	empty := map[string]string{"case.yaml": entries{}.named("s60")} // apply replaces it
+	g := startWithFiles(t, empty, trusting+"compat: {ingressNginx: {configMap: default/s60}}\n")
 	app, auth := g.startBackend("app", httptest.NewServer, respondWithPage), g.startBackend("auth", httptest.NewServer, respondWithPage)
 	all := join(append(manifests, g.service("app"), g.service("auth"))...)
 	g.apply(all)

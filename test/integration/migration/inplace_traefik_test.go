@@ -3,6 +3,7 @@
 package migration
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -67,4 +68,37 @@ func (m *moveInPlace) startRealTraefik(visits []visit) {
 	for _, v := range visits {
 		product.Eventually(t, func() error { return get(transport, v.url, v.kind) })
 	}
+}
+
+// TestLaterEditsBesideTheRealTraefik shows that headgate serves nothing that Traefik refuses after an edit.
+func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
+	run := func(name string, exitCode int, edits []laterEdit, arguments ...string) {
+		t.Run(name, func(t *testing.T) {
+			m := prepareMoveInPlace(t)
+			m.migrateBefore(edits, exitCode, arguments...)
+			m.startRealTraefik(nil)
+			m.edit(edits)
+			for _, e := range edits {
+				m.awaitStatus(oldAddress, e.request, e.traefik)
+			}
+		})
+	}
+	run("routes", 0, editsOfRoutes())
+
+	wiki := traefikIngress("wiki", "wiki")
+	run("login on the entry point", 0, []laterEdit{
+		{"", traefikIngress("new", "new"), "", "new/", 401, 401},
+		{wiki, traefikIngress("renamed", "wiki"), wiki, "wiki/", 401, 401},
+	}, "--entryPoints.web.http.redirections.entryPoint.to=websecure", "--entryPoints.websecure.http.middlewares=shop-staff@kubernetescrd")
+
+	options := fmt.Sprintf("---\n{apiVersion: v1, kind: Secret, metadata: {name: ca, namespace: shop}, stringData: {ca.crt: %q}}\n",
+		product.CertificatePEM(product.Issue(t, nil, "clients"))) +
+		traefikObject("TLSOption", "default", "clientAuth: {secretNames: [ca], clientAuthType: RequireAndVerifyClientCert}") +
+		traefikObject("TLSOption", "open", "minVersion: VersionTLS12")
+	optsOut := strings.Replace(traefikIngress("www", "www"), "annotations: {",
+		"annotations: {traefik.ingress.kubernetes.io/router.tls.options: shop-open@kubernetescrd", 1)
+	run("client certificates by default", 1, []laterEdit{
+		{options + optsOut, "", "", "www/", 200, 200},
+		{"", traefikIngress("new", "new"), "", "new/", 0, 404},
+	})
 }

@@ -70,6 +70,7 @@ func (st *Stage) attach(written *versions.Version) *attacher {
 	var defaults []claim.PolicyRef
 	if len(v.Hosts) > 0 || slices.ContainsFunc(v.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
 		defaults = edgepolicy.Defaults(st.Options.PoliciesOf(v.ListedClass), v.Meta.Namespace)
+		defaults = append(defaults, st.edits.Closing(v.Claim)...)
 	}
 	ofBackends := st.policiesOfBackends(v)
 	if defaults == nil && ofBackends == nil && !v.NamesPolicies() {
@@ -193,7 +194,11 @@ func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 		a.keys = collection.AppendChanged(a.keys, ref.Key)
 	}
 	if mismatch := a.mismatch(ref); mismatch != "" {
-		a.problems = append(a.problems, a.v.Problem(a.v.Object.RulesField(), problem.MappingNotConfirmed, mismatch).Until(a.outcome()))
+		unconfirmed := a.v.Problem(a.v.Object.RulesField(), problem.MappingNotConfirmed, mismatch).Until(a.outcome())
+		if ref.By.Kind != "" { // the original of a copy is missing
+			unconfirmed = unconfirmed.WaitsFor(ref.By.Kind, ref.By.Key)
+		}
+		a.problems = append(a.problems, unconfirmed)
 		return nil, "access control of another product has changed or cannot be read, and its replacement is not confirmed"
 	}
 	p := a.policies.byKey[ref.Key]
@@ -214,6 +219,10 @@ func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 		reason = problem.PolicyNotReady
 		why = name + " cannot be served"
 		advice = "fix what its status and its Events report"
+	case a.v.LosesClientIP && p.status.Served.ChecksClientIP():
+		reason = problem.ClosedForProtection
+		why = name + " cannot be applied"
+		advice = a.v.WhyNoClientIP()
 	default:
 		return p, ""
 	}

@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/compose/internal/versions"
 	"headgate/gateway/edgepolicy"
+	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 )
 
@@ -17,6 +18,9 @@ import (
 func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
 	objects, changed := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
+	if st.Options.Mappings.Following && (changed || !foreign.SameOriginals(st.Inputs.Last, s)) {
+		st.followEdits(s)
+	}
 	if !changed || !st.Options.Mappings.Adopting {
 		return
 	}
@@ -28,18 +32,32 @@ func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
 	for confirmed, before := range st.policies.mismatches {
 		if objects.Verify(confirmed) != before {
 			st.policies.mismatches = nil
-			for _, e := range st.Inputs.Entries {
-				st.Inputs.Unsettled[e] = struct{}{}
-			}
+			st.unsettleAll()
 			return
 		}
+	}
+}
+
+// followEdits looks for edits of the old gateway's objects that must close copies or adopted Ingresses.
+func (st *Stage) followEdits(s *snapshot.Snapshot) {
+	edits := foreign.Follow(s, st.Inputs.Foreign, st.Options.Mappings.Entries)
+	if !edits.ClosesTheSame(st.edits) {
+		st.unsettleAll()
+	}
+	st.edits = edits
+	st.AllProblems.Set("old gateway", "", edits.Problems)
+}
+
+func (st *Stage) unsettleAll() {
+	for _, e := range st.Inputs.Entries {
+		st.Inputs.Unsettled[e] = struct{}{}
 	}
 }
 
 // mismatch says why the foreign objects that a policy replaces are not what was confirmed, or returns "".
 func (st *Stage) mismatch(ref claim.PolicyRef) string {
 	if ref.Replaces == "" {
-		return ""
+		return ref.Unfollowed
 	}
 	why, known := st.policies.mismatches[ref.Replaces]
 	if !known {

@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/compose/internal/routing"
 	"headgate/gateway/edgepolicy"
+	"headgate/gateway/foreign"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -20,6 +21,8 @@ type Stage struct {
 	// lastPolicies has the newest valid version of each policy.
 	lastPolicies map[snapshot.Key]*edgepolicy.Policy
 	providers    collection.Catalog[string, model.Shared]
+	// edits are empty unless followOldGateway is set.
+	edits foreign.Edits
 	// loginDomains has an entry for each policy with a cookieDomain.
 	loginDomains map[snapshot.Key][]model.HostName
 }

@@ -32,7 +32,9 @@ func (c *nameContest) placeSolvers() {
 	var next map[model.ListenerID]*model.Host
 	if _, has := c.ingresses.SolverNames[c.name]; has && c.names.from != nil {
 		for _, port := range c.names.from.Ports {
-			if port.Scheme != model.HTTP || !port.Shared && port.Address.Port() != challengePort || len(next) == maxSolverListeners {
+			// A router in front of the hosts' own addresses may forward port 80 to another one.
+			getsChallenges := port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
+			if port.Scheme != model.HTTP || !getsChallenges || len(next) == maxSolverListeners {
 				continue
 			}
 			id := c.listenerOn(port)

@@ -169,6 +169,19 @@ func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []c
 	for _, r := range rivals {
 		if loser := st.builtHost(r.Loser); loser != nil {
 			all = append(all, st.hiddenByConflict(host, loser, r))
+			all = append(all, st.stringPrefixes(loser, r.Name)...)
+		}
+	}
+	return append(all, st.stringPrefixes(host, "")...)
+}
+
+// stringPrefixes lists the further paths of a host that the old gateway protects. name limits them to one hostname, unless it is "".
+func (st *Stage) stringPrefixes(host *model.Host, name model.HostName) (all []protection.Hidden) {
+	for _, r := range host.Routes {
+		if st.GuardsStringPrefix(r) {
+			hidden := protection.StringPrefix(r)
+			hidden.Name = name
+			all = append(all, hidden)
 		}
 	}
 	return all
@@ -260,6 +273,8 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 			what = what + " by a rule of its last good version; fix its other problems; until then they get 503"
 		case g.Why == protection.ByWithdrawnHost:
 			what += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
+		case g.Why == protection.ByWholeSegments:
+			reason, what = stringPrefixProblem(name, g)
 		case g.Why == protection.ByInvalidRegex:
 			what += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
 		case g.Closed && g.Served.Checks != "":
@@ -272,11 +287,22 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		}
 		for _, v := range authors {
 			one := v.Problem(v.Object.RulesField(), reason, what)
-			if !g.Closed {
+			if !g.Closed || g.Why == protection.ByWholeSegments { // then both objects are valid, and the webhook must admit them
 				one = one.AsWarning()
 			}
 			problems[one] = struct{}{}
 		}
 	}
 	return slices.SortedFunc(maps.Keys(problems), problem.Compare)
+}
+
+func stringPrefixProblem(name model.HostName, g protection.Gap) (problem.Reason, string) {
+	message := fmt.Sprintf("in Traefik, %s also protects paths such as %s on host %q, which headgate gives to %s; "+
+		"run 'headgate migrate --in-place' again, or list such paths and end the prefix with a slash; until then ",
+		versions.KeyOfSource(g.Protected.Source), problem.Quote(strings.TrimRight(g.Protected.Match.Path.Value, "/")+".php"), name,
+		versions.KeyOfSource(g.Served.Source))
+	if g.Closed {
+		return problem.ClosedForProtection, message + "they get 503"
+	}
+	return problem.ProtectionNotInForce, message + "they are served without that check"
 }

@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"headgate/gateway/claim"
@@ -61,6 +62,22 @@ func (st *State) ownChecks(e *Entry, p *claim.Path) string {
 		return st.CommonChecks
 	}
 	return e.Served.Meta.Namespace + "/" + own
+}
+
+// GuardsStringPrefix reports whether the old gateway applies the checks of a route to more paths than headgate gives to that route.
+// For example, Traefik's prefix /admin also protects /admin.php.
+func (st *State) GuardsStringPrefix(r *model.Route) bool {
+	if !st.Options.Mappings.Following || r.Match.Path.Type != model.PathPrefix || protection.StrengthOf(r.Checks) <= claim.Limits {
+		return false
+	}
+	e := st.Inputs.Entries[versions.KeyOfSource(r.Source)]
+	if e == nil || !e.Parsed.StringPrefixes {
+		return false
+	}
+	withoutSlash := strings.TrimRight(r.Match.Path.Value, "/") // a prefix that is written as /admin/ does not match /admin.php
+	return slices.ContainsFunc(e.Parsed.Hosts, func(h claim.Host) bool {
+		return slices.ContainsFunc(h.Paths, func(p claim.Path) bool { return p.Value == withoutSlash })
+	})
 }
 
 // HashOfTexts returns the first 128 bits of a SHA-256 in hexadecimal.

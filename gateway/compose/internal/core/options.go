@@ -53,6 +53,8 @@ type Options struct {
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`
 	// Mappings attach policies to Services. The sources get them, too, for their own kinds.
 	Mappings foreign.Mappings `json:"Mappings,omitzero"`
+	// ExclusiveAddresses serve HTTP and TLS only for the listed Gateways, and for nobody while those do not exist.
+	ExclusiveAddresses map[netip.Addr][]snapshot.Key `json:"ExclusiveAddresses,omitempty"`
 	// OwnNamespace is that of headgate. Its Gateways are the administrator's.
 	OwnNamespace string `json:"OwnNamespace,omitempty"`
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
@@ -90,6 +92,9 @@ func (o Options) DenyList() *reach.List {
 		VIPs: o.VIPs, Edge: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts, ControlPlane: o.ControlPlane,
 	})
 }
+
+// IsExclusive reports whether the administrator has reserved an address for certain Gateways.
+func (o *Options) IsExclusive(a netip.Addr) bool { return len(o.ExclusiveAddresses[a]) > 0 }
 
 // RedirectStatusOrDefault returns RedirectStatus, or 308 if that is not set.
 func (o *Options) RedirectStatusOrDefault() int { return cmp.Or(o.RedirectStatus, redirectToHTTPS) }

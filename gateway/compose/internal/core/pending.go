@@ -10,7 +10,7 @@ import (
 
 // GapWatch are the hosts whose routes may hide protected rules. Nearly every installation has none.
 type GapWatch struct {
-	// Suspects have withdrawn routes, or protected rules whose match another rule has won.
+	// Suspects have withdrawn routes, protected string prefixes, or protected rules whose match another rule has won.
 	Suspects map[model.HostKey]struct{}
 	// Conflicts are by the name that was contested, and by whom: "names" or "alias".
 	Conflicts map[scope][]HostConflict

@@ -79,8 +79,8 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	st.Orders.Set(key, order)
 	st.notePassthrough(key, next)
 	st.noteSolvers(key)
-	withdrawn := func(r *model.Route) bool { return r.Withdrawn }
-	collection.Mark(st.Gaps.Suspects, key, next != nil && (next.Lost != nil || slices.ContainsFunc(next.Host.Routes, withdrawn)))
+	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
+	collection.Mark(st.Gaps.Suspects, key, next != nil && (next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)))
 	last := st.Hosts[key]
 	if next != nil {
 		if last != nil && reflect.DeepEqual(last.Host, next.Host) {

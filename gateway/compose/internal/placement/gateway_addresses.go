@@ -31,6 +31,10 @@ func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
 			s.AddressError = fmt.Sprintf("%s is reserved for the Ingress class %s (ingressClasses); write another address", a, class)
 			return
 		}
+		if owners := st.Options.ExclusiveAddresses[a]; len(owners) > 0 && !slices.Contains(owners, e.Parsed.Meta.Key) {
+			s.AddressError = fmt.Sprintf("%s is reserved for Gateway %s (gateways); write another address", a, owners[0])
+			return
+		}
 	}
 	recorded := asked.Status.Addresses
 	leased := leasedTo(e.Parsed.Key(), in.Previous)
@@ -46,7 +50,7 @@ func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
 	hasLease := len(leased)+len(asked.Status.Addresses) > 0
 	switch {
 	case asked.Unreadable && !hasLease: // it keeps the VIPs that it has
-		s.served = slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool { return !st.bindable(a) })
+		s.served = slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool { return !st.bindable(a) || st.Options.IsExclusive(a) })
 		s.Addresses = s.served
 		return
 	case asked.Unreadable || asked.Pool != "":
@@ -148,7 +152,7 @@ func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 	known := slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
 	for _, l := range st.Options.Listeners { // sorted: an unspecified address is the first of its family
 		a := netip.AddrPortFrom(l.Address.Addr(), port)
-		if st.Options.Settings.Classes.At(a.Addr()) != "" {
+		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) {
 			continue
 		}
 		if (!known || a == l.Address) && !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {

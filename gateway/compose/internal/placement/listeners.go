@@ -77,11 +77,11 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
 	hostTLS := len(st.ingresses.HostTLS().Servers) > 0
-	if len(out.Sites)+len(out.Placements) == 0 {
+	if len(out.Sites)+len(out.Placements)+len(st.Options.ExclusiveAddresses) == 0 {
 		return false
 	}
 	changed := in.DirtyStreams || hostTLS != out.hostTLS || collection.Intersect(in.DirtySecrets, out.seenSecrets) ||
-		st.routeNamesChanged(touched)
+		st.routeNamesChanged(touched) || out.Model == nil
 	if !changed {
 		return false
 	}
@@ -207,8 +207,8 @@ func (g *gatewayBuild) assemble() {
 	out := &g.Gateways
 	var m *model.Gateways
 	out.listeners = nil
-	if len(out.Sites) > 0 {
-		m = &model.Gateways{}
+	if len(out.Sites)+len(g.Options.ExclusiveAddresses) > 0 {
+		m = &model.Gateways{Addresses: slices.Collect(maps.Keys(g.Options.ExclusiveAddresses))}
 		out.listeners = slices.Clone(g.Options.Listeners)
 		g.addPorts(m)
 		out.listeners = core.SortedListeners(out.listeners)
@@ -238,11 +238,12 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.OfProxy() {
 		configured := g.configuredAt(s.address)
+		ownAddress := s.pooled || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
-			Address: s.address, Scheme: s.scheme, Shared: !s.pooled && configured >= 0, Listeners: map[model.HostName]model.ListenerID{},
+			Address: s.address, Scheme: s.scheme, Shared: !ownAddress && configured >= 0, Listeners: map[model.HostName]model.ListenerID{},
 		}
 		open := false
-		for _, from := range g.Slots.overlapping(s.address, model.TCP, s.pooled) {
+		for _, from := range g.Slots.overlapping(s.address, model.TCP, ownAddress) {
 			if from != s && !from.address.Addr().IsUnspecified() {
 				continue
 			}
@@ -263,7 +264,7 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 // listen has the proxy accept the connections of a slot. A configured listener that will do saves a reload.
 func (g *gatewayBuild) listen(s *slot, configured int) {
 	out := &g.Gateways
-	if configured >= 0 && (!s.pooled || g.servesAnyAddress(g.Options.Listeners[configured], s.scheme)) {
+	if configured >= 0 && g.canServe(g.Options.Listeners[configured], s) {
 		l := &out.listeners[configured]
 		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // for gRPC
 		return
@@ -274,6 +275,17 @@ func (g *gatewayBuild) listen(s *slot, configured int) {
 		HTTP2:         s.scheme == model.HTTP || !some(func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 }),
 		ProxyProtocol: !s.pooled && some(func(l model.Listener) bool { return l.ProxyProtocol }),
 	})
+}
+
+// canServe reports whether a configured listener that covers a slot can also serve it.
+func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
+	switch {
+	case s.pooled:
+		return g.servesAnyAddress(l, s.scheme)
+	case g.Options.IsExclusive(s.address.Addr()) && l.Address != s.address:
+		return s.scheme == model.HTTP || !g.Gateways.hostTLS // the client certificates and ciphers of Ingresses do not apply here
+	}
+	return true
 }
 
 // servesAnyAddress reports whether nothing about a configured listener is meant for the hosts' addresses alone: a load balancer in

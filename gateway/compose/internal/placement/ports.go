@@ -167,6 +167,8 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, f *claim.Listene
 			f.Port = fmt.Sprintf("port %d belongs to the older %s; "+advice, l.Port, s.owner, "port")
 		case s.scheme != scheme || scheme == "":
 			f.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
+		case s.address != a && (g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())):
+			// The two share a socket, but not their hostnames.
 		case other != nil:
 			f.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
 		case s.nameBytes+l.nameBytes() > MaxPortNameBytes:

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"regexp"
 	"slices"
+	"strings"
 
 	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/compose/internal/urlmatch"
@@ -46,6 +47,14 @@ func InvalidRegex(route *model.Route) Hidden {
 	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")}
 }
 
+// StringPrefix describes the requests that a protected prefix would get in a gateway that compares prefixes as strings.
+func StringPrefix(route *model.Route) Hidden {
+	prefix := strings.TrimRight(route.Match.Path.Value, "/")
+	rule := Rule{Route: route, text: model.Lower(prefix), literal: true}
+	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(prefix)}
+	return Hidden{Rules: []Rule{rule}, Why: ByWholeSegments}
+}
+
 // hiddenBy is what keeps rules from their requests.
 type hiddenBy uint8
 
@@ -56,6 +65,7 @@ const (
 	ByRight                         // an older route that may keep them: it has the same match, or its listener verifies clients
 	ByWithdrawnHost                 // the other side of a conflict, which wins the hostname only through a last good version
 	ByInvalidRegex                  // a mistake in their own regular expression
+	ByWholeSegments                 // headgate's prefixes match whole segments, unlike those of the old gateway
 )
 
 // Gap is a route that gets requests which another rule protects.
@@ -167,6 +177,9 @@ func (c *comparison) judge(r, s *Rule, h *Hidden) (found, closed bool) {
 		return closed, closed
 	case hasChecks:
 		return false, false
+	case why == ByWholeSegments: // a longer path wins in the old gateway, too
+		found = len(r.text) < len(s.text)
+		return found, found && r.Source.Namespace == s.Source.Namespace
 	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
 		closed = r.Source.Namespace == s.Source.Namespace && len(r.text) <= h.regexLength
 		return closed, closed

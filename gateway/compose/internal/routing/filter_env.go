@@ -169,7 +169,7 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 	w.UsedUpstreams = append(w.UsedUpstreams, ref)
 	own := w.servicesBehind(snapshot.Key{Namespace: w.c.Version.Meta.Namespace, Name: w.c.Path.Backend.Service})
 	return ref.ID(), slices.ContainsFunc(w.servicesBehind(key), func(k snapshot.Key) bool {
-		return w.Inputs.Protected[k] > 0 || slices.Contains(own, k)
+		return w.Inputs.Protected[k] > 0 || slices.Contains(own, k) || len(w.policiesOfService(k)) > 0
 	})
 }
 

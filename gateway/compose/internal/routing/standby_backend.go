@@ -2,9 +2,11 @@ package routing
 
 import (
 	"fmt"
+	"slices"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/upstream"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter/errorpages"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -36,7 +38,7 @@ func (h *Builder) standby(c *ClaimedPath) (upstream.Ref, bool) {
 // firstPort finds the first TCP port of a Service, or warns that there is none.
 func (h *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
 	h.SeenServices = append(h.SeenServices, key)
-	if h.ForeignGuard(c, key) != "" {
+	if h.ForeignGuard(c, key) != "" || h.bypassesPolicy(c, key, setting) {
 		return upstream.Ref{}, false
 	}
 	if service := h.Inputs.Services[key]; service != nil {
@@ -50,4 +52,28 @@ func (h *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Sett
 	p := c.Version.Warning(setting.Field, problem.BackendNotFound, message)
 	h.Problems = append(h.Problems, p.WaitsFor("Service", key).Until(problem.ServedWithout))
 	return upstream.Ref{}, false
+}
+
+// policiesOfService lists the policies that the configuration attaches to a Service.
+func (h *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
+	service := claim.Key{Kind: "Service", Key: key}
+	return edgepolicy.Targeting(h.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == service })
+}
+
+// bypassesPolicy reports a problem if a Service has a policy that the path lacks. The proxy turns to a default backend after the checks
+// of the path have run, so it cannot add that policy.
+func (h *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
+	for _, ref := range h.policiesOfService(key) {
+		why := h.Inputs.Foreign.Verify(ref.Replaces)
+		if ref.Name != "" && !slices.Contains(c.Path.Filters.OfPolicies().Policies, ref.Key) {
+			why = fmt.Sprintf("Service %s is protected by EdgePolicy %s, which this Ingress lacks; add that policy to %s, or use another Service",
+				key, ref.Key, snapshot.PoliciesAnnotation)
+		}
+		if why != "" {
+			p := c.Version.Warning(setting.Field, problem.ClosedForProtection, setting.Title+": "+why)
+			h.Problems = append(h.Problems, p.Until(problem.SettingIgnored))
+			return true
+		}
+	}
+	return false
 }

@@ -1,6 +1,6 @@
 # The policy of a rule is attached to that rule by its name.
 #@ shop/public=192.0.2.20
-#= gateways: [{"addresses":["192.0.2.20"],"name":"shop/public","shadow":true}]
+#= gateways: [{"addresses":["192.0.2.20"],"exclusive":true,"name":"shop/public","shadow":true}]
 #= policies: "object":"SecurityPolicy/shop/office"}],"targets":["HTTPRoute/shop/web#admin"],"use":"shop/office"}]
 #= HTTPRoute web: is alike
 #! objects: kind: HTTPRoute
@@ -65,7 +65,7 @@ spec:
 ...
 # A route that needs a filter is copied, with its Gateway.
 #@ shop/public=192.0.2.20
-#! gateways: public
+#= gateways: [{"addresses":["192.0.2.20"],"exclusive":true,"name":"shop/public-headgate"}]
 #= findings: HTTPRoute shop/web needs filters
 #= objects: kind: HTTPRoute
 apiVersion: gateway.networking.k8s.io/v1

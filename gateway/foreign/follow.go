@@ -1,0 +1,246 @@
+package foreign
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
+)
+
+// The annotations that `headgate migrate` gives to a copy.
+const (
+	// FromAnnotation names the original, as in "Ingress shop/wiki".
+	FromAnnotation = "migrate.headgate.io/from"
+	// OriginalsAnnotation holds the claim.Fingerprints of the objects that the copy was made from. A copy without it is detached.
+	OriginalsAnnotation = "migrate.headgate.io/originals"
+)
+
+// defaultTLSOption is the name of the TLSOption that Traefik applies to all hosts that name no other one.
+const defaultTLSOption = "default"
+
+const convertAgain = "run 'headgate migrate --in-place' again and apply its output"
+
+// Edits lists the later edits of the old gateway's objects that headgate cannot follow. The zero value has none.
+type Edits struct {
+	// Problems are about the foreign objects that headgate does not serve.
+	Problems []problem.Problem
+
+	// outdated has the reference that closes each copy whose original has changed.
+	outdated map[claim.Key]claim.PolicyRef
+	// unserved has, by namespace, the checks of the old gateway that no copy has.
+	unserved map[string][]unservedCheck
+	copies   map[claim.Key]bool
+}
+
+type unservedCheck struct {
+	hosts []string // empty for all hosts
+	why   string
+}
+
+// ClosesTheSame reports whether Closing gives the same results with both.
+func (e Edits) ClosesTheSame(other Edits) bool {
+	return maps.Equal(e.outdated, other.outdated) && reflect.DeepEqual(e.unserved, other.unserved) &&
+		(len(e.unserved) == 0 || maps.Equal(e.copies, other.copies))
+}
+
+// Closing returns the reference that makes a copy or an adopted Ingress fail closed, or nil if no edit concerns it.
+func (e Edits) Closing(c *claim.Claim) []claim.PolicyRef {
+	if ref, found := e.outdated[c.Key()]; found {
+		return []claim.PolicyRef{ref}
+	}
+	if c.ListedClass == "" && !e.copies[c.Key()] {
+		return nil
+	}
+	for _, check := range e.unserved[c.Meta.Namespace] {
+		if slices.ContainsFunc(c.Hosts, check.concerns) {
+			return []claim.PolicyRef{{Unfollowed: check.why}}
+		}
+	}
+	return nil
+}
+
+func (u unservedCheck) concerns(host claim.Host) bool {
+	matches := func(pattern, name string) bool {
+		suffix, isWildcard := strings.CutPrefix(pattern, "*")
+		return pattern == name || isWildcard && strings.HasSuffix(name, suffix)
+	}
+	return len(u.hosts) == 0 || slices.ContainsFunc(u.hosts, func(name string) bool {
+		return matches(name, string(host.Name)) || matches(string(host.Name), name)
+	})
+}
+
+// SameOriginals reports whether two snapshots have the same objects of the standard kinds that Follow reads.
+func SameOriginals(a, b *snapshot.Snapshot) bool {
+	return sorted.EqualSlices(a.Ingresses, b.Ingresses) && sorted.EqualSlices(a.IngressClasses, b.IngressClasses) &&
+		sorted.EqualSlices(a.Gateways, b.Gateways) && sorted.EqualSlices(a.HTTPRoutes, b.HTTPRoutes) &&
+		sorted.EqualSlices(a.GRPCRoutes, b.GRPCRoutes) && sorted.EqualSlices(a.TLSRoutes, b.TLSRoutes) &&
+		sorted.EqualSlices(a.TCPRoutes, b.TCPRoutes) && sorted.EqualSlices(a.UDPRoutes, b.UDPRoutes)
+}
+
+// follower is the state of one call of Follow.
+type follower struct {
+	Edits
+	*Originals
+	rules map[claim.Key][]accessRule // a cache of rulesOf
+	// known has the hashes that a copy or the configuration accounts for. Unchecked stands for all.
+	known map[claim.Key]map[string]bool
+}
+
+// Follow compares the copies with their originals, and looks for foreign objects that have no copy. entries are the policies of the
+// configuration, in which the administrator can confirm such an object.
+func Follow(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
+	f := &follower{
+		Edits:     Edits{outdated: map[claim.Key]claim.PolicyRef{}, unserved: map[string][]unservedCheck{}, copies: map[claim.Key]bool{}},
+		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, known: map[claim.Key]map[string]bool{},
+	}
+	for _, entry := range entries {
+		for _, r := range entry.Replaces {
+			f.accountFor(r)
+		}
+	}
+	for _, name := range routeKinds() {
+		kind, _ := snapshot.KindNamed(name)
+		for route := range kind.All(s) {
+			f.checkCopy(claim.Key{Kind: name, Key: route.Metadata().Key}, route.(snapshot.Route).Marked().Annotations)
+		}
+	}
+	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
+	for _, key := range slices.SortedFunc(maps.Keys(f.known), byName) {
+		if isStandardOriginal(key.Kind) && key.Kind != "Gateway" {
+			f.findUnserved(key, f.cachedRules(key), convertAgain)
+		}
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
+		f.checkForeign(key, objects.byKey[key][0])
+	}
+	if why := f.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
+		f.Problems = append(f.Problems, problem.New(problem.Object{Kind: snapshot.KindIngressRoute, Origin: "cluster"}, "",
+			problem.ProtectionNotInForce, "IngressRoutes cannot be read, so headgate does not notice new access rules in them: "+why).AsWarning())
+	}
+	return f.Edits
+}
+
+func (f *follower) accountFor(r claim.Replaced) {
+	if f.known[r.Object] == nil {
+		f.known[r.Object] = map[string]bool{}
+	}
+	for hash := range strings.SplitSeq(r.Fingerprint, ".") {
+		f.known[r.Object][hash] = hash != ""
+	}
+}
+
+func (f *follower) cachedRules(key claim.Key) []accessRule {
+	if _, cached := f.rules[key]; !cached {
+		f.rules[key] = f.rulesOf(key)
+	}
+	return f.rules[key]
+}
+
+// checkCopy does nothing for a route that is no copy. Anybody can write the annotations, so a copy speaks only for the originals of its
+// own namespace, and for the TLSOption that all namespaces share.
+func (f *follower) checkCopy(route claim.Key, annotations map[string]string) {
+	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
+	if len(originals) == 0 {
+		if from := claim.ParseTarget(strings.Replace(annotations[FromAnnotation], " ", "/", 1)).Object; from.Namespace == route.Namespace {
+			f.accountFor(claim.Replaced{Object: from, Fingerprint: Unchecked})
+		}
+		return
+	}
+	f.copies[route] = true
+	for _, original := range slices.Backward(originals) { // the first one that differs is reported
+		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
+			f.accountFor(original)
+		}
+		if ref := f.compare(original); ref.Unfollowed != "" {
+			ref.Unfollowed += "; or detach this copy by removing its annotation " + OriginalsAnnotation
+			f.outdated[route] = ref
+		}
+	}
+}
+
+// compare returns the zero value if an object still has the access rules that a copy was made from.
+func (f *follower) compare(original claim.Replaced) claim.PolicyRef {
+	key := original.Object
+	closed := func(format string, args ...any) claim.PolicyRef {
+		return claim.PolicyRef{Unfollowed: fmt.Sprintf(format, args...)}
+	}
+	if !ValidObject(claim.Target{Object: key}.String()) {
+		return closed("its list of originals is invalid; %s", convertAgain)
+	}
+	if why := f.whyUnreadable(key); why != "" {
+		return closed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
+	}
+	changed := closed("the access rules of its original %s have changed; %s", key, convertAgain)
+	if !isOriginal(key.Kind) { // such as the Middleware of an entry point
+		if f.verify(original) != "" {
+			return changed
+		}
+		return claim.PolicyRef{}
+	}
+	rules := f.cachedRules(key)
+	if len(rules) == 0 {
+		deleted := closed("its original %s no longer exists; delete this copy, too", key)
+		deleted.By = key
+		return deleted
+	}
+	current := map[string]bool{}
+	for _, rule := range rules {
+		current[rule.hash] = true
+		current[cmp.Or(rule.hashWithoutClass, rule.hash)] = true
+	}
+	for hash := range strings.SplitSeq(original.Fingerprint, ".") {
+		if !current[hash] {
+			return changed
+		}
+	}
+	return claim.PolicyRef{}
+}
+
+// checkForeign reports an IngressRoute, or a default TLSOption with client certificates, that nothing accounts for.
+func (f *follower) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
+	var rules []accessRule
+	switch {
+	case object.Ignored:
+		return
+	case key.Kind == snapshot.KindIngressRoute:
+		rules = f.cachedRules(key)
+	case key.Kind == snapshot.KindTLSOption && key.Name == defaultTLSOption && object.Restricts:
+		rules = []accessRule{{hash: f.parts(key)[0], refuses: true}}
+	default:
+		return
+	}
+	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeign, key)
+	about := problem.ObjectOf(key.Kind, &object.Meta)
+	about.UID = "" // its controller is still the old gateway, so it gets no Events
+	switch unserved := f.findUnserved(key, rules, advice); {
+	case slices.ContainsFunc(unserved, func(r accessRule) bool { return r.refuses }):
+		f.Problems = append(f.Problems, problem.New(about, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
+			"rules; the hosts that they concern fail closed in its namespace, but stay open in other namespaces; "+advice).AsWarning())
+	case len(unserved) > 0:
+		f.Problems = append(f.Problems, problem.New(about, "spec", problem.Unsupported,
+			"it has routes that were not converted, and headgate does not serve them; "+convertAgain).AsWarning())
+	}
+}
+
+// findUnserved returns the rules of an object that nothing accounts for, and records those that may refuse clients.
+func (f *follower) findUnserved(key claim.Key, rules []accessRule, advice string) (unserved []accessRule) {
+	for _, rule := range rules {
+		if known := f.known[key]; known[Unchecked] || known[rule.hash] || known[rule.hashWithoutClass] {
+			continue
+		}
+		unserved = append(unserved, rule)
+		if rule.refuses {
+			why := fmt.Sprintf("%s has new access rules for a host of this object, and headgate cannot follow them; %s", key, advice)
+			f.unserved[key.Namespace] = append(f.unserved[key.Namespace], unservedCheck{rule.hosts, why})
+		}
+	}
+	return unserved
+}

@@ -1,0 +1,121 @@
+package foreign
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	originalRoute = `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {namespace: shop, name: web},
+ spec: {parentRefs: [{name: lan}], hostnames: [web.test], rules: [{backendRefs: [{name: app}]}]}}`
+	originalGateway = `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {namespace: shop, name: lan}, spec: {}}`
+	openingPolicy   = `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: shop, name: open},
+ spec: {targetRefs: [{kind: HTTPRoute, name: web}], authorization: {defaultAction: Allow}}}`
+	guardedRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {namespace: shop, name: admin},
+ spec: {routes: [{match: 'Host("web.test")', middlewares: [{name: login@file}]}]}}`
+	defaultOption = `{apiVersion: traefik.io/v1alpha1, kind: TLSOption, metadata: {namespace: shop, name: default}, spec: {clientAuth: {}}}`
+)
+
+func read(t *testing.T, documents ...string) *snapshot.Snapshot {
+	t.Helper()
+	var manifests []map[string]any
+	if err := yaml.Unmarshal([]byte("["+strings.Join(documents, ",")+"]"), &manifests); err != nil {
+		t.Fatal(err)
+	}
+	return ReadSnapshot(manifests)
+}
+
+func copyWith(namespace, annotation, value string) string {
+	return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, "+
+		"metadata: {namespace: %s, name: copy, annotations: {%s: %q}}}",
+		namespace, annotation, value)
+}
+
+func keyOf(text string) claim.Key { return claim.ParseTarget(text).Object }
+
+func TestACopyClosesOnlyAfterEditsOfAccess(t *testing.T) {
+	objects := originalRoute + "," + originalGateway + "," + openingPolicy
+	before := read(t, objects)
+	fingerprints := NewOriginals(before, NewObjects(before)).Fingerprints([]claim.Key{keyOf("HTTPRoute/shop/web"), keyOf("Gateway/shop/lan")})
+	theCopy := &claim.Claim{Kind: "HTTPRoute", Meta: &snapshot.Meta{Key: keyOf("HTTPRoute/shop/copy").Key}}
+	for _, edit := range []struct {
+		from, to string
+		closes   bool
+	}{
+		{openingPolicy, "{}", true},
+		{originalRoute, "{}", true},
+		{originalGateway, "{}", true},
+		{"Allow", "Deny", true},
+		{"[web.test]", "[other.test]", true},
+		{"[{name: lan}]", "[{name: inside}]", true},
+		{"backendRefs", "matches: [{method: GET}], backendRefs", true},
+		{"backendRefs", "filters: [{extensionRef: {kind: Middleware, name: login}}], backendRefs", true},
+		{"spec: {}", "spec: {tls: {frontend: {default: {validation: {caCertificateRefs: [{name: ca}]}}}}}", true},
+		{"backendRefs", "matches: [{path: {type: PathPrefix, value: /}}], backendRefs", false}, // the API server's default
+		{"backendRefs", "timeouts: {request: 5s}, backendRefs", false},
+		{"name: app", "name: newer", false},
+		{"[web.test]", "[web.test, other.test]", false},
+		{"authorization", "cors: {}, authorization", false},
+	} {
+		s := read(t, strings.Replace(objects, edit.from, edit.to, 1), copyWith("shop", OriginalsAnnotation, string(fingerprints)))
+		if refs := Follow(s, NewObjects(s), nil).Closing(theCopy); len(refs) > 0 != edit.closes {
+			t.Errorf("%s instead of %s: closed by %v, want closed: %t", edit.to, edit.from, refs, edit.closes)
+		}
+	}
+}
+
+func TestALaterObjectClosesOnlyItsOwnNamespace(t *testing.T) {
+	adopted := &claim.Claim{
+		Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/web").Key}, ListedClass: "traefik",
+		Hosts: []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}},
+	}
+	const accepted = "annotations: {" + snapshot.IgnoreForeign + ": 'true'}, name"
+	for name, c := range map[string]struct {
+		objects          string
+		closes, reported bool
+	}{
+		"same namespace":    {guardedRoute, true, true},
+		"other namespace":   {strings.Replace(guardedRoute, "shop", "bank", 1), false, true},
+		"other host":        {strings.Replace(guardedRoute, "web.test", "other.test", 1), false, true},
+		"accepted":          {strings.Replace(guardedRoute, "name", accepted, 1), false, false},
+		"copy of 0.4":       {guardedRoute + "," + copyWith("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
+		"stranger's copy":   {guardedRoute + "," + copyWith("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
+		"default TLSOption": {defaultOption, true, true},
+	} {
+		s := read(t, c.objects)
+		edits := Follow(s, NewObjects(s), nil)
+		if refs := edits.Closing(adopted); len(refs) > 0 != c.closes || len(edits.Problems) > 0 != c.reported {
+			t.Errorf("%s: closed by %v, with the problems %v", name, refs, edits.Problems)
+		}
+	}
+
+	s := read(t, guardedRoute)
+	confirmed := claim.Replaced{Object: keyOf("IngressRoute/shop/admin"), Fingerprint: NewObjects(s).Fingerprint("IngressRoute/shop/admin")}
+	if refs := Follow(s, NewObjects(s), []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}).Closing(adopted); refs != nil {
+		t.Errorf("an IngressRoute that the configuration confirms closes its host: %v", refs)
+	}
+}
+
+func TestHostsInMatch(t *testing.T) {
+	for match, want := range map[string]string{
+		"Host(`A.test`) && PathPrefix(`/x`)":            "a.test",
+		"Host(`a`, `b`) || Host(`c`)":                   "a b c",
+		"(Host(`a`) || Host(`b`)) && Path(`/x`)":        "a b",
+		"Host(`a`) && (Path(`/x`) || PathPrefix(`/y`))": "a",
+		"Host(`a`) || Path(`/x`)":                       "",
+		"!Host(`a`)":                                    "",
+		"HostRegexp(`.+`)":                              "",
+	} {
+		if got := strings.Join(hostsInMatch(match), " "); got != want {
+			t.Errorf("%s has the hosts %q, want %q", match, got, want)
+		}
+	}
+}

@@ -1,0 +1,264 @@
+package foreign
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+)
+
+// A migration copies some objects of the old gateway, which are called originals. This file reduces an original to its access rules.
+// It does not work out which rule would get a request. It only makes it possible to notice that a rule was changed, removed or added.
+// Backends, timeouts, certificates and middlewares that only tune are left out, so an edit to them changes no hash.
+
+// accessRule is one match of an original, together with all access control on it.
+type accessRule struct {
+	hash string
+	// hashWithoutClass is set for an Ingress of the default class. The API server fills that class in, so a file may lack it.
+	hashWithoutClass string
+	// hosts is empty if the rule may match any host.
+	hosts []string
+	// refuses is set if the rule may refuse clients.
+	refuses bool
+}
+
+func hashesOf(rules []accessRule) (hashes []string) {
+	for _, r := range rules {
+		hashes = append(hashes, r.hash)
+	}
+	slices.Sort(hashes)
+	return slices.Compact(hashes)
+}
+
+// guards collects the access control of a rule.
+type guards struct {
+	texts   []string
+	refuses bool
+}
+
+func (g *guards) addCheck(text string) {
+	g.texts = append(slices.Clip(g.texts), text) // the rules of one object begin with the same list
+	g.refuses = true
+}
+
+// on returns the rule for a match with this access control.
+func (g *guards) on(match ...string) accessRule {
+	texts := slices.Compact(slices.Sorted(slices.Values(g.texts)))
+	return accessRule{hash: shortHash(slices.Concat(match, texts)...), refuses: g.refuses}
+}
+
+// maxFiltersOfRule bounds the work on one rule. A chain that exceeds it counts as a check, whatever its members are.
+const maxFiltersOfRule = 256
+
+// addFilters adds middlewares or plugins, and the members of their chains. One that headgate cannot find counts as a check.
+func (o *Objects) addFilters(g *guards, filters []claim.Key) {
+	queue := slices.Clone(filters)
+	for i := 0; i < len(queue); i++ {
+		if o.byKey[queue[i]] == nil {
+			g.addCheck(queue[i].String())
+		}
+		for _, filter := range o.byKey[queue[i]] {
+			if len(queue)+len(filter.Members) > maxFiltersOfRule {
+				g.addCheck(filter.Digest)
+				continue
+			}
+			for _, member := range filter.Members {
+				queue = appendNew(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, filter.Namespace)...)
+			}
+			if filter.Restricts && len(filter.Members) == 0 {
+				g.texts = append(slices.Clip(g.texts), filter.Namespace+" "+filter.Digest) // a filter may name a Secret of its namespace
+				g.refuses = g.refuses || !filter.AdmitsAll
+			}
+		}
+	}
+}
+
+func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
+	for _, route := range o.byKey[key] {
+		for _, router := range route.Routers {
+			var g guards
+			for _, ref := range router.Middlewares {
+				o.addFilters(&g, o.traefikObjectsNamed(snapshot.KindMiddleware, ref, key.Namespace))
+			}
+			if ref := router.TLSOption; ref.Name != "" && ref.Name != defaultTLSOption {
+				o.addFilters(&g, o.traefikObjectsNamed(snapshot.KindTLSOption, ref, key.Namespace))
+			}
+			rule := g.on(strings.Join(strings.Fields(router.Match), ""), router.Exposure)
+			rule.hosts = hostsInMatch(router.Match)
+			rules = append(rules, rule)
+		}
+	}
+	return rules
+}
+
+var (
+	hostMatcher = regexp.MustCompile(`\bHost\(([^)]*)\)`)
+	// onlyPaths matches a group of alternatives such as (Path(`/a`) || PathPrefix(`/b`)).
+	onlyPaths   = regexp.MustCompile(`\((Path\w*\([^()]*\)(\|\|)?)+\)`)
+	negatesHost = regexp.MustCompile(`![(H]`)
+)
+
+// hostsInMatch returns the hostnames in a rule of Traefik, or nil unless it is obvious that the rule matches no other host.
+func hostsInMatch(match string) (hosts []string) {
+	match = onlyPaths.ReplaceAllString(strings.Join(strings.Fields(match), ""), "Path()")
+	for alternative := range strings.SplitSeq(match, "||") {
+		matchers := hostMatcher.FindAllStringSubmatch(alternative, -1)
+		if matchers == nil || negatesHost.MatchString(alternative) {
+			return nil
+		}
+		for _, matcher := range matchers {
+			for name := range strings.SplitSeq(matcher[1], ",") {
+				hosts = appendNew(hosts, strings.ToLower(strings.Trim(name, "`\".")))
+			}
+		}
+	}
+	return hosts
+}
+
+// Originals computes the fingerprints of the originals in one snapshot.
+type Originals struct {
+	*Objects
+	all         *snapshot.Snapshot
+	annotations *Reader
+	// policies are those that restrict access and have targets, by namespace.
+	policies map[string][]*snapshot.ForeignPolicy
+}
+
+// NewOriginals takes a snapshot and its foreign objects.
+func NewOriginals(s *snapshot.Snapshot, objects *Objects) *Originals {
+	// The prefix is fixed, so that a fingerprint does not depend on the configuration of the host.
+	o := &Originals{Objects: objects, all: s, annotations: NewReader(""), policies: map[string][]*snapshot.ForeignPolicy{}}
+	for _, list := range s.ForeignPolicies {
+		for _, p := range list {
+			if p.Restricts && len(p.Targets) > 0 {
+				o.policies[p.Namespace] = append(o.policies[p.Namespace], p)
+			}
+		}
+	}
+	return o
+}
+
+func routeKinds() []string {
+	return []string{"HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute"}
+}
+
+func isStandardOriginal(kind string) bool {
+	return kind == "Ingress" || kind == "Gateway" || slices.Contains(routeKinds(), kind)
+}
+
+func isOriginal(kind string) bool {
+	return kind == snapshot.KindIngressRoute || isStandardOriginal(kind)
+}
+
+// Fingerprints returns the value of OriginalsAnnotation for a copy that was made from these objects. It leaves out those that headgate
+// cannot read.
+func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
+	var list []claim.Replaced
+	for _, key := range objects {
+		hashes := o.parts(key)
+		if isOriginal(key.Kind) {
+			hashes = hashesOf(o.rulesOf(key))
+		}
+		if len(hashes) > 0 {
+			list = appendNew(list, claim.Replaced{Object: key, Fingerprint: strings.Join(hashes, ".")})
+		}
+	}
+	return claim.FingerprintsOf(list)
+}
+
+// rulesOf returns nil if the original does not exist, or serves nothing. isOriginal must be true for its kind.
+func (o *Originals) rulesOf(key claim.Key) []accessRule {
+	if key.Kind == snapshot.KindIngressRoute {
+		return o.rulesOfIngressRoute(key)
+	}
+	kind, _ := snapshot.KindNamed(key.Kind)
+	switch object := kind.Find(o.all, key.Key).(type) {
+	case *snapshot.Ingress:
+		return o.rulesOfIngress(key, object)
+	case *snapshot.Gateway:
+		g := o.guardsOn(key, snapshot.Marks{Labels: object.Labels, Annotations: object.Annotations})
+		return []accessRule{g.on(object.ClientValidation()...)}
+	case snapshot.Route:
+		return o.rulesOfRoute(key, object)
+	}
+	return nil
+}
+
+// guardsOn returns the access control in the annotations of an object, and in the policies that target it.
+func (o *Originals) guardsOn(key claim.Key, marks snapshot.Marks) (g guards) {
+	for _, f := range o.annotations.Read(key, marks.Annotations) {
+		if ReferredKind(f.Annotation) != "" {
+			o.addFilters(&g, Mapper{Objects: o.Objects}.referredBy(&f))
+		} else if f.Effect == Closes {
+			g.addCheck(AnnotationFingerprint(key.Namespace, f.Annotation, f.Value))
+		}
+	}
+	if names := marks.Annotations[snapshot.PoliciesAnnotation]; names != "" {
+		g.addCheck(names)
+	}
+	for _, p := range o.policies[key.Namespace] {
+		for _, t := range p.Targets {
+			if cmp.Or(t.Kind, key.Kind) == key.Kind && (t.Name == key.Name || t.Name == "" && t.Selects(marks.Labels)) {
+				g.addCheck(p.Digest + "#" + t.Section)
+			}
+		}
+	}
+	return g
+}
+
+func (o *Originals) rulesOfIngress(key claim.Key, in *snapshot.Ingress) (rules []accessRule) {
+	g := o.guardsOn(key, snapshot.Marks{Annotations: in.Annotations})
+	class := *cmp.Or(in.Spec.IngressClassName, new(in.Annotations["kubernetes.io/ingress.class"]))
+	isDefault := slices.ContainsFunc(o.all.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && c.Name == class })
+	exposure := in.Annotations[traefikRouter+"entrypoints"] + " " + in.Annotations[traefikRouter+"tls"]
+	add := func(host, path string) {
+		rule := g.on(class, exposure, host, path)
+		rule.hosts = strings.Fields(host)
+		if isDefault {
+			rule.hashWithoutClass = g.on("", exposure, host, path).hash
+		}
+		rules = append(rules, rule)
+	}
+	if in.Spec.DefaultBackend != nil {
+		add("", "")
+	}
+	for _, rule := range in.Spec.Rules {
+		if rule.HTTP == nil {
+			continue
+		}
+		for _, path := range rule.HTTP.Paths {
+			exact := path.PathType != nil && *path.PathType == "Exact"
+			add(rule.Host, fmt.Sprint(exact, cmp.Or(path.Path, "/")))
+		}
+	}
+	return rules
+}
+
+func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
+	ofRoute := o.guardsOn(key, *route.Marked())
+	outline := snapshot.OutlineOf(route)
+	// Parents and hostnames have hashes of their own, so that adding one changes no other hash.
+	for _, place := range slices.Concat(outline.Parents, outline.Hostnames) {
+		rules = append(rules, accessRule{hash: shortHash(place)})
+	}
+	for _, written := range outline.Rules {
+		g := ofRoute
+		for _, ref := range written.Extensions {
+			o.addFilters(&g, []claim.Key{{Kind: ref.Kind, Key: snapshot.Key{Namespace: key.Namespace, Name: ref.Name}}})
+		}
+		for _, server := range written.AuthServers {
+			g.addCheck(server)
+		}
+		for _, match := range written.Matches {
+			rule := g.on(match, strconv.FormatBool(len(outline.Hostnames) == 0))
+			rule.hosts = outline.Hostnames
+			rules = append(rules, rule)
+		}
+	}
+	return rules
+}

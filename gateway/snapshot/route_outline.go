@@ -1,0 +1,114 @@
+package snapshot
+
+import (
+	"cmp"
+	"fmt"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// Route is a route of any kind of Gateway API.
+type Route interface {
+	Object
+	Marked() *Marks
+}
+
+// RouteOutline is the part of a route that decides who has access to what. Its texts are only meant to be compared. They are the same
+// with and without the defaults that an API server fills in.
+type RouteOutline struct {
+	Parents, Hostnames []string
+	Rules              []RuleOutline
+}
+
+// RuleOutline is one rule of a RouteOutline. It has at least one match.
+type RuleOutline struct {
+	Matches []string
+	// Extensions and AuthServers are the objects that its ExtensionRef and ExternalAuth filters name.
+	Extensions  []outlineRef
+	AuthServers []string
+}
+
+type outlineRef struct{ Kind, Namespace, Name, SectionName string }
+
+type outlineFilter struct {
+	ExtensionRef *outlineRef
+	ExternalAuth *struct{ BackendRef Key }
+}
+
+type outlineMatch struct {
+	Path struct{ Type, Value string }
+	// Method is a text in an HTTPRoute, and a mapping in a GRPCRoute.
+	Method               any
+	Headers, QueryParams []struct{ Name, Value string }
+}
+
+func (m outlineMatch) String() string {
+	if grpc, isMapping := m.Method.(map[string]any); isMapping {
+		m.Method = []any{grpc["service"], grpc["method"]}
+	}
+	return fmt.Sprintf("%s %q %v %q %q", cmp.Or(m.Path.Type, "PathPrefix"), cmp.Or(m.Path.Value, "/"), m.Method, m.Headers, m.QueryParams)
+}
+
+// OutlineOf returns the outline of a route. It goes through JSON, in which all kinds of routes have the same field names.
+func OutlineOf(route Route) RouteOutline {
+	type rule struct {
+		Matches     []outlineMatch
+		Filters     []outlineFilter
+		BackendRefs []struct{ Filters []outlineFilter }
+	}
+	spec := decodeLeniently[struct {
+		Spec struct {
+			ParentRefs []outlineRef
+			Hostnames  []string
+			Rules      []rule
+		}
+	}](route).Spec
+
+	outline := RouteOutline{Hostnames: spec.Hostnames}
+	for _, ref := range spec.ParentRefs {
+		outline.Parents = append(outline.Parents, cmp.Or(ref.Namespace, route.Metadata().Namespace)+"/"+ref.Name+"#"+ref.SectionName)
+	}
+	for _, written := range spec.Rules {
+		for _, backend := range written.BackendRefs {
+			written.Filters = append(written.Filters, backend.Filters...)
+		}
+		outline.Rules = append(outline.Rules, outlineOfRule(written.Matches, written.Filters))
+	}
+	return outline
+}
+
+func outlineOfRule(matches []outlineMatch, filters []outlineFilter) (rule RuleOutline) {
+	if len(matches) == 0 {
+		matches = []outlineMatch{{}}
+	}
+	for _, match := range matches {
+		rule.Matches = append(rule.Matches, match.String())
+	}
+	for _, f := range filters {
+		if f.ExtensionRef != nil {
+			rule.Extensions = append(rule.Extensions, *f.ExtensionRef)
+		}
+		if f.ExternalAuth != nil {
+			rule.AuthServers = append(rule.AuthServers, f.ExternalAuth.BackendRef.String())
+		}
+	}
+	return rule
+}
+
+// ClientValidation has a text for each certificate authority that the Gateway verifies clients with. Like the texts of a RouteOutline,
+// they are only meant to be compared.
+func (g *Gateway) ClientValidation() (texts []string) {
+	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
+		return nil
+	}
+	frontend := g.Spec.TLS.Frontend
+	for _, port := range append([]gatewayv1.TLSPortConfig{{TLS: frontend.Default}}, frontend.PerPort...) {
+		texts = append(texts, fmt.Sprint("port ", port.Port))
+		if v := port.TLS.Validation; v != nil {
+			for _, authority := range v.CACertificateRefs {
+				texts = append(texts, fmt.Sprint(authority.Name, " ", cmp.Or(v.Mode, gatewayv1.AllowValidOnly)))
+			}
+		}
+	}
+	return texts
+}

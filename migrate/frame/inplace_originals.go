@@ -1,0 +1,60 @@
+package frame
+
+import (
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/foreign"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+)
+
+// originals reads the input as the daemon will read the cluster.
+func (r *run) originals() *foreign.Originals {
+	if r.knownOriginals == nil {
+		var manifests []Map
+		for _, o := range r.in.all() {
+			manifests = append(manifests, o.Copy())
+		}
+		s := foreign.ReadSnapshot(manifests)
+		r.knownOriginals = foreign.NewOriginals(s, foreign.NewObjects(s))
+	}
+	return r.knownOriginals
+}
+
+// nameOriginals gives the copy of a route the fingerprints of all objects that decide who has access to it.
+func (c *Conversion) nameOriginals(m *Manifest, r *Route) {
+	if c.Adoption == nil || c.isPortRedirect(r) {
+		return
+	}
+	objects := []claim.Key{keyOf(r.Source)}
+	if c.originals().Fingerprints(objects) == "" {
+		r.Source.Get("metadata.name").Note("headgate does not read this object, so its copy will not notice if it changes or is deleted")
+	}
+	fields := slices.Clone(r.From)
+	if r.Installation != nil {
+		fields = append(fields, r.Installation.Defaults...)
+	}
+	for _, rule := range r.Rules {
+		fields = append(fields, fieldsOf(r.policiesOf(rule))...)
+	}
+	for _, g := range r.Gateways {
+		fields = append(fields, fieldsOf(g.Policies)...)
+		if g.Source != nil {
+			objects = append(objects, keyOf(g.Source))
+		}
+	}
+	if fingerprints := c.originals().Fingerprints(append(objects, readableObjects(fields)...)); fingerprints != "" {
+		m.Annotations[foreign.OriginalsAnnotation] = string(fingerprints)
+	}
+}
+
+// confirmUncopied lists the IngressRoutes that the conversion has seen, and that need no copy, such as that of Traefik's
+// dashboard. The daemon would otherwise take them for later additions, and close the hosts that they concern.
+func (c *Conversion) confirmUncopied() {
+	for _, o := range c.Objects(snapshot.KindIngressRoute) {
+		if c.kindOf(o) != nil && len(c.routesOf(o)) == 0 {
+			c.addEntry(config.DefaultPolicy{Replaces: []config.Replaced{c.withFingerprint(o, claim.Replaced{Object: keyOf(o)})}})
+		}
+	}
+}

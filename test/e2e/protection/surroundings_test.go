@@ -1,0 +1,117 @@
+package protection_test
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+// These tests cover protection that comes from the host's configuration, and not from the object that gets the request.
+
+// smallSite is a gateway that listens on one port of three loopback addresses.
+type smallSite struct {
+	*product.Gateway
+	port string
+}
+
+func newSmallSite(t *testing.T, settings string) smallSite {
+	s := smallSite{Gateway: product.NewGateway(t, "")}
+	_, s.port, _ = net.SplitHostPort(s.HTTP)
+	s.Configure(fmt.Sprintf("listeners: {http: ['127.0.0.1:%s', '127.0.0.2:%[1]s', '127.0.0.3:%[1]s'], https: []}\n%s", s.port, settings))
+	s.Write("base.yaml", product.Class("headgate"), product.Service{Name: "web"}.At(plainBackend(t)),
+		flowManifest("headgate.io/v1alpha1", "EdgePolicy", "local", "spec: {clients: {allow: [127.0.0.0/8]}}"))
+	return s
+}
+
+// expect takes statuses by requests such as "127.0.0.2 wiki.test/path". The status 0 means that the connection is closed.
+func (s smallSite) expect(t *testing.T, statuses map[string]int) {
+	t.Helper()
+	s.Settle(t)
+	for request, status := range statuses {
+		address, url, _ := strings.Cut(request, " ")
+		if got := httpclient.To(net.JoinHostPort(address, s.port)).Get(t.Context(), "http://"+url); got.Status != status {
+			t.Errorf("%s: %+v, want status %d", request, got, status)
+		}
+	}
+}
+
+func flowManifest(apiVersion, kind, name, body string) string {
+	return fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: %s}, %s}\n", apiVersion, kind, name, body)
+}
+
+// smallIngress serves the host NAME.test.
+func smallIngress(name, class, service, annotations string) string {
+	return flowManifest("networking.k8s.io/v1", "Ingress", name+", annotations: {"+annotations+"}", fmt.Sprintf(
+		"spec: {ingressClassName: %s, rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, "+
+			"backend: {service: {name: %s, port: {number: 80}}}}]}}]}", class, name, service))
+}
+
+// gatewayWithRoute serves the host NAME.test.
+func (s smallSite) gatewayWithRoute(name, hostname, addresses string) string {
+	const api = "gateway.networking.k8s.io/v1"
+	return flowManifest(api, "Gateway", name, fmt.Sprintf(
+		"spec: {gatewayClassName: ours, addresses: [%s], listeners: [{name: web, protocol: HTTP, port: %s, hostname: %q}]}",
+		addresses, s.port, hostname)) + flowManifest(api, "HTTPRoute", name, fmt.Sprintf(
+		"spec: {parentRefs: [{name: %s}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: web, port: 80}]}]}", name))
+}
+
+func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
+	t.Parallel()
+	s := newSmallSite(t, "gateways: [{name: default/public, addresses: [127.0.0.2], exclusive: true}, "+
+		"{name: default/sharing, addresses: [127.0.0.3]}]")
+	s.Write("wiki.yaml", smallIngress("wiki", "headgate", "web", ""))
+	s.Start()
+	s.expect(t, map[string]int{"127.0.0.1 wiki.test": 200, "127.0.0.2 wiki.test": 0}) // before any Gateway exists
+
+	const challenge = "/.well-known/acme-challenge/abcdefghijklmnopqrstuvwxyz0123456789ABCDEFG"
+	solver := strings.Replace(smallIngress("public", "headgate", "solver", ""), "/, pathType: Prefix", challenge+", pathType: Exact", 1)
+	s.Write("gateways.yaml",
+		flowManifest("gateway.networking.k8s.io/v1", "GatewayClass", "ours", "spec: {controllerName: headgate.io/ingress}"),
+		s.gatewayWithRoute("public", "*.test", ""), s.gatewayWithRoute("anywhere", "*.test", ""),
+		s.gatewayWithRoute("sharing", "sharing.test", ""), s.gatewayWithRoute("tenant", "tenant.test", "{value: 127.0.0.1}"),
+		s.gatewayWithRoute("intruder", "intruder.test", "{value: 127.0.0.2}"),
+		solver, product.Service{Name: "solver"}.At())
+	s.expect(t, map[string]int{
+		"127.0.0.2 public.test": 200, "127.0.0.2 wiki.test": 404, "127.0.0.2 anywhere.test": 404, "127.0.0.2 intruder.test": 404,
+		"127.0.0.1 tenant.test": 200, "127.0.0.1 wiki.test": 200, "127.0.0.1 anywhere.test": 200,
+		"127.0.0.3 sharing.test": 200, "127.0.0.3 wiki.test": 200,
+		"127.0.0.2 public.test" + challenge: 503, // the solver gets it, and has no endpoints
+	})
+	for _, text := range []string{"is reserved for Gateway default/public", "write exclusive: true"} {
+		if problems := fmt.Sprint(s.Status(t).Problems); !strings.Contains(problems, text) {
+			t.Errorf("no problem says %q: %s", text, problems)
+		}
+	}
+}
+
+func TestMissingSourcesOfProtectionOpenNothing(t *testing.T) {
+	t.Parallel()
+	const nginx = "nginx.ingress.kubernetes.io/"
+	s := newSmallSite(t, "ingressClasses: [{name: ext, addresses: [127.0.0.2], configMap: default/ext}]\n"+
+		"policies: [{use: default/local, targets: [Service/default/vault]}]")
+	s.Write("site.yaml", product.Service{Name: "vault"}.At(plainBackend(t)), product.Service{Name: "empty"}.At(),
+		smallIngress("open", "ext", "web", ""),
+		smallIngress("list", "ext", "web", nginx+"whitelist-source-range: 127.0.0.0/8"),
+		smallIngress("snippet", "ext", "web", nginx+"configuration-snippet: 'allow 127.0.0.0/8; deny all;'"),
+		smallIngress("policy", "ext", "web", "headgate.io/policies: local"),
+		smallIngress("unchecked", "headgate", "empty", nginx+"default-backend: vault"),
+		smallIngress("checked", "headgate", "empty", nginx+"default-backend: vault, headgate.io/policies: local"))
+	s.Start()
+	product.Mentions(t, "nothing is applied until ConfigMap default/ext", func() string { return s.Output("status") })
+	if response := s.HTTPClient().Get(t.Context(), "http://checked.test"); response.Status == 200 {
+		t.Error("a new host serves without its ConfigMap")
+	}
+
+	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {use-forwarded-headers: 'true', proxy-real-ip-cidr: 127.0.0.0/24}"))
+	product.Eventually(t, func() error { return s.HTTPClient().Get(t.Context(), "http://checked.test").Expect(200) })
+	s.expect(t, map[string]int{
+		"127.0.0.2 open.test": 200, "127.0.0.2 list.test": 503, "127.0.0.2 snippet.test": 503, "127.0.0.2 policy.test": 503,
+		"127.0.0.1 unchecked.test": 503,
+	})
+	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {}"))
+	s.expect(t, map[string]int{"127.0.0.2 list.test": 200, "127.0.0.2 snippet.test": 200, "127.0.0.2 policy.test": 200})
+}
