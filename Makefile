@@ -29,7 +29,7 @@ UNIT_PACKAGES = $$($(GO_ENV) go run ./test/tiers -list-units)
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-overload bench-regex bench-bouncer bench-webhook bench-policies
-.PHONY: bench-clusters bench-transfers bench-failover-storm bench-tail-latency bench-scrape bench-memory
+.PHONY: bench-clusters bench-transfers bench-failover-storm bench-tail-latency bench-scrape bench-memory bench-control-plane
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -92,6 +92,14 @@ test-boot: ## boot hosts (systemd-nspawn), install the package and try what an a
 	@$(MAKE) testcluster
 	$(GO_ENV) go test -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
 
+.PHONY: test-kubernetes
+test-kubernetes: need-root ## run the quick start and a cluster's whole life on complete clusters (root, micromamba, cgroup v1; KUBERNETES=1.34)
+	@scripts/install-deps.sh system
+	@$(MAKE) testcluster
+	for release in $(or $(KUBERNETES),1.34 1.25); do \
+		$(GO_ENV) go test -v -count=1 -timeout 60m ./test/system/boot -run TestTheLifeOfACluster -kubernetes "$$release"; \
+	done
+
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
 	@scripts/install-deps.sh system
 	@scripts/test-kernel.sh $(KERNEL)
@@ -108,6 +116,7 @@ test-matrix: need-root testcluster ## run the variants that CI leaves out: kerne
 	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
+	@$(MAKE) test-kubernetes
 	@$(MAKE) test-traefik
 	@$(MAKE) test-proxy SUITE=unstable
 
@@ -340,6 +349,12 @@ bench-clusters: ## replace a cluster under load, and measure the failover when a
 	@$(MAKE) build testcluster testflannel
 	$(GO_ENV) go build -o bin/bench-clusters ./bench/clusters
 	@bin/bench-clusters
+
+bench-control-plane: ## measure failures behind the control plane's VIP, beside keepalived with HAProxy (root, micromamba; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(GO_ENV) go build -o bin/bench-control-plane ./bench/controlplane
+	@bin/bench-control-plane
 
 bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (root; QUICK=1: short)
 	@scripts/install-deps.sh bench

@@ -9,7 +9,7 @@ func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
 	if len(sessions) == 0 {
 		return vipclient.ClusterCredentials{}
 	}
-	config := sessions[len(sessions)-1].kubeconfig.config
+	config := sessions[len(sessions)-1].cluster
 	token, err := bearerToken(config)
 	if err != nil || !canFailOver(config) {
 		return vipclient.ClusterCredentials{}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -98,12 +99,17 @@ func runApart(t *testing.T) bool {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$", "-debian="+*debian, "-from="+*release, fmt.Sprint("-variants=", *variants))
+	cmd.Args = append(cmd.Args, "-kubernetes="+*kubernetesRelease)
 	if end, ok := t.Deadline(); ok { // earlier than this process, so that its output is shown
 		cmd.Args = append(cmd.Args, "-test.timeout="+(time.Until(end)*95/100).String())
 	}
 	cmd.Env = append(os.Environ(), labFolder+"="+own, "PACKAGE_VERSION="+newVersion)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
+	if *kubernetesRelease != "" { // that test runs alone and for long, so show its progress
+		cmd.Stdout = io.MultiWriter(&out, os.Stdout)
+		cmd.Stderr = cmd.Stdout
+	}
 	err = cmd.Run()
 	switch {
 	case err != nil:

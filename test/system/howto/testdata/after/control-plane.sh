@@ -25,3 +25,10 @@ endpoints: [{addresses: [192.0.2.21]}]
 EOF
 headgate apply -f api.yaml
 eventually prints 403 ssh edge2 curl -sk --max-time 2 https://192.0.2.40:6443/readyz
+
+# The host can also read the cluster through that Service, even after a restart of both processes.
+sed -i 's/192.0.2.9:6443/192.0.2.40:6443/' /etc/headgate/kubeconfig
+rm -f /var/lib/headgate/api-servers.json
+ssh edge1 systemctl restart headgate-vip headgate
+eventually prints 'synced, healthy' headgate status
+eventually prints 403 ssh edge2 curl -sk --max-time 2 https://192.0.2.40:6443/readyz

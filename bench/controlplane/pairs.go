@@ -1,0 +1,113 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/sync/gossip"
+	"headgate/test/kit/kubelab"
+	"headgate/test/kit/labhost"
+	"headgate/test/kit/product"
+)
+
+// pair is two load balancer hosts that share a VIP.
+type pair struct {
+	name, vip string
+	hosts     []*kubelab.Machine
+	result    result
+}
+
+// owner returns the host to which the client has last sent packets for the VIP.
+func (p *pair) owner(t testing.TB) *kubelab.Machine {
+	neighbour := kubelab.Shell(t, "ip neighbour show "+p.vip)
+	for _, host := range p.hosts {
+		if strings.Contains(neighbour, host.HardwareAddress) {
+			return host
+		}
+	}
+	t.Fatalf("no host of %s has the VIP: %s", p.name, neighbour)
+	return nil
+}
+
+// addHost adds a host that runs a script at each boot, in a folder with the files. The subfolder run is emptied by a power cut.
+func (p *pair) addHost(t testing.TB, last int, dir, script string, files map[string]string) {
+	for name, text := range files {
+		product.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	host := kubelab.NewMachine(t, fmt.Sprint("edge", last), last, func(m *kubelab.Machine) {
+		m.Run("init", "unshare", "--pid", "--mount-proc", "--kill-child", "--wd="+dir, "sh", "-c", "rm -rf run; mkdir run; "+script+" & wait")
+	})
+	host.NewHost = labhost.NewEdge
+	p.hosts = append(p.hosts, host)
+}
+
+const headgateConfig = `kubeconfig: %[1]s/kubeconfig
+stateDir: %[1]s/state
+runtimeDir: %[1]s/run
+proxy: {mode: managed, workerProcesses: 1}
+gossip: {host: edge%[2]d, keyFile: %[1]s/gossip.key, members: [%[3]s, %[4]s]}
+vip:
+  interface: eth0
+  nopreempt: true
+  controlPlane: {address: %[5]s, nodes: [%[6]s]}
+`
+
+// headgatePair reads the cluster through its own VIP.
+func headgatePair(t testing.TB, cluster *kubelab.Cluster, vip, binary string) *pair {
+	p := &pair{name: "headgate", vip: vip}
+	var nodes []string
+	for _, server := range cluster.Servers {
+		nodes = append(nodes, server.Address)
+	}
+	key := gossip.NewSecret().Reveal()
+	for _, last := range []int{11, 12} {
+		dir := product.PublicDir(t)
+		p.addHost(t, last, dir, fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary), map[string]string{
+			"headgate.yaml": fmt.Sprintf(headgateConfig, dir, last, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
+			"kubeconfig":    cluster.Kubeconfig(),
+			"gossip.key":    key,
+		})
+	}
+	return p
+}
+
+const keepalivedConfig = `vrrp_instance api {
+  interface eth0
+  virtual_router_id 64
+  nopreempt
+  virtual_ipaddress {
+    %s
+  }
+}
+`
+
+const haproxyConfig = `global
+  maxconn 1000
+listen api
+  bind :6443
+  mode tcp
+  timeout connect 800ms
+  timeout check 800ms
+  timeout client 1h
+  timeout server 1h
+  option redispatch 1
+  option httpchk GET /readyz
+  default-server check check-ssl verify none inter 500ms fall 2 rise 3
+`
+
+func haproxyPair(t testing.TB, cluster *kubelab.Cluster, vip string) *pair {
+	p := &pair{name: "keepalived+haproxy", vip: vip}
+	files := map[string]string{"keepalived.conf": fmt.Sprintf(keepalivedConfig, vip), "haproxy.cfg": haproxyConfig}
+	for _, server := range cluster.Servers {
+		files["haproxy.cfg"] += fmt.Sprintf("  server %s %s:6443\n", server.Name, server.Address)
+	}
+	const script = `haproxy -db -f haproxy.cfg &
+		keepalived --dont-fork --vrrp --log-console -f "$PWD/keepalived.conf" -p "$PWD/run/main.pid" -r "$PWD/run/vrrp.pid"`
+	for _, last := range []int{13, 14} {
+		p.addHost(t, last, t.TempDir(), script, files)
+	}
+	return p
+}

@@ -1,0 +1,88 @@
+package kubelab
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/test/kit/product"
+)
+
+// SlowRequest is the duration from which a request counts as disturbed. A connection attempt to a dead server takes longer.
+const SlowRequest = 750 * time.Millisecond
+
+// Requests is what a client of the API servers has experienced.
+type Requests struct {
+	Sent     int
+	Failures []error
+	// LastDisturbed is when the last request was sent that failed or was slow.
+	LastDisturbed time.Time
+}
+
+// SendRequests reads a namespace through a load balancer twenty times a second, each time on a new connection and without retries.
+func (c *Cluster) SendRequests(address string) (stop func() Requests) {
+	var (
+		mu      sync.Mutex // guards result
+		result  Requests
+		running sync.WaitGroup
+	)
+	send := func() {
+		sent := time.Now()
+		err := c.Client().Get(c.t.Context(), "https://"+address+":6443/api/v1/namespaces/kube-system").Expect(http.StatusOK)
+		mu.Lock()
+		defer mu.Unlock()
+		result.Sent++
+		if err != nil {
+			result.Failures = append(result.Failures, err)
+		}
+		if (err != nil || time.Since(sent) > SlowRequest) && sent.After(result.LastDisturbed) {
+			result.LastDisturbed = sent
+		}
+	}
+	ctx, cancel := context.WithCancel(c.t.Context())
+	running.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(50 * time.Millisecond):
+				running.Go(send)
+			}
+		}
+	})
+	return func() Requests {
+		cancel()
+		running.Wait()
+		return result
+	}
+}
+
+// WatchSurvives runs `kubectl get --watch` on the first control-plane node, through a load balancer. It reports whether the same
+// process still prints changes after the fault.
+func (c *Cluster) WatchSurvives(t testing.TB, address string, fault func()) bool {
+	t.Helper()
+	node := c.Servers[0]
+	watch := node.Run("watch", c.KubectlLine("--server=https://"+address+":6443", "get", "configmaps", "--watch")...)
+	defer node.Stop("watch", syscall.SIGKILL)
+	printsAChange := func() error {
+		name := strings.ToLower(rand.Text())
+		c.Kubectl(t, "--server=https://"+node.Address+":6443 create configmap "+name)
+		return product.Poll(20*time.Second, func() error {
+			if !strings.Contains(watch.Log(), name) {
+				return errors.New("the watch has not printed the change: " + watch.Tail())
+			}
+			return nil
+		})
+	}
+	for range 2 { // the first change may be part of the initial list
+		product.Must(t, printsAChange())
+	}
+	fault()
+	return printsAChange() == nil
+}

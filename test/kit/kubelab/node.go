@@ -1,0 +1,88 @@
+package kubelab
+
+import (
+	"crypto/sha256"
+	_ "embed"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"headgate/test/kit/product"
+)
+
+// Image is on every node. It contains only busybox, and also serves as the sandbox of the pods.
+const Image = "localhost/busybox:test"
+
+//go:embed node.sh
+var nodeScript string
+
+// assembleImage writes the Image in the format of `docker save`.
+func (c *Cluster) assembleImage() {
+	Shell(c.t, fmt.Sprintf(`cd %q; mkdir -p layer/bin layer/www; cp -L %q layer/bin
+		for tool in sh sleep httpd nc cat; do ln -s busybox layer/bin/$tool; done
+		tar -cf layer.tar -C layer .`, c.dir, c.program("busybox")))
+	digest := sha256.Sum256([]byte(product.Read(c.t, c.path("layer.tar"))))
+	writeFile(c.t, c.path("image.json"), fmt.Appendf(nil, `{"os": "linux", "architecture": %q,
+		"config": {"Entrypoint": ["/bin/sleep", "86400"]}, "rootfs": {"type": "layers", "diff_ids": ["sha256:%x"]}}`, runtime.GOARCH, digest))
+	writeFile(c.t, c.path("manifest.json"), fmt.Appendf(nil, `[{"RepoTags": [%q], "Config": "image.json", "Layers": ["layer.tar"]}]`, Image))
+	Shell(c.t, fmt.Sprintf("cd %q; tar -cf image.tar manifest.json image.json layer.tar", c.dir))
+}
+
+func podNetwork(node int) string { return fmt.Sprintf("10.244.%d.0/24", node+1) }
+
+func (c *Cluster) newNode(index int) *Machine {
+	name := fmt.Sprint("node", index+1)
+	cgroups := makeCgroups(c.t)
+	return NewMachine(c.t, name, firstNode+index, func(m *Machine) {
+		for other, node := range c.Nodes {
+			if other != index {
+				m.Shell("ip route add " + podNetwork(other) + " via " + node.Address)
+			}
+		}
+		const enterCgroups = `for cgroup in $CGROUPS; do echo $$ >"$cgroup/cgroup.procs"; done; exec "$@"`
+		m.Run("node", "env", "-i", "PATH="+c.program("")+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
+			"CLUSTER="+c.dir, "NODE="+name, "ADDRESS="+m.Address, "POD_NETWORK="+podNetwork(index), "IMAGE="+Image,
+			"CNI_PLUGINS="+filepath.Join(folderOf(c.config.Release), "debian/usr/lib/cni"),
+			"sh", "-ec", enterCgroups, "sh",
+			"unshare", "--cgroup", "--ipc", "--uts", "--pid", "--mount-proc", "--kill-child", "bash", "-c", nodeScript)
+	})
+}
+
+// makeCgroups creates a node's cgroups below those of this process, so that the limits of the caller still apply.
+func makeCgroups(t testing.TB) (created []string) {
+	parents, err := ownCgroups()
+	product.Must(t, err)
+	for hierarchy, parent := range parents {
+		cgroup, err := os.MkdirTemp(parent, "headgate-node-") //nolint:usetesting // a cgroup, not a folder for files
+		product.Must(t, err)
+		t.Cleanup(func() {
+			product.Eventually(t, func() error { // the last processes of the node may still be ending
+				return exec.Command("find", cgroup, "-type", "d", "-delete").Run() //nolint:noctx // the test's context has ended
+			})
+		})
+		if hierarchy == "cpuset" { // a new one has no CPU and no memory
+			for _, file := range []string{"/cpuset.cpus", "/cpuset.mems"} {
+				writeFile(t, cgroup+file, []byte(product.Read(t, parent+file)))
+			}
+		}
+		created = append(created, cgroup)
+	}
+	return created
+}
+
+// AwaitNodes returns once the API servers and all nodes are ready. It also records each node's pod network in its Node.
+func (c *Cluster) AwaitNodes(t testing.TB) {
+	t.Helper()
+	c.AwaitServers(t)
+	for i, node := range c.Nodes {
+		product.Within(t, StartTimeout, func() error {
+			_, err := c.TryKubectl(fmt.Sprintf(`patch node %s --patch {"spec":{"podCIDR":%q}}`, node.Name, podNetwork(i)))
+			return err
+		})
+	}
+	c.Kubectl(t, "wait nodes --all --for=condition=Ready --timeout="+StartTimeout.String())
+}

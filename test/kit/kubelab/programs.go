@@ -1,0 +1,80 @@
+// Package kubelab runs a complete Kubernetes cluster from the upstream programs: etcd, the control plane, and nodes with kubelet,
+// kube-proxy and containerd. Each machine has namespaces of its own, and can lose its power. `make test-kubernetes` and
+// `make bench-control-plane` use it. For a test that needs only an API server, test/kit/apiserver is much cheaper.
+package kubelab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// Newest is the newest release of Kubernetes that conda-forge has.
+const Newest = "1.34"
+
+// downloadScript fills the folder $0 with release $1. Debian's packages are only unpacked, so no service starts on this machine.
+const downloadScript = `mkdir -p "${0%/*}"
+exec 9>"$0.lock"
+flock 9
+[ ! -e "$0/complete" ] || exit 0
+command -v micromamba || { echo "install micromamba, which downloads Kubernetes from conda-forge"; exit 1; }
+rm -rf "$0"
+micromamba create --quiet --yes --prefix "$0" --channel conda-forge "kubernetes-server=$1" "kubernetes-client=$1" etcd
+cd "$0"
+apt-get download containerd runc containernetworking-plugins busybox-static
+for package in *.deb; do dpkg-deb --extract "$package" debian; done
+rm ./*.deb
+find "$0/debian" -type f -path '*bin/*' -exec ln -s -t bin {} +
+touch complete`
+
+// Download fetches the programs of a release such as "1.34", unless the cache has them. Call it before you enter a network namespace.
+func Download(ctx context.Context, release string) error {
+	if out, err := exec.CommandContext(ctx, "sh", "-ec", downloadScript, folderOf(release), release).CombinedOutput(); err != nil {
+		return fmt.Errorf("download Kubernetes %s: %w\n%s", release, err, out)
+	}
+	return nil
+}
+
+func folderOf(release string) string {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		cache = os.TempDir() // not /var/cache, which a node cannot see
+	}
+	return filepath.Join(cache, "headgate", "kubernetes", release)
+}
+
+// Program returns the path of a downloaded program, such as "kubectl".
+func Program(release, name string) string { return filepath.Join(folderOf(release), "bin", name) }
+
+// Cgroups is a check for package needs. It returns an error unless this machine can run nodes.
+func Cgroups() error {
+	folders, err := ownCgroups()
+	if err != nil {
+		return err
+	}
+	if folders["memory"] == "" {
+		return errors.New("the nodes of the test cluster need cgroup v1: boot this machine with systemd.unified_cgroup_hierarchy=0")
+	}
+	trial, err := os.MkdirTemp(folders["memory"], "headgate-")
+	if err != nil {
+		return fmt.Errorf("the nodes of the test cluster need cgroups of their own: %w", err)
+	}
+	return os.Remove(trial)
+}
+
+// ownCgroups returns the folder of this process in each hierarchy of cgroup v1.
+func ownCgroups() (map[string]string, error) {
+	text, err := os.ReadFile("/proc/self/cgroup")
+	folders := map[string]string{}
+	for line := range strings.Lines(string(text)) {
+		if fields := strings.SplitN(strings.TrimSpace(line), ":", 3); len(fields) == 3 && fields[1] != "" {
+			hierarchy := strings.TrimPrefix(fields[1], "name=")
+			folders[hierarchy] = filepath.Join("/sys/fs/cgroup", hierarchy, fields[2])
+		}
+	}
+	return folders, err
+}

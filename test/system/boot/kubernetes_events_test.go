@@ -1,0 +1,190 @@
+package boot
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/test/kit/kubelab"
+	"headgate/test/kit/product"
+)
+
+// addBalancer publishes port 9000 of the shop's pods, and returns the address and port of the Service.
+func (s *clusterSite) addBalancer(t *testing.T, name string) (address string) {
+	t.Helper()
+	s.cluster.Apply(t, `
+apiVersion: v1
+kind: Service
+metadata: {namespace: shop, name: `+name+`}
+spec: {type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, selector: {app: web}, ports: [{port: 9000}]}`)
+	product.Until(t, name+" has an address", func() bool {
+		address = s.cluster.Kubectl(t, "-n shop get service "+name+" -o jsonpath={.status.loadBalancer.ingress[*].ip}")
+		return address != ""
+	})
+	return address + ":9000"
+}
+
+// addToSection puts a line at the top of a section of the configuration, on both hosts.
+func (s *clusterSite) addToSection(t *testing.T, section, line string) {
+	for _, edge := range s.edges {
+		heading := "\n" + section + ":\n"
+		before, after, _ := strings.Cut(edge.read(t, configFile), heading)
+		edge.write(t, configFile, before+heading+"  "+line+"\n"+after)
+	}
+}
+
+func (s *clusterSite) recreateServices(t *testing.T) {
+	s.addToSection(t, "loadBalancer", fmt.Sprintf("pools: [{name: lan, addresses: [%s-%s]}]", kubelab.Address(40), kubelab.Address(49)))
+	s.onEdges(t, "headgate reload")
+	www := s.addBalancer(t, "www")
+	database := s.addBalancer(t, "db")
+	s.cluster.Kubectl(t, "-n shop delete service www db")
+	s.onEdges(t, "headgate status --wait")
+	if got := s.addBalancer(t, "newcomer"); got == www || got == database {
+		t.Errorf("a new Service got the freed address %s", got)
+	}
+	if got := s.addBalancer(t, "db"); got != database {
+		t.Errorf("db has %s, and had %s", got, database)
+	}
+	if got := s.addBalancer(t, "www"); got != www {
+		t.Errorf("www has %s, and had %s", got, www)
+	}
+}
+
+// editService matters up to Kubernetes 1.29, which drops ipMode from the status. That must not look like another controller.
+func (s *clusterSite) editService(t *testing.T) {
+	for i := range 6 {
+		s.cluster.Kubectl(t, fmt.Sprint("-n shop annotate --overwrite service www edit=", i))
+		time.Sleep(2 * time.Second) // so that the status writer sees each edit by itself
+	}
+	for _, edge := range s.edges {
+		if out := output(t, edge, "headgate status; headgate services"); strings.Contains(out, "another controller") {
+			t.Errorf("%s reports a conflict:\n%s", edge.name, out)
+		}
+	}
+}
+
+// installOldGatewayAPI provides the kinds as Gateway API 0.6 does: only in v1beta1.
+func (s *clusterSite) installOldGatewayAPI(t *testing.T) {
+	for _, kind := range [][]any{
+		{"GatewayClass", "gatewayclasses", "Cluster"}, {"Gateway", "gateways", "Namespaced"}, {"HTTPRoute", "httproutes", "Namespaced"},
+	} {
+		s.cluster.Apply(t, fmt.Sprintf(`
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: %[2]s.gateway.networking.k8s.io
+  annotations: {api-approved.kubernetes.io: unapproved, gateway.networking.k8s.io/bundle-version: v0.6.2}
+spec:
+  group: gateway.networking.k8s.io
+  names: {kind: %[1]s, plural: %[2]s}
+  scope: %[3]s
+  versions:
+    - name: v1beta1
+      served: true
+      storage: true
+      subresources: {status: {}}
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}`, kind...))
+	}
+	s.cluster.Kubectl(t, "wait crd --all --for=condition=Established")
+	t.Log(s.administer(t, "unpacked/usr/bin/headgate bootstrap --secrets granted"))
+	s.cluster.Kubectl(t, "get --raw /apis/gateway.networking.k8s.io/v1beta1/gatewayclasses/headgate")
+}
+
+func (s *clusterSite) cutKubelets(t *testing.T) {
+	firewall := func(verb string) {
+		for _, node := range s.cluster.Nodes {
+			node.Shell("iptables " + verb + " OUTPUT -p tcp --dport 6443 -j REJECT --reject-with tcp-reset")
+		}
+	}
+	firewall("--insert")
+	defer s.awaitShop(t)
+	defer firewall("--delete")
+	s.cluster.Kubectl(t, "wait nodes --all --for=condition=Ready=Unknown --timeout=3m")
+	s.awaitOnEdges(t, "headgate status", "no route has an endpoint, and no node is Ready")
+}
+
+func (s *clusterSite) rotateCA(t *testing.T) {
+	s.cluster.PublishNextCA()
+	s.awaitOnEdges(t, "headgate status", "ClusterCARotated")
+	s.cluster.SwitchToNextCA(t)
+	s.edges[1].must(t, "timeout 120 systemctl restart headgate") // it must remember the new CA
+	s.rollOut(t)
+}
+
+// greeting connects to port 9000 of a pod, and returns the pod's first line.
+func greeting(address string) (net.Conn, string, error) {
+	conn, err := net.DialTimeout("tcp", address, 2*time.Second)
+	if err != nil {
+		return nil, "", err
+	}
+	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // the read reports a closed connection
+	line, err := bufio.NewReader(conn).ReadString('\n')
+	if err != nil {
+		return nil, "", errors.Join(err, conn.Close())
+	}
+	return conn, line, nil
+}
+
+// connectToNode returns a connection that the load balancer has given to the pod on this node.
+func connectToNode(t *testing.T, address, node string) (found net.Conn) {
+	t.Helper()
+	product.Eventually(t, func() error {
+		conn, line, err := greeting(address)
+		if err == nil && !strings.Contains(line, node) {
+			return errors.Join(errors.New("connected to "+line), conn.Close())
+		}
+		found = conn
+		return err
+	})
+	t.Cleanup(func() { _ = found.Close() })
+	return found
+}
+
+func echoOn(conn net.Conn) error {
+	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // the write reports a closed connection
+	if _, err := io.WriteString(conn, "."); err != nil {
+		return err
+	}
+	_, err := conn.Read(make([]byte, 1))
+	return err
+}
+
+func (s *clusterSite) killNode(t *testing.T) {
+	address := s.addBalancer(t, "db")
+	toLiving := connectToNode(t, address, "node1")
+	toDead := connectToNode(t, address, "node2")
+	s.cluster.Nodes[1].PowerOff()
+	s.cluster.Kubectl(t, "-n shop delete pods --field-selector spec.nodeName=node2 --force")
+	product.Within(t, 90*time.Second, func() error {
+		if err := echoOn(toDead); !errors.Is(err, syscall.ECONNRESET) {
+			return errors.Join(errors.New("the connection to the dead node is not reset"), err)
+		}
+		return nil
+	})
+	product.Must(t, echoOn(toLiving))
+}
+
+// bootNode relies on a node having no route to its own pods until the first one starts.
+func (s *clusterSite) bootNode(t *testing.T) {
+	node := s.cluster.Nodes[1]
+	node.PowerOff()
+	node.PowerOn()
+	s.awaitShop(t)
+	for _, edge := range s.edges {
+		if cache := edge.must(t, "ip route show cache"); strings.Contains(cache, "redirected") {
+			t.Errorf("%s follows a redirect:\n%s", edge.name, cache)
+		}
+	}
+	// The boot may have been too quick for a redirect, so provoke one for an unused pod address.
+	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
+	s.onEdges(t, "nstat -n")
+	s.awaitOnEdges(t, "curl -sm1 10.244.2.200; nstat IcmpInRedirects", "IcmpInRedirects")
+	s.onEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")
+}

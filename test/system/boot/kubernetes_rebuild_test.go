@@ -1,0 +1,128 @@
+package boot
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/kit/kubelab"
+	"headgate/test/kit/product"
+)
+
+func (s *clusterSite) podAddresses(t *testing.T, namespace string) []string {
+	return strings.Fields(s.cluster.Kubectl(t, "-n "+namespace+" get pods -o jsonpath={.items[*].status.podIP}"))
+}
+
+// rebuild replaces the cluster. In the new one, a pod of the namespace payroll gets an address that the shop had.
+func (s *clusterSite) rebuild(t *testing.T) {
+	for i := range 10 { // so many routes that the loss guard will hold them
+		s.cluster.Kubectl(t, fmt.Sprintf("-n shop create ingress site%[1]d --class headgate --rule site%[1]d.test/*=web:80", i))
+	}
+	s.database = s.addBalancer(t, "db")
+	s.awaitOnEdges(t, "curl -sm3 -H 'Host: site9.test' localhost", "shop")
+	ofShop := s.podAddresses(t, "shop")
+	s.cluster.PowerOff()
+
+	s.addToSection(t, "vip",
+		fmt.Sprintf("controlPlane: {address: %s, nodes: [%s, %s]}", controlPlaneVIP, kubelab.Address(21), kubelab.Address(22)))
+	s.onEdges(t, "headgate reload && systemctl restart headgate-vip")
+	s.cluster = kubelab.New(s.root, kubelab.Config{
+		Release: *kubernetesRelease, Servers: 2, Nodes: 2, Endpoints: []string{controlPlaneVIP},
+		ServerFlags: []string{"--anonymous-auth=false"}, // as in k3s, RKE2 and Talos
+	})
+	s.cluster.PowerOn()
+	s.cluster.AwaitNodes(t)
+	s.awaitOnEdges(t, "headgate vip status | grep -c ':6443: alive'", "2")
+
+	time.Sleep(40 * time.Second) // headgate gives an endpoint up after 30 s without a connection
+	s.deploy(t, "payroll")
+	if ofPayroll := s.podAddresses(t, "payroll"); !slices.ContainsFunc(ofPayroll, func(a string) bool { return slices.Contains(ofShop, a) }) {
+		t.Fatalf("the test needs a reused address, but the shop had %v and payroll has %v", ofShop, ofPayroll)
+	}
+	s.neverReachesPayroll(t)
+}
+
+// neverReachesPayroll keeps trying for longer than the probes and the ejection need to take an endpoint back.
+func (s *clusterSite) neverReachesPayroll(t *testing.T) {
+	t.Helper()
+	for began := time.Now(); time.Since(began) < 30*time.Second; {
+		for _, edge := range s.edges {
+			if strings.Contains(visitShop(t, edge.address).Body, "payroll") {
+				t.Fatalf("%s has sent a request for the shop to payroll", edge.name)
+			}
+		}
+		if conn, line, err := greeting(s.database); err == nil {
+			_ = conn.Close()
+			t.Fatalf("the shop's load balancer leads to %s", line)
+		}
+		time.Sleep(200 * time.Millisecond) // bounds the load
+	}
+}
+
+// replaceKubeconfig gives the hosts a kubeconfig that names their own VIP.
+func (s *clusterSite) replaceKubeconfig(t *testing.T) {
+	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
+	s.administer(t, `unpacked/usr/bin/headgate bootstrap --secrets granted --hosts edge1,edge2 --out rebuilt
+		for host in edge1 edge2; do
+			scp rebuilt/$host.kubeconfig root@$host:new.kubeconfig
+			ssh root@$host install -g headgate -m 0640 new.kubeconfig /etc/headgate/kubeconfig
+		done`)
+	s.onEdges(t, "grep 'server: https://"+controlPlaneVIP+"' /etc/headgate/kubeconfig")
+	s.awaitOnEdges(t, "headgate status", "synced, healthy")
+	t.Run("the held routes do not lead to payroll", s.neverReachesPayroll)
+
+	s.deploy(t, "shop")
+	s.cluster.Kubectl(t, "-n shop create ingress web --class headgate --rule shop.example.com/*=web:80 --annotation headgate.io/acme=true")
+	for _, edge := range s.edges {
+		t.Log(output(t, edge, "headgate accept"))
+	}
+	s.awaitShop(t)
+}
+
+// awaitReadyServers proves that the checks have credentials, because these servers refuse anonymous requests.
+func (s *clusterSite) awaitReadyServers(t *testing.T) {
+	t.Helper()
+	s.awaitOnEdges(t, "headgate vip status | grep -c ':6443: ready'", "2")
+}
+
+func (s *clusterSite) restartAPIServers(t *testing.T) {
+	s.awaitReadyServers(t)
+	stop := s.cluster.SendRequests(controlPlaneVIP)
+	s.cluster.RestartServers(t)
+	s.awaitReadyServers(t)
+	requests := stop()
+	t.Logf("%d requests", requests.Sent)
+	if len(requests.Failures) > 0 {
+		t.Errorf("%d requests failed, the first with: %v", len(requests.Failures), requests.Failures[0])
+	}
+}
+
+func (s *clusterSite) killEdgeHost(t *testing.T) {
+	s.onEdges(t, "systemctl stop headgate headgate-proxy")
+	owner := s.edges[1]
+	owner.must(t, "headgate vip move control-plane "+owner.name)
+	if !s.cluster.WatchSurvives(t, controlPlaneVIP, owner.cut) {
+		t.Error("kubectl get --watch has not survived")
+	}
+}
+
+// cutAllPower boots the edge hosts first. They must not wait for the cluster, whose nodes need their VIP.
+func (s *clusterSite) cutAllPower(t *testing.T) {
+	s.cluster.PowerOff()
+	for _, edge := range s.edges {
+		edge.cut()
+	}
+	for _, edge := range s.edges {
+		product.Until(t, "the kernel has removed the old cable", func() bool {
+			return !strings.Contains(kubelab.Shell(t, "ip -brief link"), "vb-"+edge.name)
+		})
+		edge.boot(t, s.lab)
+	}
+	s.cluster.PowerOn()
+	s.cluster.AwaitNodes(t)
+	s.awaitReadyServers(t)
+	s.rollOut(t)
+	s.onEdges(t, "headgate status --wait")
+}

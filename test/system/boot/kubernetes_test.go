@@ -1,0 +1,228 @@
+package boot
+
+import (
+	"crypto/tls"
+	"flag"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/kubelab"
+	"headgate/test/kit/markdown"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
+)
+
+var kubernetesRelease = flag.String("kubernetes", "", "the release of Kubernetes for TestTheLifeOfACluster, such as 1.34")
+
+var (
+	controlPlaneVIP = kubelab.Address(9)
+	applicationVIP  = kubelab.Address(10)
+)
+
+// clusterSite is a complete Kubernetes cluster, two edge hosts, and the administrator's workstation.
+type clusterSite struct {
+	root        *testing.T // owns the machines, which outlive the stage that starts them
+	lab         lab
+	cluster     *kubelab.Cluster
+	edges       []*host
+	workstation *host
+	database    string // address and port of a load balancer of the first cluster
+}
+
+// TestTheLifeOfACluster is `make test-kubernetes`. The first cluster has one API server. It is then rebuilt with two, behind the
+// control plane's VIP.
+func TestTheLifeOfACluster(t *testing.T) {
+	if *kubernetesRelease == "" {
+		t.Skip("it needs a complete cluster: make test-kubernetes and make test-matrix run it")
+	}
+	needs.OrSkip(t, kubelab.Cgroups())
+	product.Must(t, kubelab.Download(t.Context(), *kubernetesRelease))
+	if runApart(t) {
+		return
+	}
+	s := newClusterSite(t)
+	if !t.Run("quick start", s.quickStart) {
+		return
+	}
+	// A run takes long, so it goes on after a failed event. Look at the first failure first.
+	for _, event := range []stage{
+		{"recreated Services keep their addresses", s.recreateServices},
+		{"the status of a Service has no conflict", s.editService},
+		{"bootstrap finds Gateway API v1beta1", s.installOldGatewayAPI},
+		{"the kubelets lose the API server", s.cutKubelets},
+		{"the CA is rotated", s.rotateCA},
+		{"a node dies", s.killNode},
+		{"the node boots and sends redirects", s.bootNode},
+		{"the cluster is rebuilt behind the VIP", s.rebuild},
+		{"the hosts get the new kubeconfig", s.replaceKubeconfig},
+		{"the API servers restart", s.restartAPIServers},
+		{"an edge host dies while nginx is down", s.killEdgeHost},
+		{"all machines lose power", s.cutAllPower},
+	} {
+		if !t.Run(event.name, event.run) {
+			t.Log(output(t, s.edges[0], "headgate status; headgate services; headgate reach"))
+		}
+	}
+}
+
+func newClusterSite(t *testing.T) *clusterSite {
+	s := &clusterSite{root: t, lab: theLab()}
+	s.lab.index(t)
+	product.Must(t, makeBridge())
+	kubelab.Shell(t, "ip route delete local 10.244.0.0/16 dev lo") // these pods are on the nodes
+	s.cluster = kubelab.New(t, kubelab.Config{Release: *kubernetesRelease, Servers: 1, Nodes: 2})
+	s.cluster.PowerOn()
+	s.edges = []*host{newHost(t, s.lab, "edge1", 11), newHost(t, s.lab, "edge2", 12)}
+	s.workstation = newHost(t, s.lab, "desk", 100)
+
+	names := fmt.Sprintf("127.0.0.1 localhost\n%s edge1\n%s edge2\n%s shop.example.com\n%s %s\n",
+		s.edges[0].address, s.edges[1].address, applicationVIP, serverAddress, letsEncrypt)
+	s.workstation.write(t, "/etc/hosts", names)
+	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
+	s.workstation.write(t, "/root/.curlrc", "insecure\n") // quickStart checks the issuer instead
+	product.Must(t, shell(t.Context(), s.workstation.root, `cp "$1" root && cp "$2" usr/bin`,
+		s.lab.deb(newVersion), kubelab.Program(*kubernetesRelease, "kubectl")))
+	s.administer(t, "mkdir -p .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; ssh-keyscan edge1 edge2 >.ssh/known_hosts")
+	authority := standInForLetsEncrypt(t)
+	for _, edge := range s.edges {
+		edge.write(t, "/etc/hosts", names)
+		edge.write(t, "/etc/ssl/certs/lab.pem", authority)
+		edge.write(t, "/root/.ssh/authorized_keys", s.workstation.read(t, "/root/.ssh/id_ed25519.pub"))
+		edge.must(t, "apt-get -qq update")
+	}
+	s.cluster.AwaitNodes(t)
+	s.deploy(t, "shop")
+	return s
+}
+
+const letsEncrypt = "acme-v02.api.letsencrypt.org"
+
+// standInForLetsEncrypt starts a test CA in the lab, and returns the root certificate of its web server.
+func standInForLetsEncrypt(t *testing.T) string {
+	pebble.Hurry()
+	pebble.ServeNames(t, serverAddress+":53", applicationVIP)
+	ca := pebble.New(serverAddress+":53", 0)
+	root := product.Issue(t, nil, "Test CA")
+	certificate := product.Issue(t, root, letsEncrypt, letsEncrypt)
+	listener, err := tls.Listen("tcp", serverAddress+":443", &tls.Config{Certificates: []tls.Certificate{*certificate}})
+	product.Must(t, err)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Path = strings.Replace(r.URL.Path, "/directory", "/dir", 1)
+		ca.Handler.ServeHTTP(w, r)
+	})}
+	go func() { _ = server.Serve(listener) }() // until Close
+	t.Cleanup(func() { _ = server.Close() })
+	return string(product.CertificatePEM(root))
+}
+
+// administer runs commands on the workstation.
+func (s *clusterSite) administer(t *testing.T, commands string) string {
+	t.Helper()
+	s.workstation.write(t, "/root/commands", commands)
+	return s.workstation.must(t, "cd /root && HOME=/root bash -e -o pipefail commands")
+}
+
+func (s *clusterSite) onEdges(t *testing.T, script string) {
+	t.Helper()
+	for _, edge := range s.edges {
+		edge.must(t, script)
+	}
+}
+
+// output returns what a script prints, whatever its exit code.
+func output(t *testing.T, h *host, script string) string {
+	out, _ := h.run(t.Context(), "sh", "-c", script)
+	return out
+}
+
+// awaitOnEdges repeats a command on each edge host until it prints the text.
+func (s *clusterSite) awaitOnEdges(t *testing.T, script, text string) {
+	t.Helper()
+	for _, edge := range s.edges {
+		product.Within(t, 2*time.Minute, func() error {
+			if out := output(t, edge, script); !strings.Contains(out, text) {
+				time.Sleep(time.Second) // each attempt starts a unit, and takes CPU time from the cluster
+				return fmt.Errorf("%s: %s does not print %q:\n%s", edge.name, script, text, out)
+			}
+			return nil
+		})
+	}
+}
+
+// webApplication has one pod on each node. A pod responds with "NAMESPACE NODE" on port 8080. On port 9000, it sends the same line and
+// then echoes what it receives.
+const webApplication = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: %[1]s}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web, namespace: %[1]s}
+spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: web, namespace: %[1]s}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: web
+          image: %[2]s
+          env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
+          command: [sh, -c, 'cd /www; echo %[1]s $NODE >index.html; nc -ll -p 9000 -e cat index.html - & httpd -f -p 8080']
+          readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 2}
+`
+
+func (s *clusterSite) deploy(t *testing.T, namespace string) {
+	t.Helper()
+	s.cluster.Apply(t, fmt.Sprintf(webApplication, namespace, kubelab.Image))
+	s.cluster.Kubectl(t, "-n "+namespace+" wait daemonset/web --for=jsonpath={.status.numberReady}=2 --timeout=4m")
+}
+
+// rollOut gives all pods of the shop new addresses. Only a host that reads the cluster can serve it afterwards.
+func (s *clusterSite) rollOut(t *testing.T) {
+	t.Helper()
+	s.cluster.Kubectl(t, "-n shop rollout restart daemonset/web")
+	s.cluster.Kubectl(t, "-n shop rollout status daemonset/web --timeout=4m")
+	s.awaitShop(t)
+}
+
+func visitShop(t *testing.T, address string) httpclient.Response {
+	return httpclient.Client{HTTPS: address, Timeout: 3 * time.Second}.Get(t.Context(), "https://shop.example.com/")
+}
+
+// awaitShop returns once the VIP and each edge host lead to the shop's pods on both nodes.
+func (s *clusterSite) awaitShop(t *testing.T) {
+	t.Helper()
+	for _, address := range []string{applicationVIP, s.edges[0].address, s.edges[1].address} {
+		for _, node := range s.cluster.Nodes {
+			product.Within(t, 2*time.Minute, func() error {
+				if got := visitShop(t, address); got.Body != "shop "+node.Name+"\n" {
+					return fmt.Errorf("%s does not lead to the shop on %s: %+v", address, node.Name, got)
+				}
+				return nil
+			})
+		}
+	}
+}
+
+// quickStart runs the commands of the page. Only the network of the addresses is replaced.
+func (s *clusterSite) quickStart(t *testing.T) {
+	blocks, _ := markdown.Split(product.Read(t, s.lab.source()+"/docs/start/quick-start.md"))
+	s.administer(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))
+	s.awaitShop(t)
+	product.Mentions(t, "Pebble", func() string {
+		return visitShop(t, applicationVIP).Must(t).TLS.PeerCertificates[0].Issuer.CommonName
+	})
+	s.onEdges(t, "headgate status --wait")
+}
