@@ -2,7 +2,7 @@
 -- 100,000 would hold up each worker after each change, and its garbage collector ever after.
 local ffi = require "ffi"
 
-local new_array = require "headgate.ffi.array"
+local new_array = require "headgate.pdk.array"
 
 local byte, cast, find, floor, sub = string.byte, ffi.cast, string.find, math.floor, string.sub
 local C, WORDS = ffi.C, ffi.typeof("const int *")

@@ -1,7 +1,7 @@
 --- Seals tables with AES-256-GCM, so that a browser can carry them and neither read nor change
 -- them. A sealed text is the base64url of a random nonce, the encrypted JSON and the tag.
 local base64url = require "headgate.filter.authenticate.base64url"
-local new_array = require "headgate.ffi.array"
+local new_array = require "headgate.pdk.array"
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 
