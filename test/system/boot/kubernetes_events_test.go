@@ -182,9 +182,9 @@ func (s *clusterSite) bootNode(t *testing.T) {
 			t.Errorf("%s follows a redirect:\n%s", edge.name, cache)
 		}
 	}
-	// The boot may have been too quick for a redirect, so provoke one for an unused pod address.
+	// The boot may have been too quick for a redirect, so provoke one for an unused pod address. The total counts, because the
+	// kernel stops sending redirects to a host that has ignored nine.
 	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
-	s.onEdges(t, "nstat -n")
-	s.awaitOnEdges(t, "curl -sm1 10.244.2.200; nstat IcmpInRedirects", "IcmpInRedirects")
+	s.awaitOnEdges(t, "curl -sm1 10.244.2.200; nstat -as IcmpInRedirects", "IcmpInRedirects")
 	s.onEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")
 }
