@@ -162,7 +162,7 @@ func (h *health) explain(err error) string {
 	case apierrors.IsUnauthorized(err):
 		return "it refuses our credentials (401): renew the token or certificate in " + h.kubeconfig
 	case isUnknownCA(err):
-		return "its certificate is signed by an unknown authority: if the cluster was rebuilt or has a new CA, replace " + h.kubeconfig
+		return "x509: certificate signed by unknown authority; if the cluster was rebuilt or has a new CA, replace " + h.kubeconfig
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timed) && timed.Timeout():
 		return "no answer in time"
 	case errors.Is(err, syscall.ECONNREFUSED):

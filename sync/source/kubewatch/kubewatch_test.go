@@ -259,7 +259,11 @@ func TestExplain(t *testing.T) {
 		{fmt.Errorf("get: %w", context.DeadlineExceeded), "no answer in time"},
 		{os.ErrDeadlineExceeded, "no answer in time"},
 		{&net.DNSError{Name: "api.test", Err: "no such host", IsNotFound: true}, "its name api.test does not resolve: no such host"},
-		{fmt.Errorf(`Get "https://x/readyz": %w`, x509.UnknownAuthorityError{}), "x509: certificate signed by unknown authority"},
+		{fmt.Errorf(`Get "https://x/readyz": %w`, errors.New("EOF")), "EOF"},
+		{
+			fmt.Errorf("get: %w", x509.UnknownAuthorityError{}),
+			"x509: certificate signed by unknown authority; if the cluster was rebuilt or has a new CA, replace /etc/kubeconfig",
+		},
 		{errors.New("other"), "other"},
 	} {
 		if got := h.explain(c.err); got != c.want {
