@@ -2,7 +2,6 @@ package quarantine
 
 import (
 	"net/netip"
-	"slices"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
@@ -13,7 +12,9 @@ import (
 func (g *Guard) served() servedView {
 	var view servedView
 	_, view.home = g.daemon.Clusters()
-	if built := g.built.Load(); built != nil {
+	built := g.built.Load()
+	view.stored = built == nil
+	if built != nil {
 		view.upstreams = built.Model.Upstreams.Slice()
 		view.backends = built.Backends.Slice()
 	} else {
@@ -25,8 +26,7 @@ func (g *Guard) served() servedView {
 	if view.objects == nil {
 		view.objects = g.host.NewestObjects() // it has the applied Services even without a cluster
 	}
-	view.upstreams = slices.DeleteFunc(view.upstreams, func(u *model.Upstream) bool { return !leadsToACluster(u, view.objects) })
-	return view
+	return view.withoutUnaffected()
 }
 
 func (g *Guard) storedUpstreams() []luastate.StoredUpstream {

@@ -21,6 +21,8 @@ type servedView struct {
 	objects  *snapshot.Snapshot
 	// home is the name under which upstreams with several clusters list the home cluster.
 	home string
+	// stored means that the upstreams come from the state log, so objects may lack their Services.
+	stored bool
 }
 
 func serviceOf(u *model.Upstream) snapshot.Key {
@@ -29,15 +31,36 @@ func serviceOf(u *model.Upstream) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
-// leadsToACluster is false for the administrator's applied Services, and for external names. A rebuild does not affect those.
-func leadsToACluster(u *model.Upstream, objects *snapshot.Snapshot) bool {
-	at, known := slices.BinarySearchFunc(objects.Services, serviceOf(u), func(s *snapshot.Service, key snapshot.Key) int {
+// findService returns the Service of an upstream, or nil if it is not known.
+func (v servedView) findService(u *model.Upstream) *snapshot.Service {
+	at, known := slices.BinarySearchFunc(v.objects.Services, serviceOf(u), func(s *snapshot.Service, key snapshot.Key) int {
 		return s.Compare(key)
 	})
-	if !known || objects.Services[at].Type == snapshot.ServiceExternalName {
+	if !known {
+		return nil
+	}
+	return v.objects.Services[at]
+}
+
+// leadsToACluster is false for the administrator's applied Services, and for external names. A rebuild does not affect those.
+func (v servedView) leadsToACluster(u *model.Upstream) bool {
+	service := v.findService(u)
+	if service == nil || service.Type == snapshot.ServiceExternalName {
 		return !u.Outside
 	}
-	return !objects.Services[at].Applied()
+	return !service.Applied()
+}
+
+// isAmbiguous reports that an upstream may be an external name, or may have a hand-written EndpointSlice with pods. The state log
+// marks both as Outside. Such an upstream is not probed, but it loses an address that the listing gives to a pod of another Service.
+func (v servedView) isAmbiguous(u *model.Upstream) bool {
+	return v.stored && u.Outside && v.findService(u) == nil
+}
+
+// withoutUnaffected removes the upstreams that cannot lead to the pods of a cluster.
+func (v servedView) withoutUnaffected() servedView {
+	v.upstreams = slices.DeleteFunc(v.upstreams, func(u *model.Upstream) bool { return !v.leadsToACluster(u) && !v.isAmbiguous(u) })
+	return v
 }
 
 func (v servedView) endpointOf(u *model.Upstream, p model.Peer) Endpoint {
@@ -64,7 +87,7 @@ func (v servedView) endpoints() iter.Seq2[*model.Upstream, Endpoint] {
 func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint {
 	targets := v.possiblePeers()
 	for u, e := range v.endpoints() {
-		if !strings.Contains(string(u.ID), "#udp") {
+		if !strings.Contains(string(u.ID), "#udp") && !v.isAmbiguous(u) {
 			targets = append(targets, e)
 		}
 	}
@@ -109,6 +132,10 @@ func (v servedView) reassigned(unconfirmed map[string]clusterState) []Endpoint {
 	hasItsService := map[Endpoint]bool{}
 	for u, e := range v.endpoints() {
 		if state := unconfirmed[e.Cluster]; state.withheld && len(state.listing[e.Address]) > 0 {
+			isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
+			if v.isAmbiguous(u) && !slices.ContainsFunc(state.listing[e.Address], isPod) {
+				continue // several Services may share a server outside the cluster
+			}
 			sameService := func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }
 			hasItsService[e] = hasItsService[e] || slices.ContainsFunc(state.listing[e.Address], sameService)
 		}

@@ -81,3 +81,20 @@ func TestStoredEndpointsThatAListingGivesToOthers(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+// The rebuilt cluster lacks the Service blog/web, whose hand-written EndpointSlice had a pod and an external server.
+func TestAStoredHandWrittenEndpointThatAnotherPodHasGot(t *testing.T) {
+	pod, server := netip.MustParseAddrPort("10.244.1.2:80"), netip.MustParseAddrPort("192.0.2.80:80")
+	blog := &model.Upstream{ID: "blog/web/80", Outside: true, Peers: []model.Peer{{Address: pod}, {Address: server}}}
+	payroll := snapshot.Key{Namespace: "payroll", Name: "web"}
+	listing := lossguard.Owners{pod: {{Service: payroll, Pod: "web-0"}}, server: {{Service: payroll}}}
+	clusters := map[string]clusterState{"": {listing: listing, withheld: true}}
+
+	view := servedView{upstreams: []*model.Upstream{blog}, objects: &snapshot.Snapshot{}, stored: true}.withoutUnaffected()
+	if got := view.reassigned(clusters); len(got) != 1 || got[0].Address != pod {
+		t.Errorf("the reassigned endpoints are %v, want only %s", got, pod)
+	}
+	if got := view.probeTargets(clusters); len(got) != 0 {
+		t.Errorf("%v are probed, although they may belong to an external name", got)
+	}
+}
