@@ -34,13 +34,19 @@ const (
 	rise     = 3
 )
 
+// slowTimeout is how long a check waits for a server that is down but accepts connections. A late response still counts as a failure.
+// But if all servers are slow, for example because etcd is, the response shows which of them is shutting down.
+const slowTimeout = 2 * time.Second
+
+var errSlow = errors.New("it takes more than " + timeout.String() + " to respond")
+
 // Balancer chooses the control-plane nodes that get new connections. It is safe for concurrent use.
 type Balancer struct {
 	vip       netip.Addr
 	apiPort   uint16
 	endpoints []netip.AddrPort
 	checker   *health.Checker
-	changed   chan struct{} // capacity 1: an endpoint has begun or ceased to accept connections
+	changed   chan struct{} // capacity 1: an endpoint has begun or ceased to accept connections, or to be alive
 
 	mu          sync.Mutex // guards the rest
 	results     map[netip.AddrPort]result
@@ -97,24 +103,30 @@ func (b *Balancer) AddTo(d forward.Desired) forward.Desired {
 }
 
 // peers returns the healthy endpoints of a port. If there is none, an unready server is better than none at all: kubeadm talks to the
-// first API server while it starts, and an administrator must reach one to repair the cluster.
+// first API server while it starts, and an administrator must reach one to repair the cluster. Servers that are only slow, or
+// are recovering, are preferred to those that say that they are not ready.
 func (b *Balancer) peers(port uint16) []forward.Peer {
-	var healthy, listening, all []forward.Peer
+	var healthy, alive, listening, all []forward.Peer
 	for _, endpoint := range b.endpoints {
 		if endpoint.Port() != port {
 			continue
 		}
 		peer := forward.Peer{Address: endpoint, Weight: 1}
 		all = append(all, peer)
-		if !b.isDown(endpoint) {
+		switch last := b.lastResult(endpoint); {
+		case !b.isDown(endpoint):
 			healthy = append(healthy, peer)
-		} else if b.lastResult(endpoint).connected {
+		case last.alive():
+			alive = append(alive, peer)
+		case last.connected:
 			listening = append(listening, peer)
 		}
 	}
 	switch {
 	case len(healthy) > 0:
 		return healthy
+	case len(alive) > 0:
+		return alive
 	case len(listening) > 0:
 		return listening
 	}
@@ -154,12 +166,20 @@ func (b *Balancer) Status() (list []vipclient.ControlPlaneEndpoint) {
 
 // probe is the Probe of the checker.
 func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	limit := timeout
+	if b.isDown(endpoint) && b.lastResult(endpoint).connected {
+		limit = slowTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	start := time.Now()
 	r := b.check(ctx, endpoint)
+	if r.err == nil && time.Since(start) > timeout {
+		r.err = errSlow
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.results[endpoint].connected != r.connected {
+	if last := b.results[endpoint]; last.connected != r.connected || last.alive() != r.alive() {
 		wakeup.Send(b.changed)
 	}
 	b.results[endpoint] = r

@@ -3,6 +3,7 @@ package controlplane
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -22,6 +23,11 @@ type result struct {
 
 func (r result) refused() bool {
 	return r.status == http.StatusUnauthorized || r.status == http.StatusForbidden
+}
+
+// alive reports that the check succeeded, or failed only because the response was late.
+func (r result) alive() bool {
+	return r.connected && (r.err == nil || errors.Is(r.err, errSlow))
 }
 
 func (r result) String() string {
@@ -66,7 +72,8 @@ func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (c *credentials, prov
 
 // request connects to an endpoint, and asks for /readyz if that is an API server. c may be nil.
 func (b *Balancer) request(ctx context.Context, endpoint netip.AddrPort, c *credentials) result {
-	conn, err := new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, endpoint)
+	dialer := net.Dialer{Timeout: timeout}
+	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, endpoint)
 	if err != nil {
 		return result{err: err}
 	}

@@ -1,0 +1,53 @@
+package controlplane
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+	"time"
+
+	"headgate/sync/config"
+)
+
+// startSlowServer starts an API server that responds with status, but too late to count as healthy.
+func startSlowServer(t *testing.T, address netip.AddrPort, status int) netip.AddrPort {
+	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(address))
+	must(t, err)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case <-time.After(timeout + 100*time.Millisecond):
+		case <-r.Context().Done():
+		}
+		w.WriteHeader(status)
+	}))
+	must(t, server.Listener.Close())
+	server.Listener = listener
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	return netip.MustParseAddrPort(listener.Addr().String())
+}
+
+func TestStoppingServerIsLeftWhileAllServersAreSlow(t *testing.T) {
+	ready := startSlowServer(t, netip.MustParseAddrPort("127.0.0.21:0"), http.StatusOK)
+	stopping := startSlowServer(t, netip.AddrPortFrom(ready.Addr().Next(), ready.Port()), http.StatusInternalServerError)
+	nodes := []string{ready.Addr().String(), stopping.Addr().String()}
+	b := New(config.ControlPlane{Address: "192.0.2.9", Nodes: nodes, Port: int(ready.Port())}, slog.New(slog.DiscardHandler))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	left := false
+	err := b.Run(ctx, func(context.Context) {
+		bothDown := b.isDown(ready) && b.isDown(stopping)
+		if peers := b.peers(ready.Port()); bothDown && len(peers) == 1 && peers[0].Address == ready {
+			left = true
+			cancel()
+		}
+	})
+	if !left {
+		t.Errorf("connections go to %v, want only %v; status: %v; Run returned %v", b.peers(ready.Port()), ready, b.Status(), err)
+	}
+}
