@@ -82,6 +82,7 @@ func OwnAddress(all []Interface, name string, vips []string) (string, error) {
 		}
 		taken[p.Addr()] = true
 	}
+	hint := ""
 	for _, i := range all {
 		if i.Name != name {
 			continue
@@ -90,7 +91,10 @@ func OwnAddress(all []Interface, name string, vips []string) (string, error) {
 			if a.Addr().Is6() == ipv6 && !taken[a.Addr()] {
 				return a.Addr().String(), nil
 			}
+			if taken[a.Addr()] {
+				hint = fmt.Sprintf("; if %s is this host's own address, choose an unused address as the VIP", a.Addr())
+			}
 		}
 	}
-	return "", fmt.Errorf("%s has %w", name, ErrNoAddress)
+	return "", fmt.Errorf("%s has %w%s", name, ErrNoAddress, hint)
 }

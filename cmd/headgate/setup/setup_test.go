@@ -221,6 +221,7 @@ func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
 		{"eth0", "10.0.0.11", []string{"10.0.0.10"}},
 		{"eth0", "2001:db8::11", []string{"2001:db8::10", "10.0.0.10"}},
 		{"eth2", "eth2 has no address by which", []string{"2001:db8::10"}},
+		{"eth2", "if 10.0.0.9 is this host's own address, choose an unused address as the VIP", []string{"10.0.0.9"}},
 		{"eth9", "eth9 has no address by which", []string{"10.0.0.10"}},
 	} {
 		got, err := OwnAddress(all, c.iface, c.vips)
