@@ -47,6 +47,7 @@ until you convert again. headgate does not notice these edits, so convert again 
   - the old gateway's own configuration: arguments, files, entry points and new global plugins
   - Secrets and consumers that a middleware, plugin or policy refers to
   - HTTPProxies, VirtualServers, Traefik's TCP and UDP routes, and router priorities
+  - checks of new Ingresses without a host, which Traefik may apply to other hosts, too
   - new Ingresses and routes of a class or Gateway that was copied as a whole, and that Gateway's listeners
 A new check for a host of another namespace is reported, but closes nothing.
 

@@ -37,12 +37,14 @@ type Edits struct {
 	outdated map[claim.Key]claim.PolicyRef
 	// unserved has, by namespace, the checks of the old gateway that no copy has.
 	unserved map[string][]unservedCheck
-	copies   map[claim.Key]bool
+	// copies maps each copy to its first original, which is the object whose routes it has.
+	copies map[claim.Key]claim.Key
 }
 
 type unservedCheck struct {
-	hosts []string // empty for all hosts
-	why   string
+	object claim.Key // the object that has the check
+	hosts  []string  // empty for all hosts
+	why    string
 }
 
 // ClosesTheSame reports whether Closing gives the same results with both.
@@ -56,10 +58,15 @@ func (e Edits) Closing(c *claim.Claim) []claim.PolicyRef {
 	if ref, found := e.outdated[c.Key()]; found {
 		return []claim.PolicyRef{ref}
 	}
-	if c.ListedClass == "" && !e.copies[c.Key()] {
+	original, isCopy := e.copies[c.Key()]
+	if c.ListedClass == "" && !isCopy {
 		return nil
 	}
 	for _, check := range e.unserved[c.Meta.Namespace] {
+		// All paths of an Ingress have the same checks. If it gains a path such as /api, its own copy already enforces them.
+		if check.object == original && original.Kind == "Ingress" {
+			continue
+		}
 		if slices.ContainsFunc(c.Hosts, check.concerns) {
 			return []claim.PolicyRef{{Unfollowed: check.why}}
 		}
@@ -98,7 +105,9 @@ type follower struct {
 // configuration, in which the administrator can confirm such an object.
 func Follow(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
 	f := &follower{
-		Edits:     Edits{outdated: map[claim.Key]claim.PolicyRef{}, unserved: map[string][]unservedCheck{}, copies: map[claim.Key]bool{}},
+		Edits: Edits{
+			outdated: map[claim.Key]claim.PolicyRef{}, unserved: map[string][]unservedCheck{}, copies: map[claim.Key]claim.Key{},
+		},
 		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, known: map[claim.Key]map[string]bool{},
 	}
 	for _, entry := range entries {
@@ -154,7 +163,7 @@ func (f *follower) checkCopy(route claim.Key, annotations map[string]string) {
 		}
 		return
 	}
-	f.copies[route] = true
+	f.copies[route] = originals[0].Object
 	for _, original := range slices.Backward(originals) { // the first one that differs is reported
 		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
 			f.accountFor(original)
@@ -239,7 +248,7 @@ func (f *follower) findUnserved(key claim.Key, rules []accessRule, advice string
 		unserved = append(unserved, rule)
 		if rule.refuses {
 			why := fmt.Sprintf("%s has new access rules for a host of this object, and headgate cannot follow them; %s", key, advice)
-			f.unserved[key.Namespace] = append(f.unserved[key.Namespace], unservedCheck{rule.hosts, why})
+			f.unserved[key.Namespace] = append(f.unserved[key.Namespace], unservedCheck{key, rule.hosts, why})
 		}
 	}
 	return unserved

@@ -72,6 +72,32 @@ func TestACopyClosesOnlyAfterEditsOfAccess(t *testing.T) {
 	}
 }
 
+func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
+	const original = `{apiVersion: networking.k8s.io/v1, kind: Ingress,
+ metadata: {namespace: shop, name: web, annotations: {traefik.ingress.kubernetes.io/router.middlewares: login@file}},
+ spec: {rules: [{host: web.test, http: {paths: [{path: /admin}]}}]}}`
+	before := read(t, original)
+	fingerprints := NewOriginals(before, NewObjects(before)).Fingerprints([]claim.Key{keyOf("Ingress/shop/web")})
+	closes := func(ingress string, c *claim.Claim) bool {
+		s := read(t, ingress, copyWith("shop", OriginalsAnnotation, string(fingerprints)))
+		return len(Follow(s, NewObjects(s), nil).Closing(c)) > 0
+	}
+	hosts := []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}}
+	theCopy := &claim.Claim{Kind: "HTTPRoute", Meta: &snapshot.Meta{Key: keyOf("HTTPRoute/shop/copy").Key}, Hosts: hosts}
+	neighbor := &claim.Claim{Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/open").Key}, ListedClass: "traefik", Hosts: hosts}
+
+	withNewPath := strings.Replace(original, "{path: /admin}", "{path: /admin}, {path: /api}", 1)
+	if closes(withNewPath, theCopy) {
+		t.Error("the copy is closed, although it has the checks of the new path")
+	}
+	if !closes(withNewPath, neighbor) {
+		t.Error("another Ingress of the host stays open, although it could serve the new path without the checks")
+	}
+	if !closes(strings.Replace(withNewPath, "login@file", "stricter@file", 1), theCopy) {
+		t.Error("the copy stays open, although the checks have changed, too")
+	}
+}
+
 func TestALaterObjectClosesOnlyItsOwnNamespace(t *testing.T) {
 	adopted := &claim.Claim{
 		Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/web").Key}, ListedClass: "traefik",
