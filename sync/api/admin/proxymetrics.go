@@ -104,13 +104,23 @@ func gathered(families []*dto.MetricFamily, err error) prometheus.GathererFunc {
 	return func() ([]*dto.MetricFamily, error) { return families, err }
 }
 
+// acceptsGzip reads an Accept-Encoding header, in which "gzip;q=0" is a refusal.
+func acceptsGzip(header string) bool {
+	for entry := range strings.SplitSeq(strings.ReplaceAll(header, " ", ""), ",") {
+		if coding, weight, hasWeight := strings.Cut(entry, ";q="); coding == "gzip" {
+			return !hasWeight || strings.Trim(weight, "0.") != ""
+		}
+	}
+	return false
+}
+
 // streamText responds in the text format. The series of routes are written as they are expanded, and are never in memory together.
 func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prometheus.Gatherer, report proxymetrics.Report) {
 	w.Header().Set("Content-Type", string(expfmt.NewFormat(expfmt.TypeTextPlain)))
 	buffered := bufio.NewWriterSize(w, 64<<10) // net/http would make a system call for every 4 KiB
 	defer func() { _ = buffered.Flush() }()
 	out := io.Writer(buffered)
-	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+	if acceptsGzip(r.Header.Get("Accept-Encoding")) {
 		w.Header().Set("Content-Encoding", "gzip")
 		// With the standard library's gzip, compression took 40 % of a large scrape.
 		packed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid

@@ -176,6 +176,14 @@ func TestAScrapeAllocatesLittleForEachRoute(t *testing.T) {
 	}
 }
 
+func TestAScrapeIsCompressedOnlyOnRequest(t *testing.T) {
+	for accepted, want := range map[string]string{"": "", "gzip": "gzip", "br, gzip; q=0.5": "gzip", "gzip;q=0": "", "gzip;q=0.0, br": ""} {
+		if got := scrapeRoutes(t, routeLines(1), http.Header{"Accept-Encoding": {accepted}}).Header().Get("Content-Encoding"); got != want {
+			t.Errorf("Accept-Encoding %q: got %q, want %q", accepted, got, want)
+		}
+	}
+}
+
 func BenchmarkScrape(b *testing.B) {
 	response := routeLines(3000)
 	for b.Loop() {
