@@ -33,7 +33,7 @@ func main() {
 }
 
 func measure(ctx context.Context, _ *stage.Stage, p plan) (pairs []*pair, err error) {
-	err = stage.Within(ctx, func(t testing.TB) { pairs = runEvents(t, p) })
+	err = stage.Within(ctx, func(t testing.TB) { pairs = runEvents(t, p) }) //nolint:contextcheck // the lab takes its context from the test
 	return pairs, err
 }
 

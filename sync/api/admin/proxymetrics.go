@@ -93,11 +93,11 @@ func (m *Metrics) answerWith(w http.ResponseWriter, r *http.Request, included []
 
 // wantsTextFormat is false if the scraper prefers protobuf, or OpenMetrics while there are exemplars.
 func (m *Metrics) wantsTextFormat(r *http.Request) bool {
-	negotiate := expfmt.Negotiate
+	formats := expfmt.DefaultAcceptedFormats()
 	if m.exemplars.enabled() {
-		negotiate = expfmt.NegotiateIncludingOpenMetrics
+		formats = expfmt.DefaultOpenMetricsAcceptedFormats()
 	}
-	return negotiate(r.Header).FormatType() == expfmt.TypeTextPlain
+	return expfmt.NegotiateAccept(r.Header, formats...).FormatType() == expfmt.TypeTextPlain
 }
 
 func gathered(families []*dto.MetricFamily, err error) prometheus.GathererFunc {

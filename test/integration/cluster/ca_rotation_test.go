@@ -3,8 +3,7 @@ package cluster
 import (
 	"crypto/tls"
 	"fmt"
-	"io"
-	"log"
+	"log/slog"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
@@ -33,7 +32,7 @@ func newRotatingServer(t *testing.T, c *apiserver.Cluster) *rotatingServer {
 	target, err := url.Parse(c.URL)
 	product.Must(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(target)
-	proxy.ErrorLog = log.New(io.Discard, "", 0)
+	proxy.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	proxy.Transport, err = rest.TransportFor(c.Config())
 	product.Must(t, err)
 	s := &rotatingServer{Server: httptest.NewUnstartedServer(proxy)}

@@ -1,8 +1,7 @@
 package cnilab
 
 import (
-	"io"
-	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -33,7 +32,8 @@ func (l *Lab) OpenAPI() {
 func (l *Lab) ReplaceAPI() {
 	l.CloseAPI()
 	l.apiPort = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
-	server := &httptest.Server{Listener: l.apiPort, Config: &http.Server{ErrorLog: log.New(io.Discard, "", 0)}}
+	quiet := slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // every handshake fails
+	server := &httptest.Server{Listener: l.apiPort, Config: &http.Server{ErrorLog: quiet}}
 	server.StartTLS()
 	l.t.Cleanup(server.Close)
 }
