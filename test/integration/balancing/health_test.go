@@ -202,6 +202,7 @@ func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	product.Mentions(t, `headgate_proxy_source_port_errors_total{upstream="ports/web/80"} 6`, func() string {
 		return s.control("/v1/metrics")
 	})
-	product.Mentions(t, "no-source-port=6", func() string { return s.control("/v1/metrics") })
+	const reason = "no-source-port"
+	product.Mentions(t, reason+"=6", func() string { return s.control("/v1/metrics") })
 	s.expect("ejections and failures", s.count("ejections")+s.count("failures"), 0)
 }
