@@ -54,7 +54,7 @@ func TestMessageRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(m, got); diff != "" {
+		if diff := cmp.Diff(m, got, cmp.AllowUnexported(entry{})); diff != "" {
 			t.Fatal(diff)
 		}
 		for n := range text {
