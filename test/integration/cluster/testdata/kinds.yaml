@@ -204,6 +204,12 @@ spec: {targetRefs: [{group: "", kind: Service, name: sample}], validation: {host
 {apiVersion: traefik.containo.us/v1alpha1, kind: TLSOption, metadata: {namespace: default, name: sample},
   spec: {minVersion: VersionTLS13}}
 ---
+{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {namespace: default, name: sample},
+  spec: {routes: [{match: "Host(`shop.test`)", middlewares: [{name: sample}]}]}}
+---
+{apiVersion: traefik.containo.us/v1alpha1, kind: IngressRoute, metadata: {namespace: default, name: sample},
+  spec: {routes: [{match: "Host(`blog.test`)"}], tls: {options: {name: sample}}}}
+---
 {apiVersion: configuration.konghq.com/v1, kind: KongPlugin, metadata: {namespace: default, name: sample},
   plugin: key-auth}
 ---
