@@ -89,6 +89,7 @@ var situations = map[string][]sign{
 		{"RoutesFailing", `headgate_host_conditions{code="RouteFailing"} 1`},
 		{"PluginTaskFailing", `headgate_host_conditions{code="PluginTaskFailing"} 1`},
 		{"BuildsSlow", `headgate_host_conditions{code="BuildSlow"} 1`},
+		{"PermissionMissing", `headgate_host_conditions{code="PermissionMissing"} 1`},
 		{"ResourceExhausted", `headgate_resource_exhausted 1`},
 		{"ConnectionsDropped", `headgate_proxy_connections_dropped_total 0+1`},
 		{"StoreOverflows", `headgate_proxy_store_overflows_total 0+1`},
