@@ -124,13 +124,14 @@ func TestStormOfProfiles(t *testing.T) {
 		s, err := g.scrape()
 		return err == nil && s["headgate_proxy_workers"] == 2 && s["headgate_proxy_websockets"] == 0
 	})
-	product.Until(g.t, "the dicts have as much room as before", func() bool {
+	product.Eventually(g.t, func() error {
 		for dict, now := range free() {
-			if now < room[dict] {
-				return false
+			// A dict counts free pages. One entry of a new size, such as the mark of a used upstream, takes a whole page.
+			if now < room[dict]-float64(os.Getpagesize()) {
+				return fmt.Errorf("the dict %s has %.0f free bytes, and had %.0f before the second storm", dict, now, room[dict])
 			}
 		}
-		return true
+		return nil
 	})
 	product.Until(g.t, "the status tells of two workers", func() bool { return len(g.Status(g.t).Proxy.Workers) == 2 })
 	g.stillWell(t, "one.test", "200 one")
