@@ -25,6 +25,8 @@ func (j job) String() string {
 	switch {
 	case j.makeArguments != "":
 		return "make " + j.makeArguments
+	case j.run == largestSite:
+		return j.pkg + " (largest site)"
 	case j.race:
 		return j.pkg + " (race)"
 	}

@@ -43,6 +43,10 @@ var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate
 const longWithoutRaces = `^Test(AServedCertificateNeverGetsWorse|ALastingProblemStaysVisible|ManyLastingProblemsAreNoStorm|` +
 	`WhatIsSalvaged|BadProfilesKeepComing|AChangedEndpointAllocatesNoMoreInALargerSite)$`
 
+// largestSite matches the test that loads about 20,000 objects in one sync run. Beside several API servers, it gets so little CPU
+// time that this run outlasts the usual limit of a wait.
+const largestSite = `^TestHostileAnnotations$`
+
 // allowedSkips matches the only reasons for which CI may skip a test: another make target runs it. For HTTP/3, that is test-proxy.
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
 
@@ -80,11 +84,12 @@ func basicTier(t tree) tier {
 func integrationTier(t tree) tier {
 	const (
 		conformance = "test/integration/conformance"
+		hostile     = "test/integration/hostile"
 		// The race detector is only of use where the product runs inside the test, or is built by it.
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
 		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
-	suites := tests(t.below("test/integration", conformance, racedSuites)...)
+	suites := append(tests(t.below("test/integration", conformance, hostile, racedSuites)...), job{pkg: hostile, skip: largestSite})
 	for _, pkg := range t.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}
@@ -97,7 +102,10 @@ func integrationTier(t tree) tier {
 		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
 	return tier{name: "test-integration", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testcollector testprovider testconformance")},
-		{name: "dependencies", parallel: 2, jobs: targets("vulncheck", "tidy-check", "programs-lint")},
+		{
+			name: "dependencies, and the largest site", parallel: 2,
+			jobs: append([]job{{pkg: hostile, run: largestSite}}, targets("vulncheck", "tidy-check", "programs-lint")...),
+		},
 		{
 			name: "API server, browser and race detector", parallel: 4,
 			jobs: slices.Concat(raced(racedSuites), startWith(longSuites, suites), tests(kitWithServers), concurrentUnits),

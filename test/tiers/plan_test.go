@@ -23,7 +23,10 @@ func TestEveryTestBelongsToATier(t *testing.T) {
 			}
 		}
 	}
-	runsOrdinaryTests := func(j job) bool { return j.run == "" && (j.skip == "" || j.skip == integrationTests) }
+	runsOrdinaryTests := func(j job) bool {
+		anotherRunsTheRest := slices.ContainsFunc(jobsOf[j.pkg], func(other job) bool { return other.run == j.skip })
+		return j.run == "" && (j.skip == integrationTests || anotherRunsTheRest)
+	}
 	for _, pkg := range tree.packages {
 		if !slices.ContainsFunc(jobsOf[pkg], runsOrdinaryTests) {
 			t.Errorf("no tier runs the tests of %s: move it to test/e2e, test/integration or test/system", pkg)
