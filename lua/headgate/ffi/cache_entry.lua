@@ -1,6 +1,7 @@
---- Reads and writes the times of the current request's entry in nginx's response cache: no
--- directive takes a lifetime from a variable, and no variable gives an entry's age. Nothing here
--- may be called unless the group "cache" fits (layout.lua).
+--- Reads and writes the timestamps of the current request's entry in nginx's response cache. This needs the FFI, because
+-- no nginx directive takes a cache lifetime from a variable, and no variable gives the age of an entry.
+--
+-- Call these functions only if layout.fits.cache is true, which means that our C declarations match the running nginx.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local allocate = require("headgate.ffi.request_fields").allocate
@@ -12,23 +13,23 @@ local cast, tonumber = ffi.cast, tonumber
 local _M = {}
 
 local REQUEST, ADDRESS = ffi.typeof("headgate_request *"), ffi.typeof("uintptr_t")
-local HEAD, ETAG = ffi.typeof("headgate_cache_head *"), ffi.offsetof("headgate_cache_head", "etag")
+local FILE_HEADER, ETAG_OFFSET = ffi.typeof("headgate_cache_head *"), ffi.offsetof("headgate_cache_head", "etag")
 
-local function current()
+local function current_entry()
     local entry = entry_of(cast(REQUEST, get_request()))
     return entry
 end
 
---- The place (handover.lua) of the client's request, also within an update in the background.
+--- Return the memory address of the client's request, which handover.lua uses as the key of per-request state.
+-- In a subrequest that refreshes the cache in the background, the result is still the address of the client's request.
 function _M.owner()
-    local at = tonumber(cast(ADDRESS, cast(REQUEST, get_request()).connection.data))
-    return at
+    local address = tonumber(cast(ADDRESS, cast(REQUEST, get_request()).connection.data))
+    return address
 end
 
---- In the header filter of an answer from the cache.
--- @treturn number when it was stored or last revalidated, in seconds since 1970
+--- Call this in the header filter of a response that comes from the cache.
 function _M.stored_at()
-    local seconds = tonumber(current().date)
+    local seconds = tonumber(current_entry().date)
     return seconds
 end
 
@@ -37,16 +38,16 @@ end
 -- @tparam number updating seconds after that in which it is served while it is updated
 -- @tparam number failing the same, while the backend fails
 -- @tparam string|nil vary replaces the Vary that nginx has noted; at most 128 bytes
-function _M.keep(fresh_until, updating, failing, vary)
-    local entry, copy = current(), vary and allocate(#vary)
-    if not entry or vary and not copy then
+function _M.keep(fresh_until, stale_while_updating, stale_if_error, vary)
+    local entry, vary_copy = current_entry(), vary and allocate(#vary)
+    if not entry or vary and not vary_copy then
         return
     end
     if vary then
-        ffi.copy(copy, vary, #vary)
-        entry.vary.data, entry.vary.len = copy, #vary
+        ffi.copy(vary_copy, vary, #vary)
+        entry.vary.data, entry.vary.len = vary_copy, #vary
     end
-    entry.valid_sec, entry.updating_sec, entry.error_sec = fresh_until, updating, failing
+    entry.valid_sec, entry.updating_sec, entry.error_sec = fresh_until, stale_while_updating, stale_if_error
 end
 
 --- In the header filter: pass each piece of the response on as it arrives, and store nothing.
@@ -57,12 +58,12 @@ end
 --- In the balancer phase: has nginx found an expired entry that it sends if the backend fails? It
 -- has cleared the times by now, but the entry's ETag still points into the head of the file.
 function _M.covers_errors(now)
-    local entry = current()
+    local entry = current_entry()
     if not entry or entry.etag.data == nil then
         return false
     end
-    local head = cast(HEAD, entry.etag.data - ETAG)
-    return head.valid_sec + head.error_sec >= now
+    local file_header = cast(FILE_HEADER, entry.etag.data - ETAG_OFFSET)
+    return file_header.valid_sec + file_header.error_sec >= now
 end
 
 return _M
