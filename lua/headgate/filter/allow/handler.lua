@@ -1,5 +1,8 @@
---- Decides what a client may do, by its claims, the method and its address (allow.Filter). Each
--- policy must admit the request, and one of a policy's rules suffices.
+--- The authorization filter. It enforces the `allow` block of EdgePolicies (allow.Filter in Go), whose rules match on the client's
+-- identity claims, the HTTP method and the client IP.
+--
+-- conf.list has one entry for each policy of the route. A request must pass every policy, and it passes a policy if it matches at
+-- least one rule. `r` is the request object, which docs/internals/pdk.md describes together with the hooks.
 local claims = require "headgate.pdk.claims"
 local overrides_method = require("headgate.pdk.exceptions").overrides_method
 local reasons = require "headgate.filter.allow.reasons"
@@ -7,28 +10,31 @@ local user = require "headgate.pdk.user"
 
 local _M = {}
 
---- The policy above an entry whose claims it reads, or "".
-local function source_of(entry, route)
-    for _, above in ipairs(route.steps.authenticate and route.steps.authenticate.list or {}) do
-        for _, heir in ipairs(above.heirs or {}) do
+--- Return the name of the policy from which an entry inherits its claims, or "" if there is none. A policy without its own
+-- `authenticate` block uses the claims of an outer policy, such as the Gateway's. The outer policy lists it under `heirs`.
+local function claims_source(entry, route)
+    for _, auth_entry in ipairs(route.steps.authenticate and route.steps.authenticate.list or {}) do
+        for _, heir in ipairs(auth_entry.heirs or {}) do
             if heir == entry.policy then
-                return above.policy
+                return auth_entry.policy
             end
         end
     end
     return ""
 end
 
---- Each policy is a check of its own. The same rules are another check for other claims.
+--- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks. The fingerprint
+-- includes the source of the claims, because equal rules allow different clients if another policy authenticates them.
 function _M.checks(conf, route, describe)
-    local texts = {}
+    local fingerprints = {}
     for i, entry in ipairs(conf.list) do
-        texts[i] = describe(entry) .. source_of(entry, route)
+        fingerprints[i] = describe(entry) .. claims_source(entry, route)
     end
-    return unpack(texts)
+    return unpack(fingerprints)
 end
 
-local function prepare(rule, route)
+-- Add two fields to a rule: `holds` is a function that tests the claims, and `allowed` is the set of HTTP methods. GET implies HEAD.
+local function compile_rule(rule, route)
     rule.holds = rule.claims and claims.matcher(rule.claims, route)
     if rule.methods then
         rule.allowed = {}
@@ -39,14 +45,15 @@ local function prepare(rule, route)
     end
 end
 
---- @treturn boolean|nil nil if the list of clients is missing
-local function admits(entry, rule, r)
+--- Test a request against one rule. A request with a method override, such as X-HTTP-Method-Override, matches no list of methods.
+--  @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
+local function rule_matches(entry, rule, r)
     if rule.allowed and (not rule.allowed[r.get("request_method")] or overrides_method(r)) then
         return false
     end
-    local listed = not rule.clients or r:client_among(rule.clients)
-    if not listed or not rule.holds then
-        return listed
+    local client_listed = not rule.clients or r:client_among(rule.clients)
+    if not client_listed or not rule.holds then
+        return client_listed
     elseif r.explaining then
         r:note("EdgePolicy " .. entry.policy .. ": the client's claims must match an allow rule, "
             .. "or it gets 403; explain does not check claims")
@@ -55,23 +62,23 @@ local function admits(entry, rule, r)
     return rule.holds(r:claims_of(entry))
 end
 
---- Try the rules from a position on. LuaJIT compiles short loops badly.
--- @treturn number|nil the status that refuses the request
-local function refusal(entry, i, status, r)
+--- Try the rules from index i on. This uses tail calls, because LuaJIT compiles short loops badly.
+--  @treturn number|nil nil if a rule matches; otherwise 403, or 503 if a rule could not be evaluated
+local function rejection_status(entry, i, status, r)
     local rule = entry.rules[i]
     if not rule then
         return status
     end
-    local admitted = admits(entry, rule, r)
-    if admitted then
+    local matched = rule_matches(entry, rule, r)
+    if matched then
         return nil
     end
-    return refusal(entry, i + 1, admitted == nil and 503 or status, r)
+    return rejection_status(entry, i + 1, matched == nil and 503 or status, r)
 end
 
 --- Record why no rule admits the request, and respond. A browser with a login gets a page that says
 -- who is signed in, unless the route has its own error page.
-local function refuse(verdicts, entry, status, r)
+local function reject(verdicts, entry, status, r)
     r:note("EdgePolicy " .. entry.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
     verdicts.refused(r, entry.policy, "allow", reason, reasons.of(entry, r),
@@ -82,14 +89,14 @@ local function refuse(verdicts, entry, status, r)
         or r:answer(status, status == 403 and "forbidden" or "not-loaded")
 end
 
-local function checker(verdicts, before, entry)
+local function append_policy_check(verdicts, previous_checks, entry)
     return function(r)
-        if before and before(r) then
+        if previous_checks and previous_checks(r) then
             return true
         end
-        local status = not r:exempt(entry) and refusal(entry, 1, 403, r)
+        local status = not r:exempt(entry) and rejection_status(entry, 1, 403, r)
         if status then
-            return refuse(verdicts, entry, status, r)
+            return reject(verdicts, entry, status, r)
         end
     end
 end
@@ -100,9 +107,9 @@ function _M.new(pdk)
     function hooks.build(conf, route)
         for _, entry in ipairs(conf.list) do
             for _, rule in ipairs(entry.rules) do
-                prepare(rule, route)
+                compile_rule(rule, route)
             end
-            conf.check = checker(pdk.verdicts, conf.check, entry)
+            conf.check = append_policy_check(pdk.verdicts, conf.check, entry)
         end
     end
 
