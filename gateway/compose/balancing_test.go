@@ -16,7 +16,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// oneService is a small cluster: a service, and an Ingress of each set of annotations with a path of its name.
+// snapshotWithOneService returns a snapshot with the Service n/s and Ingresses that route to it. ingresses maps the name of each
+// Ingress to its annotations, without their prefix. An Ingress named "a" serves the path /a.
 func oneService(service map[string]string, ingresses map[string]map[string]string) *snapshot.Snapshot {
 	class := "us"
 	s := &snapshot.Snapshot{
@@ -44,7 +45,7 @@ func oneService(service map[string]string, ingresses map[string]map[string]strin
 	return s
 }
 
-// routeOf finds the route of an Ingress of oneService, and its upstream.
+// routeAndUpstream returns the route of the named Ingress, and the route's upstream.
 func routeOf(t *testing.T, m *model.Model, name string) (*model.Route, *model.Upstream) {
 	t.Helper()
 	for _, r := range m.Hosts[0].Routes {
@@ -61,6 +62,7 @@ func routeOf(t *testing.T, m *model.Model, name string) (*model.Route, *model.Up
 	return nil, nil
 }
 
+// The Ingress "usual" has no annotations, so it gets the configured defaults. The Ingress "own" overrides some of them.
 func TestDefaultsOfTheConfiguration(t *testing.T) {
 	o := Options{
 		Sources: ourIngresses(),
@@ -77,7 +79,8 @@ func TestDefaultsOfTheConfiguration(t *testing.T) {
 	r, u := routeOf(t, m, "usual")
 	wantUpstream := model.Upstream{
 		ID: "n/s/80", Algorithm: model.EWMA, Budget: o.Defaults.Budget, Peers: []model.Peer{},
-		Ejection: model.Ejection{Failures: 9, Base: 30 * time.Second, Max: 30 * time.Second}, // eject-max-time is below the configured start
+		// eject-max-time also caps the configured Base.
+		Ejection: model.Ejection{Failures: 9, Base: 30 * time.Second, Max: 30 * time.Second},
 	}
 	if diff := cmp.Diff(wantUpstream, *u); diff != "" {
 		t.Errorf("upstream (-want +got):\n%s", diff)
@@ -99,7 +102,8 @@ func TestDefaultsOfTheConfiguration(t *testing.T) {
 	}
 }
 
-// TestEjectTimes: the first time that a peer is out and the longest may come from different places; what the Service says holds.
+// A failing endpoint is ejected for a time that grows from Base to Max. If a Service annotation sets one of the two and contradicts
+// the configured value of the other, the annotation wins.
 func TestEjectTimes(t *testing.T) {
 	const configured, most = 5 * time.Second, 300 * time.Second
 	for name, c := range map[string]struct {
@@ -119,8 +123,8 @@ func TestEjectTimes(t *testing.T) {
 	}
 }
 
-// TestUpstreamKeepsItsName: the state of peers in the proxy hangs on the name of their upstream, which must not change
-// when Service or configuration say something else; two Ingresses that say the same share one.
+// The proxy stores the state of endpoints under the name of their upstream. The name must therefore stay the same when the balancing
+// settings of the Service or the defaults change. Ingresses with equal balancing settings, here "one" and "two", share an upstream.
 func TestUpstreamKeepsItsName(t *testing.T) {
 	ingresses := map[string]map[string]string{
 		"usual": nil, "one": {"affinity": "cookie"}, "two": {"affinity": "cookie", "proxy-read-timeout": "9"}, "three": {"affinity": "cookie", "session-cookie-name": "x"},
@@ -142,19 +146,20 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		names(map[string]string{"headgate.io/load-balance": "p2c"}, Defaults{}), names(nil, Defaults{Algorithm: model.Random}),
 	} {
 		if !slices.Equal(first, other) {
-			t.Errorf("names %q, and %q when the policy below changes", first, other)
+			t.Errorf("names %q, and %q after a change of the Service or the defaults", first, other)
 		}
 	}
 }
 
-// TestServicePrefix: sources keep the annotations that are read here.
+// A snapshot keeps only the Service annotations with a certain prefix. The annotation parser must use the same prefix.
 func TestServicePrefix(t *testing.T) {
 	if snapshot.ServicePrefix != annotations.ServicePrefix+"/" {
 		t.Errorf("sources keep %q, annotations are read under %q", snapshot.ServicePrefix, annotations.ServicePrefix+"/")
 	}
 }
 
-// TestPolicyNameHoldsEveryField: a field that JSON leaves out would let two policies share an upstream.
+// The name of an upstream is derived from the JSON form of its balancing policy. If JSON omitted a field, two different policies could
+// share an upstream.
 func TestPolicyNameHoldsEveryField(t *testing.T) {
 	on := true
 	full := claim.Balancing{

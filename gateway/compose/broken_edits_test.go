@@ -9,7 +9,11 @@ import (
 	ingresssource "headgate/gateway/source/ingress"
 )
 
-// These tests cover invalid objects that change which requests the valid objects beside them get.
+// These tests check that an invalid object cannot cause a protected request to reach an unprotected route of another object.
+//
+// putIngress takes "namespace/name", annotations, a hostname and paths. putRoute creates an HTTPRoute, and takes filters instead of
+// annotations. wantClosed builds the model and expects exactly the given paths to fail closed, each written as "<Ingress> <path>".
+// Objects that are created earlier are older, and win conflicts.
 
 const (
 	withMistake    = "nginx.ingress.kubernetes.io/load-balance: fastest"
@@ -18,6 +22,7 @@ const (
 	challengesPath = "/.well-known/acme-challenge"
 )
 
+// worldWithACMEExemption returns a test cluster in which the path of ACME challenges needs no login.
 func exemptingChallenges() *composetest.World {
 	w := sharedPorts()
 	source := w.Options.Sources[0].(ingresssource.Source)
@@ -34,6 +39,8 @@ func builtRoutes(w *composetest.World, name string) (routes []*model.Route) {
 	return slices.DeleteFunc(routes, func(r *model.Route) bool { return r.Source.Name != name })
 }
 
+// The protected regex does not compile, so headgate only knows that it starts with /admin/. The path /admin/.* in the same namespace
+// would get its requests, and must fail closed. The path reopens when the IP allow-list is removed.
 func TestAnInvalidProtectedRegexClosesWhatItMayMeanInItsNamespace(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/admin", withRegexes+", "+forOffice, "a.test", "/admin/(broken")
@@ -45,6 +52,7 @@ func TestAnInvalidProtectedRegexClosesWhatItMayMeanInItsNamespace(t *testing.T) 
 	wantClosed(t, w, "admin /admin/")
 }
 
+// The literal prefix of the invalid regex is "/", so the unprotected path "/" must fail closed.
 func TestAnInvalidProtectedRegexDoesNotFallThroughToItsBeginning(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/site", "", "a.test", "/")
@@ -52,6 +60,8 @@ func TestAnInvalidProtectedRegexDoesNotFallThroughToItsBeginning(t *testing.T) {
 	wantClosed(t, w, "site /")
 }
 
+// An invalid edit tries to move the oldest Ingress to another hostname. Its last good version keeps a.test from going to the protected
+// HTTPRoute, so the Ingress "site" must not serve /admin in the route's place.
 func TestALastGoodIngressDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/moved", "", "a.test", "/old")
@@ -62,6 +72,7 @@ func TestALastGoodIngressDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 80", "site prefix /admin on port 443")
 }
 
+// Here "site" is older than the protected HTTPRoute. It would keep a.test even if the edit were valid, so nothing fails closed.
 func TestABrokenMoveClosesNothingOfAnObjectThatWouldKeepTheHost(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/moved", "", "a.test", "/old")
@@ -72,6 +83,8 @@ func TestABrokenMoveClosesNothingOfAnObjectThatWouldKeepTheHost(t *testing.T) {
 	wantClosed(t, w)
 }
 
+// An invalid edit (Draft) tries to move the oldest HTTPRoute to b.test. Its last good version keeps a.test from going to the protected
+// Ingress, so the HTTPRoute "site" must reject /admin.
 func TestALastGoodRouteDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	w := sharedPorts()
 	putRoute(w, "a/moved", "", "b.test", "/old")
@@ -85,6 +98,7 @@ func TestALastGoodRouteDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	}
 }
 
+// An invalid edit removes the path that needs no login. The last good version must not keep serving that path without a login.
 func TestAWithdrawnPathLosesItsExemptionFromTheLogin(t *testing.T) {
 	const checks = withLogin + ", " + forOffice
 	w := exemptingChallenges()
@@ -94,6 +108,8 @@ func TestAWithdrawnPathLosesItsExemptionFromTheLogin(t *testing.T) {
 	wantClosed(t, w, "site "+challengesPath)
 }
 
+// use-regex normally turns all paths of a host into regexes, which match more requests. Another namespace must not be able to widen a
+// path that needs no login in this way.
 func TestTheRegexOfAnotherNamespaceDoesNotWidenAnExemptPath(t *testing.T) {
 	w := exemptingChallenges()
 	putIngress(w, "a/site", withLogin, "a.test", challengesPath)
@@ -103,6 +119,8 @@ func TestTheRegexOfAnotherNamespaceDoesNotWidenAnExemptPath(t *testing.T) {
 	}
 }
 
+// An invalid edit removes use-regex, but the last good version keeps the host in regex mode. The public path /admin/pub must then
+// match only whole segments, as it would after a valid edit.
 func TestAWithdrawnRegexDoesNotWidenOtherPaths(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/api", withRegexes, "a.test", "/api/.*")

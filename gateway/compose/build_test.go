@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/sorted"
 )
 
-// cluster makes hosts of five paths each, a service with five endpoints a host.
+// snapshotWithHosts returns a snapshot in which each host has an Ingress with five paths and a Service with five endpoints.
 func cluster(hosts int) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	for i := range hosts {
@@ -34,6 +34,7 @@ func cluster(hosts int) *snapshot.Snapshot {
 	return s
 }
 
+// appIngress returns the Ingress for host number i. pathFormat, such as "/path/%d", is filled in with 0 to 4.
 func appIngress(key snapshot.Key, i int, path string) *snapshot.Ingress {
 	prefix := networkingv1.PathTypePrefix
 	rule := networkingv1.IngressRule{Host: fmt.Sprintf("app-%05d.example", i)}
@@ -53,6 +54,7 @@ func appIngress(key snapshot.Key, i int, path string) *snapshot.Ingress {
 	}
 }
 
+// appSlice returns the EndpointSlice for host number i.
 func appSlice(key snapshot.Key, i, endpoints int) *snapshot.EndpointSlice {
 	s := &snapshot.EndpointSlice{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: key.Namespace, Name: key.Name + "-1"}}, Service: key,
@@ -66,7 +68,7 @@ func appSlice(key snapshot.Key, i, endpoints int) *snapshot.EndpointSlice {
 	return s
 }
 
-// changed replaces the n-th object of a list in a copy of the list.
+// withReplaced returns a copy of the list in which element n is replaced.
 func changed[T any](list []*T, n int, by *T) []*T {
 	list = slices.Clone(list)
 	list[n] = by
@@ -91,8 +93,7 @@ func TestRouteDefaults(t *testing.T) {
 	}
 }
 
-// TestPointersStay proves what encoders rely on: an object that did not change keeps its pointer, and one
-// that did gets a new one.
+// Encoders detect changes by comparing pointers. An unchanged host or upstream must keep its pointer, and a changed one must not.
 func TestPointersStay(t *testing.T) {
 	b := compose.New(composetest.Defaults())
 	s := cluster(20)
@@ -101,7 +102,7 @@ func TestPointersStay(t *testing.T) {
 	key := s.Ingresses[7].Key
 	touched := *s
 	touched.EndpointSlices = s.EndpointSlices.With(appSlice(key, 7, 2))
-	// Equal content at another address, as after a resync.
+	// Replace two objects by equal copies, as a resync with the API server does. Only upstream 7 has really changed.
 	touched.Ingresses = changed(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
 	touched.Services = changed(s.Services, 4, &snapshot.Service{Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports})
 	second := b.Build(&touched, composetest.Now())
@@ -118,6 +119,7 @@ func TestPointersStay(t *testing.T) {
 		t.Error("an earlier model was changed, or the new one was not")
 	}
 
+	// Change the paths of host 5.
 	again := touched
 	again.Ingresses = changed(touched.Ingresses, 5, appIngress(key, 5, "/new/%d"))
 	again.Ingresses[5].Key = s.Ingresses[5].Key
@@ -129,6 +131,7 @@ func TestPointersStay(t *testing.T) {
 	}
 }
 
+// If nginx rejects a profile (a set of proxy settings), all routes that use it become unavailable.
 func TestRejectProfile(t *testing.T) {
 	o := composetest.Defaults()
 	o.ProfileName = func(p model.Profile) string { return string(p.BodyClass) }
@@ -182,15 +185,17 @@ func TestLastGoodOverRestart(t *testing.T) {
 	}
 }
 
-// TestPeersOverRestart: a Secret for TLS to peers and a Service whose new versions are broken, or that cannot be read yet, are
-// served after a restart as before, also where a regular expression must be checked first, and not for a namesake.
+// A Service's annotations and a Secret for backend TLS become invalid. After a restart, their last good versions must still be used,
+// even if the Secret cannot be read yet and the Ingress first waits for its regex to be validated. A new Service with the same name
+// but another UID must not inherit the old annotations.
 func TestPeersOverRestart(t *testing.T) {
 	read := func(step string) *snapshot.Snapshot {
 		t.Helper()
 		s, err := composetest.Snapshot([]byte(fmt.Sprintf(`kind: Ingress
 metadata: {namespace: ns, name: i, annotations: {kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/backend-protocol: HTTPS,
   nginx.ingress.kubernetes.io/proxy-ssl-secret: ns/peers, nginx.ingress.kubernetes.io/use-regex: "true"}}
-spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: ImplementationSpecific, backend: {service: {name: s, port: {number: 443}}}}]}}]}
+spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: ImplementationSpecific,
+    backend: {service: {name: s, port: {number: 443}}}}]}}]}
 ---
 %s`, step)))
 		if err != nil {
@@ -203,6 +208,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	const certificate = "kind: TestCertificate\nmetadata: {namespace: ns, name: peers}\ndnsNames: [peer.example]\n"
 	const garbage = "kind: Secret\ntype: Opaque\nmetadata: {namespace: ns, name: peers}\ndata: {tls.crt: Z2FyYmFnZQ==}\n"
+	// buildWithRegexes builds, accepts all regexes as the proxy would, and builds again.
 	run := func(b *compose.Builder, s *snapshot.Snapshot) *compose.Result {
 		t.Helper()
 		r := b.Build(s, composetest.Now())
@@ -225,7 +231,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	before := run(b, broken)
 	kept := b.LastGood()
 	if again := b.LastGood(); !again.Equal(kept) {
-		t.Error("what did not change is another one")
+		t.Error("LastGood returned a different state although nothing changed")
 	}
 	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": read(service("u1", "best"))} {
 		restarted := compose.New(composetest.Defaults())
@@ -248,7 +254,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 }
 
-// TestCertificateTime proves that warnings come and go with the clock alone.
+// Warnings about a certificate's validity period must follow the clock, even if no object changes.
 func TestCertificateTime(t *testing.T) {
 	s, err := composetest.Snapshot([]byte(`kind: Ingress
 metadata: {namespace: ns, name: i, annotations: {kubernetes.io/ingress.class: headgate}}
@@ -311,7 +317,7 @@ func TestListenersAreSorted(t *testing.T) {
 	}
 }
 
-// TestManyVerdicts proves that verdicts on regexes nobody writes any more do not pile up for ever.
+// The cache of validated regexes must evict unused patterns, and keep the patterns in use.
 func TestManyVerdicts(t *testing.T) {
 	s, err := composetest.Snapshot([]byte(`kind: Ingress
 metadata: {namespace: ns, name: i, annotations: {kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"}}
@@ -345,7 +351,7 @@ func BenchmarkFull(b *testing.B) {
 	}
 }
 
-// BenchmarkOneEndpoint changes one EndpointSlice of 10,000 (budget with all that follows: 20 ms).
+// BenchmarkOneEndpoint changes one EndpointSlice of 10,000. The budget is 20 ms, including the steps after the build.
 func BenchmarkOneEndpoint(b *testing.B) {
 	s := cluster(10_000)
 	builder := compose.New(composetest.Defaults())
@@ -357,7 +363,7 @@ func BenchmarkOneEndpoint(b *testing.B) {
 	}
 }
 
-// BenchmarkOneIngress changes one Ingress of 10,000 (budget with all that follows: 20 ms).
+// BenchmarkOneIngress changes one Ingress of 10,000. The budget is 20 ms, including the steps after the build.
 func BenchmarkOneIngress(b *testing.B) {
 	s := cluster(10_000)
 	builder := compose.New(composetest.Defaults())

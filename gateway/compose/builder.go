@@ -1,8 +1,9 @@
 // Package compose turns a snapshot of Kubernetes objects into the model that headgate serves, and a list of problems.
 //
-// The packages in gateway/source translate each Ingress, route, Gateway and Service into a claim. This package combines the claims
-// with the Services, Secrets and policies that they reference, and settles the conflicts between them. sync/reconcile calls it for
-// every change; `headgate lint`, `headgate check` and the admission webhook call it to see what would be served.
+// The packages in gateway/translate turn each Ingress, route, Gateway and Service into a claim, which describes the hostnames, paths
+// and ports that the object asks for. This package combines the claims with the Services, Secrets and policies that they reference,
+// and resolves the conflicts between them. sync/reconcile calls it for every change; `headgate lint`, `headgate check` and the
+// admission webhook call it to see what would be served.
 //
 // A build never fails as a whole: a broken object gets a problem, and the others are served. It does no I/O, reads no clock and logs
 // nothing. It is incremental: objects are compared by pointer, and only the hosts and upstreams that a change affects are built again.
@@ -13,11 +14,11 @@
 //	attach       resolves EdgePolicies, and attaches them to paths
 //	ingresshost  builds the hosts of Ingresses
 //	rulehost     builds the hosts of HTTPRoutes and GRPCRoutes
-//	routing      makes a single route, for both of them
+//	routing      builds a single route on behalf of ingresshost and rulehost
 //	placement    gives addresses and ports to Gateways and LoadBalancer Services
 //	l4           builds the TCP and UDP streams
-//	conflict     settles conflicts between hosts, and closes what they would leave unprotected
-//	upstream     fills in the peers of the upstreams in use
+//	conflict     resolves conflicts between hosts, and blocks the paths that a conflict would leave unprotected
+//	upstream     fills in the endpoints of the upstreams in use
 //	certs        parses Secrets, chooses among the certificates of a host, and collects those in use
 //
 // The stages share a core.State. New shows which stage may call which.
@@ -61,7 +62,7 @@ type Builder struct {
 	streams   *l4.Stage
 	conflicts *conflict.Stage
 
-	// These stay valid while only endpoints change. nil means that they must be made again.
+	// These two caches stay valid while only endpoints change. nil means that the value must be computed again.
 	references *references
 	kept       *Kept
 }
@@ -90,7 +91,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	}
 
 	// Find out what has changed, and which version of each changed object to serve.
-	b.placement.TakePools(s) // it compares with the previous snapshot, which Read replaces
+	b.placement.TakePools(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
 	b.intake.Read(s)
 	b.certs.Advance(now)
 	objectsChanged := b.state.Inputs.TakeObjectsChanged()
@@ -125,28 +126,29 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	return b.result(s)
 }
 
-// buildHosts builds the hosts that the changes affect, and returns those whose objects may have changed.
+// buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose objects may have changed.
 func (b *Builder) buildHosts() []model.HostKey {
 	touched := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
 	touched = slices.AppendSeq(touched, maps.Keys(b.state.Inputs.DirtyHosts))
 	b.routing.MarkDependents()
 	touched = slices.AppendSeq(touched, b.buildMarkedHosts())
 
-	// Only now is it known how much of nginx.conf each namespace asks for. A host whose share changes is built a second time.
+	// Each namespace may add only a limited number of server blocks and proxy profiles to nginx.conf. Its demand is known only after the
+	// hosts are built, so a host is built a second time if the limits change its share.
 	rebuild := func() { b.buildMarkedHosts() }
 	b.ingresses.LimitServers(rebuild)
 	b.routing.LimitProfiles(len(b.ingresses.HostTLS().Servers), b.units, rebuild)
 	return touched
 }
 
-// buildMarkedHosts returns the hosts of Gateway listeners that it has built.
+// buildMarkedHosts builds all hosts that are marked as dirty. It returns only the hosts that belong to Gateway listeners.
 func (b *Builder) buildMarkedHosts() iter.Seq[model.HostKey] {
 	backends := routing.BackendCache{}
 	b.ingresses.Build(backends)
 	return b.rules.Build(backends)
 }
 
-// units yields all hosts of Ingresses and all routes that have been built.
+// units yields each unit of incremental building with its output. A unit is either a host of Ingresses or a Gateway API route.
 func (b *Builder) units(yield func(core.Unit, *routing.Output) bool) {
 	for key, host := range b.ingresses.Hosts {
 		if !yield(core.HostUnit(key), &host.Output) {

@@ -24,7 +24,7 @@ import (
 
 var testNow = time.Date(2026, time.July, 1, 12, 0, 0, 0, time.UTC)
 
-// testCertificates makes Secrets of every sort: for one host, for a wildcard, expired, soon expired, broken.
+// testCertificates returns a variety of valid and invalid TLS Secrets.
 func testCertificates() []*snapshot.Secret {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	day := 24 * time.Hour
@@ -33,16 +33,16 @@ func testCertificates() []*snapshot.Secret {
 	return []*snapshot.Secret{
 		tlsSecret("c", key, 90*day, 90*day, "a.example"),
 		tlsSecret("c", key, 90*day, 90*day, "*.example"),
-		tlsSecret("c", key, 90*day, -day, "a.example", "b.example"),
-		tlsSecret("c", key, 90*day, day, "a.example"),
-		tlsSecret("c", key, -day, 90*day, "a.example"),
+		tlsSecret("c", key, 90*day, -day, "a.example", "b.example"), // expired
+		tlsSecret("c", key, 90*day, day, "a.example"),               // expires soon
+		tlsSecret("c", key, -day, 90*day, "a.example"),              // not valid yet
 		withCA(tlsSecret("c", key, 90*day, 90*day, "b.example")),
 		withCA(tlsSecret("c", key, 90*day, 90*day, "c.example")),
 		broken,
 	}
 }
 
-// withCA adds the certificate itself as the authority of peers.
+// withCA adds the Secret's own certificate as ca.crt, for verifying backends.
 func withCA(s *snapshot.Secret) *snapshot.Secret {
 	s.Data["ca.crt"] = s.Data["tls.crt"]
 	return s
@@ -145,6 +145,7 @@ func FuzzParseCertificate(f *testing.F) {
 	})
 }
 
+// PEM files must be accepted in the encodings that text editors produce, even if two such files are concatenated.
 func TestPEMAsPeopleSaveIt(t *testing.T) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	clean := tlsSecret("c", key, time.Hour, time.Hour, "a.example")

@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/source/ingress"
 )
 
-// withoutClass is an Ingress of a cluster, or, without a UID, of a manifest.
+// withoutClass returns an Ingress that names no class. An empty uid means that it comes from a manifest file instead of a cluster.
 func withoutClass(name, uid string) *snapshot.Ingress {
 	return &snapshot.Ingress{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: uid},
@@ -44,8 +44,8 @@ func servedNames(r *compose.Result) string {
 	return strings.Join(names, " ")
 }
 
-// TestTheDefaultClass: the API server writes it into Ingresses that are created, so in a cluster one without a class belongs to
-// whoever served it before the class was there.
+// The API server writes the default class into each new Ingress. A cluster's Ingress without a class is therefore older than the
+// default class, and headgate serves it only if it served it before. An Ingress from a manifest file follows the default class.
 func TestTheDefaultClass(t *testing.T) {
 	ours, theirs := standardClass("edge", "headgate.io/ingress"), standardClass("other", "traefik.io/ingress-controller")
 	younger := standardClass("edge2", "headgate.io/ingress")
@@ -54,11 +54,11 @@ func TestTheDefaultClass(t *testing.T) {
 	all := []*snapshot.Ingress{withoutClass("manifest", ""), withoutClass("old", "1"), withoutClass("older", "2")}
 	for name, c := range map[string]struct {
 		classes  []*snapshot.IngressClass
-		kept     []snapshot.Key
-		noted    *snapshot.Classless
+		kept     []snapshot.Key      // classless Ingresses that this host served before
+		noted    *snapshot.Classless // classless Ingresses that any edge host serves
 		always   bool
-		want     string
-		problems int
+		want     string // names of the served Ingresses
+		problems int    // expected number of ClassMissing warnings
 		write    string
 	}{
 		"ours":                          {classes: []*snapshot.IngressClass{ours}, want: "manifest"},
@@ -94,8 +94,8 @@ func TestTheDefaultClass(t *testing.T) {
 	}
 }
 
-// TestWhoWasServedWithoutAClassStaysServed over a class that is made again, an Ingress that is lost for a while, other options,
-// a restart, and a class that is taken back; until another one is written.
+// Once headgate has served an Ingress without a class, it keeps serving it until the Ingress names another controller's class. This
+// survives restarts, new options, recreating the class or the Ingress, and adding and removing headgate's own class.
 func TestWhoWasServedWithoutAClassStaysServed(t *testing.T) {
 	b := compose.New(composetest.Defaults())
 	old := withoutClass("old", "1")
@@ -119,7 +119,7 @@ func TestWhoWasServedWithoutAClassStaysServed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if kept.Classless == nil {
-			t.Error("that there are none is not remembered")
+			t.Error("an empty list of classless Ingresses was restored as nil")
 		}
 		b = compose.New(composetest.Defaults())
 		b.Remember(kept)

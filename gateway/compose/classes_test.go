@@ -14,7 +14,8 @@ import (
 	"headgate/gateway/source/services"
 )
 
-// worldWithClasses has the class internal on an address of its own, and the class traefik on the shared ones.
+// worldWithClasses returns a test cluster with two configured ingress classes. "internal" (alias "private") has a dedicated address,
+// and "traefik" uses the shared, public addresses.
 func worldWithClasses() *composetest.World {
 	w := composetest.NewWorld()
 	internal := netip.MustParseAddr("10.0.0.10")
@@ -27,13 +28,15 @@ func worldWithClasses() *composetest.World {
 	return w
 }
 
+// putInClass creates or replaces an Ingress for shop.test in the given class.
 func putInClass(w *composetest.World, name, class string, annotations map[string]string) {
 	o := w.Spec("Ingress a/"+name, fmt.Sprintf("ingressClassName: %q", class),
 		"rules: [{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]")
 	o.(*snapshot.Ingress).Annotations = annotations
 }
 
-// wantHosts takes "key: Ingress" for each host, followed by " closed" if its first route is.
+// wantHosts builds the model and checks its virtual hosts. For example, "shop.test/@internal: web" means that the Ingress web serves
+// shop.test in the class internal. The suffix " closed" means that the host's first route rejects all requests.
 func wantHosts(t *testing.T, w *composetest.World, want ...string) {
 	t.Helper()
 	var got []string
@@ -66,6 +69,7 @@ func TestAnInvalidEditStillTakesAnIngressOutOfThePublicClass(t *testing.T) {
 	w := worldWithClasses()
 	putInClass(w, "web", "traefik", nil)
 	wantHosts(t, w, "shop.test: web")
+	// The newline makes the annotation invalid. The last good version must not stay on the public addresses.
 	putInClass(w, "web", "internal", map[string]string{"nginx.ingress.kubernetes.io/rewrite-target": "/a\nb"})
 	wantHosts(t, w, "shop.test/@internal: web closed")
 }

@@ -11,12 +11,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// twoClusters has an Ingress for shop/web in blue, which is the home, and a pod of that Service in each cluster.
+// twoClusters is a fixture with the clusters blue and green, which each have one pod of the Service shop/web. Blue is the home
+// cluster, which defines the Ingresses. Green only contributes endpoints.
 type twoClusters struct {
 	t           *testing.T
 	blue, green *composetest.World
-	share       snapshot.Share // of green
-	namespaces  []string
+	share       snapshot.Share // green's share of the traffic
+	namespaces  []string       // the namespaces to which green may contribute endpoints
 }
 
 func newTwoClusters(t *testing.T) *twoClusters {
@@ -42,7 +43,8 @@ func setWebEndpoint(w *composetest.World, address string) {
   addressType: IPv4, ports: [{}], endpoints: [{addresses: [`+address+`]}]}`)
 }
 
-// expect also checks that the incremental build equals one from scratch.
+// expectEndpoints builds the model and checks the endpoints of shop/web. Each is written as "address cluster=weight", or as the
+// address alone if only the home cluster takes part. It also checks that the incremental build equals a full build.
 func (c *twoClusters) expect(peers string) *compose.Result {
 	c.t.Helper()
 	c.blue.Snapshot = new(*c.blue.Snapshot)
@@ -97,6 +99,8 @@ func TestAServerThatBothClustersListStaysInUse(t *testing.T) {
 	c.expect("10.1.0.1:80 green=100")
 }
 
+// A Service that authenticates requests (auth-url) uses only the home cluster by default. The annotation headgate.io/clusters on the
+// home cluster's Service overrides the default.
 func TestServicesThatStayInTheHome(t *testing.T) {
 	c := newTwoClusters(t)
 	annotate := func(w *composetest.World, value string) {
@@ -111,7 +115,7 @@ func TestServicesThatStayInTheHome(t *testing.T) {
 	c.routeToWeb("admin", "nginx.ingress.kubernetes.io/auth-url: 'http://web.shop.svc/check'")
 	annotate(c.blue, "all")
 	c.expect(blueAndGreen)
-	annotate(c.blue, "hme")
+	annotate(c.blue, "hme") // A misspelled value is treated like "home".
 	c.expect(onlyBlue)
 	annotate(c.blue, "home")
 	annotate(c.green, "all") // another cluster cannot opt in by itself
@@ -128,6 +132,7 @@ func TestAnotherClusterCannotAddDeniedAddresses(t *testing.T) {
 	}
 }
 
+// A companion is a second Service that provides a NodePort through which the pods of the original Service can be reached.
 func TestACompanionLendsItsNodePort(t *testing.T) {
 	c := newTwoClusters(t)
 	c.expect(blueAndGreen)

@@ -41,6 +41,8 @@ func forwardedPorts(r *compose.Result) (text string) {
 	return text
 }
 
+// Objects in the cluster may neither take the control plane's VIP nor forward to an API server, even if all addresses are allowed as
+// backends. Other ports of a control-plane node stay usable.
 func TestClusterObjectsCannotUseTheControlPlane(t *testing.T) {
 	w := worldWithLoadBalancers()
 	w.Options.Allow = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
@@ -59,7 +61,8 @@ func TestClusterObjectsCannotUseTheControlPlane(t *testing.T) {
 	}
 }
 
-// The kubeconfig may name the applied Service's address, or its endpoint.
+// An administrator can load-balance the API server with a Service from `headgate apply`, which has no status in the cluster. This must
+// work although the Service's address and its endpoint are both known as API servers, because the kubeconfig may name either.
 func TestAppliedServiceBalancesTheAPIServerWithoutAStatus(t *testing.T) {
 	w := worldWithLoadBalancers()
 	w.Options.Addresses.ByStatus = true

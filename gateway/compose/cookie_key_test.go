@@ -10,15 +10,17 @@ import (
 	"headgate/gateway/source/ingress"
 )
 
-// TestCookieKey: the key of persistent cookies is the same wherever the Service is read, differs between Services,
-// and tells nothing of the UID that it is made of.
+// The secret key of persistent session cookies is derived from the Service's UID. It must be the same in every build, differ between
+// Services, and not reveal the UID.
 func TestCookieKey(t *testing.T) {
 	const uid = "6f9619ff-8b86-4d01-b42d-00c04fc964ff"
 	cookie := func(mode, uid string) *model.Cookie {
 		t.Helper()
 		s := oneService(nil, map[string]map[string]string{"a": {"affinity": "cookie", "affinity-mode": mode}})
 		s.Services[0].UID = uid
-		_, u := routeOf(t, New(Options{Sources: []claim.Source{ingress.Source{ControllerNames: []string{"us"}, AnnotationPrefix: "nginx.ingress.kubernetes.io"}}}).Build(s, time.Unix(0, 0)).Model, "a")
+		source := ingress.Source{ControllerNames: []string{"us"}, AnnotationPrefix: "nginx.ingress.kubernetes.io"}
+		result := New(Options{Sources: []claim.Source{source}}).Build(s, time.Unix(0, 0))
+		_, u := routeOf(t, result.Model, "a")
 		if u.Cookie == nil {
 			t.Fatalf("%s: no cookie", mode)
 		}
@@ -37,6 +39,7 @@ func TestCookieKey(t *testing.T) {
 	if k := cookie("balanced", uid).Key; k != "" {
 		t.Errorf("a balanced cookie has the key %q", k)
 	}
+	// A Service from a manifest file has no UID, so its "namespace/name" is used instead.
 	if manifest := cookie("persistent", "").Key; manifest == key || manifest != cookie("persistent", "n/s").Key {
 		t.Errorf("without a UID: %q", manifest)
 	}

@@ -8,14 +8,16 @@ import (
 	"headgate/gateway/reach"
 )
 
-// A build does no I/O, so the daemon tells the Builder what only nginx, the host and the network know. Each of these methods takes
-// effect in the next build.
+// A build does no I/O, so the daemon uses the methods in this file to pass in facts about nginx, the host and the network. Each call
+// takes effect in the next build.
 
-// LearnRegexes takes the proxy's verdict on the patterns of Result.UnknownRegexes: "" if a pattern compiles, otherwise the error.
+// LearnRegexes records whether the proxy can compile the patterns in Result.UnknownRegexes. verdicts maps each pattern to its compile
+// error, or to "" if the pattern is valid.
 func (b *Builder) LearnRegexes(verdicts map[string]string) { b.intake.LearnRegexes(verdicts) }
 
-// RejectProfile records that `nginx -t` refused a profile, and why. The routes of the profile then return 503 and get the problem
-// ConfigRejected. The call is ignored for the default profile, whose name is "", and if Options.ProfileName is nil.
+// RejectProfile records that `nginx -t` rejected a profile, which is a set of proxy settings in nginx.conf such as buffer sizes. The
+// routes that use the profile then return 503 and get the problem ConfigRejected. The call is ignored for the default profile, whose
+// name is "", and if Options.ProfileName is nil.
 func (b *Builder) RejectProfile(profileName, why string) {
 	b.RejectProfileOfChanges(profileName, why)
 	for u := range b.units {
@@ -29,7 +31,8 @@ func (b *Builder) RejectProfileOfChanges(profileName, why string) {
 	b.routing.RejectProfileOfChanges(profileName, why)
 }
 
-// RefuseAddresses replaces Options.OwnAddresses, APIServers and EdgeAddresses, which can change while the daemon runs.
+// RefuseAddresses updates the addresses that must not be used as backends. It replaces Options.OwnAddresses, APIServers and
+// EdgeAddresses, which can change while the daemon runs.
 func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 	b.placement.RefuseAddresses(own, apiServers, edge)
 }
@@ -48,7 +51,8 @@ func (b *Builder) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	b.placement.ReportTakenUDP(taken)
 }
 
-// UseWays sets how the pods of each node are reached. It reports whether the next build may have another result.
+// UseWays sets the table that says how the pods of each node are reached, for example directly or through a NodePort. It reports
+// whether the result of the next build may change.
 func (b *Builder) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 	return b.upstreams.UseWays(t, ofNodes)
 }

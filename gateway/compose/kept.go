@@ -11,20 +11,23 @@ import (
 	"headgate/gateway/sorted"
 )
 
-// Kept is what a Builder remembers and cannot compute from a snapshot. The daemon stores it, so that a broken object is served in
-// the same way after a restart. The lists are sorted by key, and an unchanged entry keeps its pointer.
+// Kept is the persistent state of a Builder, which cannot be computed from a snapshot: mainly the last good versions of invalid
+// objects, and the assigned addresses. The daemon stores it, so that it serves the same configuration after a restart. The lists are
+// sorted by key, and an unchanged entry keeps its pointer.
 type Kept struct {
 	snapshot.Kept
-	// Services are the versions whose annotations hold in place of newer, broken ones.
+	// Services holds the last good version of each Service whose current annotations are invalid.
 	Services []*KeptService `json:"Services"`
-	// PeerSecrets are the good versions of all Secrets that are named for TLS to peers: one that cannot be read when the daemon
-	// starts is no reason to answer 503.
+	// PeerSecrets holds the last good version of every Secret that is referenced for TLS to backends. Valid Secrets are included, so that
+	// routes do not return 503 if a Secret cannot be read when the daemon starts.
 	PeerSecrets []*KeptSecret `json:"PeerSecrets"`
-	// Certificates are the last good versions of the broken Secrets of listeners, whose status must say that they still serve.
+	// Certificates holds the last good version of each invalid Secret that a Gateway listener uses. The listener's status must keep
+	// reporting that the old certificate is served.
 	Certificates []*KeptSecret `json:"Certificates,omitempty"`
-	// Leases keep addresses stable where no status records them, or their pool is gone. The oldest object comes first.
+	// Leases records the IP addresses assigned to each object, oldest object first. It keeps an address stable if no object status
+	// records the address, or if its pool has been deleted.
 	Leases []ipam.Lease `json:"Leases,omitempty"`
-	// Freed are the addresses that objects have given up, and get back if they return.
+	// Freed records the addresses that objects have released. An object that is created again gets its old address back.
 	Freed ipam.History `json:"Freed,omitempty"`
 }
 
@@ -33,20 +36,20 @@ type (
 	KeptService = upstream.KeptService
 	// KeptSecret is the last good version of a Secret for TLS.
 	KeptSecret = certs.KeptSecret
-	// KeptData is a private key, which only JSON writes in the clear.
+	// KeptData is a private key. It is redacted in all output except JSON.
 	KeptData = certs.KeptData
 )
 
-// Equal reports whether both hold the same pointers.
+// Equal reports whether the two states are the same. It compares objects by pointer.
 func (k Kept) Equal(o Kept) bool {
 	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && sorted.EqualSlices(k.PeerSecrets, o.PeerSecrets) &&
 		slices.Equal(k.Certificates, o.Certificates) && slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal) &&
 		sorted.EqualSlices(k.Freed, o.Freed)
 }
 
-// LastGood returns what must survive a restart of the daemon.
+// LastGood returns the state that must survive a restart of the daemon.
 func (b *Builder) LastGood() Kept {
-	if b.kept == nil { // these take a walk through all Services, Secrets and policies
+	if b.kept == nil { // Cached, because computing these lists visits all Services, Secrets and policies.
 		b.kept = &Kept{Services: b.upstreams.Kept(), PeerSecrets: b.certs.Kept()}
 		b.kept.EdgePolicies = b.policies.Kept()
 	}
@@ -70,10 +73,10 @@ func (b *Builder) Remember(k Kept) {
 	b.upstreams.Remember(k.Services)
 }
 
-// Renew returns a Builder for a changed configuration. It remembers all that b remembers, and its first Build computes everything
-// again. b is not changed, so the caller can go back to it.
+// Renew returns a new Builder for a changed configuration. The new Builder inherits the state of b, and its first Build is a full
+// build. b is not changed, so the caller can roll back to it.
 //
-// OwnAddresses, APIServers and EdgeAddresses are taken from b instead of o, because RefuseAddresses keeps those of b up to date.
+// OwnAddresses, APIServers and EdgeAddresses are copied from b, because RefuseAddresses has kept them up to date there.
 func (b *Builder) Renew(o Options) *Builder {
 	o.OwnAddresses = b.state.Options.OwnAddresses
 	o.APIServers = b.state.Options.APIServers
@@ -83,7 +86,7 @@ func (b *Builder) Renew(o Options) *Builder {
 	return next
 }
 
-// inherit copies all that a build takes from earlier builds. Everything else in a Builder is only a cache.
+// inherit copies the state that depends on earlier builds. Everything else in a Builder is only a cache.
 func (b *Builder) inherit(from *Builder) {
 	b.state.RegexVerdicts = maps.Clone(from.state.RegexVerdicts)
 	b.certs.Inherit(from.certs)

@@ -10,7 +10,7 @@ import (
 type (
 	// Options are the parts of the gateway's configuration that a build depends on.
 	Options = core.Options
-	// Defaults apply to the routes and upstreams whose objects set nothing else.
+	// Defaults are the settings of routes and upstreams that apply unless an object overrides them.
 	Defaults = core.Defaults
 	// Dashboard lets one namespace publish the daemon's own dashboard.
 	Dashboard = core.Dashboard
@@ -18,7 +18,7 @@ type (
 	HostPort = core.HostPort
 )
 
-// TuneProfile applies proxy settings to a profile in the same way as a build applies annotations.
+// ApplyProxySettings copies proxy settings, such as buffer sizes, into an nginx profile in the same way as a build does for annotations.
 func TuneProfile(to *model.Profile, p *claim.Proxying) { routing.TuneProfile(to, p) }
 
 // ReadsSecretType reports whether Secrets of a type are read from a cluster.

@@ -8,8 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// references are the parts of a Result that take a walk through all objects. They do not depend on endpoints, so a build for a changed
-// pod reuses those of the previous build.
+// references caches the parts of a Result that are expensive to compute, because that visits all objects. They do not depend on
+// endpoints, so a build in which only pods have changed reuses the previous value.
 type references struct {
 	peerSecrets        []snapshot.Key
 	certificateSecrets []snapshot.Key
@@ -18,7 +18,8 @@ type references struct {
 	loginDomains       []model.HostName
 }
 
-// listReferences also forgets what was cached about the regular expressions and Secrets that no object references any more.
+// listReferences collects the Secrets, ConfigMaps, regular expressions and login domains that objects reference. It also evicts the
+// regular expressions and Secrets that are no longer referenced from the caches.
 func (b *Builder) listReferences() *references {
 	b.intake.ForgetRegexes()
 	b.routing.ForgetUnused()
@@ -29,7 +30,8 @@ func (b *Builder) listReferences() *references {
 		unknownRegexes:     b.intake.UnknownRegexes(),
 		loginDomains:       b.policies.LoginDomains(),
 	}
-	if len(r.unknownRegexes) == 0 { // otherwise an object that may reference a Secret is still waiting for the proxy
+	// An object is held back until the proxy has validated its regular expressions. It may need a Secret that looks unused until then.
+	if len(r.unknownRegexes) == 0 {
 		b.certs.ForgetUnused()
 	}
 	return r

@@ -20,70 +20,74 @@ import (
 )
 
 type (
-	// Check asks for active health checks of the peers of one upstream.
+	// Check configures the active health checks for the endpoints of one upstream.
 	Check = upstream.Check
 	// DirectReturn says which ports use direct server return.
 	DirectReturn = l4.DirectReturn
 )
 
-// Result is the outcome of one build: the model, the problems, and what the daemon must find out for the next build.
+// Result is the outcome of one build: the model to serve and the problems of objects. A build does no I/O, so the Result also lists
+// the lookups, such as DNS queries, that the daemon must perform for the next build.
 type Result struct {
 	Model *model.Model
-	// Problems are sorted and hold nothing twice.
+	// Problems is sorted and has no duplicates.
 	Problems []problem.Problem
-	// Served are the objects that are meant for this gateway, by kind and sorted: their status is ours.
+	// Served lists the objects that are meant for this gateway, by kind and sorted. headgate is responsible for their status.
 	Served map[string][]snapshot.Key
 	// ListedClasses has the class of each served Ingress whose class is in the configuration's ingressClasses.
 	ListedClasses map[snapshot.Key]string
-	// Shadowed are those of Served that another controller still owns. Nothing about them is written to the cluster.
+	// Shadowed lists the served objects that another controller still owns. Nothing about them is written to the cluster.
 	Shadowed map[string][]snapshot.Key
-	// Report holds the statuses of the source that is a claim.Reporter, or is nil.
+	// Report holds the object statuses computed by the source that implements claim.Reporter. It is nil without such a source.
 	Report claim.Report
 	// Policies has all EdgePolicies, sorted by key.
 	Policies []*edgepolicy.Status
-	// Providers are the values of type provider.Provider that are to be fetched, sorted; the answers belong into Snapshot.Providers.
+	// Providers lists the identity providers (provider.Provider) to fetch, sorted. The daemon puts the results in Snapshot.Providers.
 	Providers []*model.Shared
-	// Leases are the addresses of the objects that ask for some, the oldest object first, and Pools where they come from.
+	// Leases lists the IP addresses assigned to objects, oldest object first. Pools lists the address pools that they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool
 	Direct DirectReturn
-	// RefusedPorts are those of RefusePorts that a listener still needs.
+	// RefusedPorts lists the ports that a listener needs but this host cannot open, with the reason given to Builder.RefusePorts.
 	RefusedPorts map[netip.AddrPort]string
-	// ForwardedPorts are those of TCP listeners on the hosts' own addresses. RefusePorts may name them, too.
+	// ForwardedPorts lists the ports of TCP listeners on the hosts' own addresses. They may also be passed to Builder.RefusePorts.
 	ForwardedPorts []netip.AddrPort
-	// UDPPorts are those of UDP listeners on the hosts' own addresses, and TakenUDP is what ReportTakenUDP said of them.
+	// UDPPorts lists the ports of UDP listeners on the hosts' own addresses. TakenUDP has the ports among them that other programs use,
+	// as reported to Builder.ReportTakenUDP.
 	UDPPorts []netip.AddrPort
 	TakenUDP map[netip.AddrPort]TakenPort
-	// ClosedStreams are not in the model until they have peers.
+	// ClosedStreams lists the TCP and UDP streams that are left out of the model until they have endpoints.
 	ClosedStreams []*model.Stream
-	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.
+	// ExternalNames lists the DNS names to resolve, sorted. The daemon puts the results in Snapshot.Resolutions.
 	ExternalNames []string
-	// Checks are the active health checks to be run, sorted by upstream; the answers belong into Snapshot.Verdicts.
+	// Checks lists the active health checks to run, sorted by upstream. The daemon puts the results in Snapshot.Verdicts.
 	Checks sorted.List[*Check]
-	// Backends are what the planner of gateway/reach has to find ways for, sorted by upstream. Its answer belongs into UseWays, and
-	// Ways is the one that this build has used.
+	// Backends is the input of the planner in gateway/reach, sorted by upstream. The planner decides how pods are reached, for example
+	// directly or through a NodePort, and the daemon passes its table to Builder.UseWays. Ways is the table that this build used.
 	Backends sorted.List[*reach.Backend]
 	Ways     *reach.Table
-	// FailingServices are the verdicts that were passed to WithServiceVerdicts.
+	// FailingServices holds the results of failed connectivity probes, as passed to WithServiceVerdicts.
 	FailingServices []reach.ServiceVerdict
-	// PeerSecrets are the Secrets that objects name for TLS to their peers or for authentication, sorted. A source that does not read
-	// all Secrets reads these.
+	// PeerSecrets lists the Secrets that objects reference for TLS to backends or for authentication, sorted. A source that does not read
+	// all Secrets must read these.
 	PeerSecrets []snapshot.Key
-	// CertificateSecrets are the other Secrets that are named for certificates and may have type Opaque, sorted. They are read likewise.
+	// CertificateSecrets lists the other Secrets that are referenced as certificates and may have type Opaque, sorted. A source must read
+	// these too.
 	CertificateSecrets []snapshot.Key
-	// Orders are the names that need a certificate from ACME, sorted. The certificates belong into Snapshot.Secrets, under claim.IssuedKey.
+	// Orders lists the hostnames that need a certificate from ACME, sorted. The daemon puts the issued certificates in Snapshot.Secrets,
+	// under claim.IssuedKey.
 	Orders []claim.Order
-	// CertificatesChange is when a certificate next becomes valid or runs out. A build from then on may choose other certificates, even
+	// CertificatesChange is when a certificate next becomes valid or expires. A build from then on may choose other certificates, even
 	// for the same snapshot. It is zero if there is no such moment.
 	CertificatesChange time.Time
-	// ConfigMaps are those that objects name, sorted. A source need not read others.
+	// ConfigMaps lists the ConfigMaps that objects reference, sorted. A source does not need to read any others.
 	ConfigMaps []snapshot.Key
-	// UnknownRegexes are to be checked by the proxy, sorted; until LearnRegexes their routes are held back:
-	// the last good version of the object is served, else 503.
+	// UnknownRegexes lists the patterns that the proxy must validate, sorted. Until Builder.LearnRegexes gets the result, the last good
+	// version of an affected object is served. If there is none, its routes return 503.
 	UnknownRegexes []string
 }
 
-// With gives the result with more problems. r is not changed.
+// WithProblems returns a copy of the result with additional problems.
 func (r *Result) With(problems []problem.Problem) *Result {
 	next := *r
 	next.Problems = slices.Concat(r.Problems, problems)
@@ -98,10 +102,11 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 	return found
 }
 
-// Services says how the peers of each backend are reached.
+// Services reports how the endpoints of each backend are reached.
 func (r *Result) Services() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
+		// Skip the backend in an additional cluster if only the home (primary) cluster may serve the upstream.
 		if b.Cluster == "" || b.HomeOnly == "" {
 			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
 		}
@@ -109,7 +114,7 @@ func (r *Result) Services() []reach.ServiceReport {
 	return reports
 }
 
-// result collects what the stages have built.
+// collectResult assembles the Result from the output of all stages.
 func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	open, closed := b.streams.Streams()
 	m := &model.Model{Streams: open, HostTLS: b.ingresses.HostTLS()}
@@ -177,7 +182,8 @@ func faultProblems(faults []snapshot.Fault) []problem.Problem {
 	return problems
 }
 
-// effectOfFault is about the unreadable input itself. The routes that close because of it have problems of their own.
+// effectOfFault returns the effect of a fault on the unreadable input itself. Routes that fail closed because of the fault get
+// separate problems.
 func effectOfFault(f snapshot.Fault) problem.Effect {
 	switch {
 	case f.Warning:

@@ -11,8 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ServicePaths lists the ways in which traffic gets to the Services, so that each can be probed from its own source address. vips are
-// the configured VIPs.
+// ServicePaths lists the network paths that the daemon probes to find Services that a NetworkPolicy or firewall blocks. A Service can
+// have several paths with different source addresses, for example one from nginx and one from a load balancer that the kernel
+// forwards. vips are the configured virtual IP addresses.
 func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	ofStreams := map[model.UpstreamID][]netip.Addr{}
 	for _, s := range r.Model.Streams {
@@ -23,6 +24,7 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	}
 	paths := make([]reach.ServicePath, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
+		// Skip backends in other clusters, backends that TCP cannot probe, and upstreams that have standby endpoints in reserve.
 		if b.Cluster != "" || !b.ProbesByTCP() || r.Model.UpstreamNamed(b.Upstream).Reserve {
 			continue
 		}
@@ -38,21 +40,23 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	return paths
 }
 
-// sharedAddresses returns the values of ServicePath.Shared for a stream. There are none with direct return, where pods see the client IP.
+// sharedAddresses returns the VIPs or service addresses whose connections the kernel forwards for a TCP or UDP stream. The zero
+// address stands for connections from the host's own address. The result is empty with direct server return, where pods see the client
+// IP.
 func (r *Result) sharedAddresses(s *model.Stream, vips []netip.Addr) []netip.Addr {
 	if r.Direct.Serves(forward.KeyOf(s)) {
 		return nil
 	}
 	address := s.Address.Addr()
-	addresses := []netip.Addr{{}} // the host's own
+	addresses := []netip.Addr{{}} // The zero address stands for the host's own address.
 	_, pooled := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
 		return a.Address.Compare(b)
 	})
 	switch {
-	case !s.InKernel(), r.Direct.Masquerades(forward.KeyOf(s)):
+	case !s.InKernel(), r.Direct.Masquerades(forward.KeyOf(s)): // Connections come from the host's own address only.
 	case pooled || slices.Contains(vips, address):
 		return []netip.Addr{address}
-	case address.IsUnspecified():
+	case address.IsUnspecified(): // The stream listens on all addresses, including each VIP of its IP family.
 		for _, vip := range vips {
 			if vip.Is4() == address.Is4() {
 				addresses = append(addresses, vip)
@@ -62,7 +66,8 @@ func (r *Result) sharedAddresses(s *model.Stream, vips []netip.Addr) []netip.Add
 	return addresses
 }
 
-// WithServiceVerdicts returns the result with a problem for each Service that is blocked or silent. r is not changed.
+// WithServiceVerdicts returns a copy of the result with a problem for each Service whose probes fail. The problem is only a warning if
+// the pods do not respond but are not known to be blocked.
 func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot.Snapshot) *Result {
 	if len(failing) == 0 {
 		return r
@@ -70,7 +75,7 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 	kind, _ := snapshot.KindNamed("Service")
 	var problems []problem.Problem
 	for _, v := range failing {
-		backend := r.Backends.Find(reach.BackendKey(v.Upstream, "")) // only the home's are probed
+		backend := r.Backends.Find(reach.BackendKey(v.Upstream, "")) // "" is the primary cluster. Other clusters are not probed.
 		if backend == nil {
 			continue
 		}
@@ -90,7 +95,8 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 	return next
 }
 
-// Blocked returns the advice for a backend of a stream whose connections a NetworkPolicy or a firewall blocks, or "".
+// Blocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream. Otherwise
+// it returns "".
 func (r *Result) Blocked(s *model.Stream, upstream model.UpstreamID) string {
 	var shared netip.Addr
 	if s.InKernel() && !s.Address.Addr().IsUnspecified() && !r.Direct.Masquerades(forward.KeyOf(s)) {
