@@ -1,9 +1,11 @@
---- The quotas of the group, in files beside those of this host (shared/quota_files.lua).
--- NAME.ORIGIN has the highest count that one host has reported for each key, and NAME.others the
--- sum over the other hosts. A count that arrives twice therefore changes nothing.
+--- Shares request quotas between the edge hosts of a group. The counts are stored in the same folder and format as
+-- this host's own quota files (shared/quota_files.lua). For a quota file NAME, there are two more kinds of files:
 --
--- An origin is a random name of the folder, not that of the host: a host that has lost its disk is
--- a new origin and gets its old counts back, and one that is renamed does not count twice.
+--   NAME.ORIGIN  for each key, the highest count that one host has reported. A duplicate report therefore changes nothing.
+--   NAME.others  for each key, the sum of the counts of all other hosts.
+--
+-- An "origin" is a random ID that identifies a host's quota folder. It is used instead of the hostname for two reasons. A host that
+-- has lost its disk gets a new origin, and so receives its old counts from the other hosts. And a renamed host is not counted twice.
 local ffi = require "ffi"
 local new_array = require "headgate.ffi.array"
 local random = require "headgate.ffi.random"
@@ -23,10 +25,12 @@ long headgate_readlink(const char *path, char *to, size_t n) asm("readlink");
 ]])
 
 local ORIGIN_DIGITS, KEY_BYTES = 16, 8
-local FILE = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(ORIGIN_DIGITS) .. ")$"
+-- Splits a file name of the form NAME.ORIGIN into these two parts.
+local ORIGIN_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(ORIGIN_DIGITS) .. ")$"
 
---- A slot keeps only the first 8 bytes of a key. They must be enough to find it on another host.
-local function whole(key)
+--- Expand an 8-byte key to the 16 bytes that quota_files.lua expects. A file stores only the first 8 bytes of a key,
+-- so another host must be able to rebuild the full key from them.
+local function expand_key(key)
     return key .. key
 end
 
@@ -36,71 +40,72 @@ function _M.new(files, md5)
     return setmetatable({ files = files, md5 = md5 }, mt)
 end
 
---- The key under which the group counts a key of this host in the period that ends at a time.
-function _M:key(key, ends)
-    return sub(self.md5(key .. ends), 1, KEY_BYTES)
+--- Derive the 8-byte key that all hosts use for a local key in one quota period. period_end is in Unix seconds.
+function _M:key(key, period_end)
+    return sub(self.md5(key .. period_end), 1, KEY_BYTES)
 end
 
---- What the other hosts have counted; 0 if that cannot be read.
-function _M:others(name, key, ends, now)
-    return (self.files:add({ file = name .. ".others", ends = ends }, whole(key), 0, now))
+--- Return the sum of the other hosts' counts for a key, or 0 if the file cannot be read.
+function _M:others(name, key, period_end, now)
+    return (self.files:add({ file = name .. ".others", ends = period_end }, expand_key(key), 0, now))
 end
 
---- @treturn string|nil the origin of this host, once it has counted for the group
+--- Read this host's origin, which is stored as the target of the symlink "origin".
+-- @treturn string|nil nil until ensure_origin() has created the origin
 function _M:origin()
     local text = new_array("char[?]", ORIGIN_DIGITS)
     local length = C.headgate_readlink(self.files.folder .. "/origin", text, ORIGIN_DIGITS)
     return length == ORIGIN_DIGITS and ffi.string(text, ORIGIN_DIGITS) or nil
 end
 
---- Likewise, but it makes one. A link is made whole or not at all, and by one worker only.
+--- Return this host's origin, and create it if necessary. Creating a symlink is atomic, so only one worker's ID is stored.
 function _M:ensure_origin()
     local origin = self:origin()
     if not origin then
-        local fresh = random.bytes(ORIGIN_DIGITS / 2):gsub(".", function(c)
+        local new_origin = random.bytes(ORIGIN_DIGITS / 2):gsub(".", function(c)
             return ("%02x"):format(c:byte())
         end)
-        C.headgate_symlink(fresh, self.files.folder .. "/origin")
+        C.headgate_symlink(new_origin, self.files.folder .. "/origin")
     end
     return origin or self:origin()
 end
 
---- Store a count in the file of an origin.
--- @treturn number by how much it has risen
--- @treturn string|nil why it is not stored
-function _M:store(file, key, count, ends, now)
-    local before, err, full = self.files:raise({ file = file, ends = ends }, whole(key), count, now)
+--- Store a count in the file of an origin, unless the stored count is already as high.
+-- @treturn number how much the stored count has increased
+-- @treturn string|nil an error message
+function _M:store(file, key, count, period_end, now)
+    local before, err, full = self.files:raise({ file = file, ends = period_end }, expand_key(key), count, now)
     if err or count <= before then
         return 0, err
     end
-    -- A full file may have dropped this key earlier, and the sum then has its count already.
+    -- A full file may have evicted this key earlier. The sum then already includes the key's old count, so add only 1.
     return full and 1 or count - before
 end
 
---- Take the count of another host.
--- @tparam string|nil own the origin of this host, whose counts others may bring back
--- @treturn string|nil why it is not stored
-function _M:merge(own, file, key, count, ends, now)
-    local name, origin = file:match(FILE)
-    if not name or origin == own or #key ~= KEY_BYTES or ends <= now then
+--- Merge a count that another host has sent, and add the increase to NAME.others. Invalid and expired counts are ignored.
+-- @tparam string|nil own_origin this host's origin. Its counts are ignored when other hosts send them back.
+-- @treturn string|nil an error message
+function _M:merge(own_origin, file, key, count, period_end, now)
+    local name, origin = file:match(ORIGIN_FILE_PATTERN)
+    if not name or origin == own_origin or #key ~= KEY_BYTES or period_end <= now then
         return nil
     end
-    local risen, err = self:store(file, key, count, ends, now)
-    if risen == 0 then
+    local increase, err = self:store(file, key, count, period_end, now)
+    if increase == 0 then
         return err
     end
-    local sum = { file = name .. ".others", ends = ends, requests = math.huge }
-    return (select(2, self.files:add(sum, whole(key), risen, now)))
+    local sum = { file = name .. ".others", ends = period_end, requests = math.huge }
+    return (select(2, self.files:add(sum, expand_key(key), increase, now)))
 end
 
---- The first file of an origin that is wanted, from a name on.
-local function first_file(self, from, unwanted)
+--- Return the alphabetically first NAME.ORIGIN file whose name is not less than `from` and whose origin is not excluded.
+local function first_file(self, from, excluded_origins)
     local found, first = ffi.new("headgate_found"), nil
     if C.headgate_glob(self.files.folder .. "/*.*.*", 0, nil, found) == 0 then
         for i = 0, tonumber(found.count) - 1 do
             local file = ffi.string(found.paths[i]):match("[^/]*$")
-            local _, origin = file:match(FILE)
-            if origin and file >= from and not unwanted:find(origin, 1, true)
+            local _, origin = file:match(ORIGIN_FILE_PATTERN)
+            if origin and file >= from and not excluded_origins:find(origin, 1, true)
                 and (not first or file < first) then
                 first = file
             end
@@ -110,24 +115,25 @@ local function first_file(self, from, unwanted)
     return first
 end
 
---- Append the next counts of all origins to a string.buffer, until that has about so many bytes.
--- @tparam string cursor "" at first, and then the last result
--- @tparam string unwanted holds the origins to leave out
--- @treturn string the next cursor; "" at the end
-function _M:list(out, bytes, cursor, unwanted, now)
+--- Append one page of the stored counts to the string.buffer `out`, until the buffer's size reaches about `bytes`.
+-- @tparam string cursor "" for the first page, and then the result of the previous call ("FILE:OFFSET")
+-- @tparam string excluded_origins a string that contains the origins to skip
+-- @treturn string the cursor of the next page, or "" after the last page
+function _M:list(out, bytes, cursor, excluded_origins, now)
     local from, offset = cursor:match("^(.*):(%d+)$")
-    local file = first_file(self, from or "", unwanted)
+    local file = first_file(self, from or "", excluded_origins)
     if not file then
         return ""
     end
     local text = file
-    local rest = self.files:scan(file, file == from and tonumber(offset) or 0, now,
-        function(key, count, ends)
-            records.put(out, records.QUOTA, key, text, count, ends)
-            text = ""
+    local next_offset = self.files:scan(file, file == from and tonumber(offset) or 0, now,
+        function(key, count, period_end)
+            records.put(out, records.QUOTA, key, text, count, period_end)
+            text = "" -- only the first record carries the file name
             return #out < bytes
         end)
-    return rest and file .. ":" .. rest or file .. "~:0"
+    -- The suffix "~" makes the cursor sort after a finished file, so that the next call continues with the next file.
+    return next_offset and file .. ":" .. next_offset or file .. "~:0"
 end
 
 return _M

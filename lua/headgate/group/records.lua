@@ -1,51 +1,61 @@
---- The records that hosts send each other (docs/design/0045-one-group.md). sync/group/replication
--- reads them, too. Hosts skip the kinds that they do not know, so the head must not change.
+--- Encodes and decodes the binary records with which edge hosts replicate rate limits, quotas and session state
+-- (docs/design/0045-one-group.md). The daemon's Go package "replication" reads the same format.
+--
+-- A record has a kind, two strings (key and text) and two numbers (a and b), whose meaning depends on the kind.
+-- Hosts of older releases use the header to skip kinds that they do not know, so the header's layout must not change.
 local ffi = require "ffi"
 
 local min, sub = math.min, string.sub
 
 local _M = {
-    -- A proxy has begun with empty dicts. It goes to the daemon only.
+    -- Tells the local daemon that the proxy has started with empty shared dicts. It is not sent to other hosts.
     START = 0,
-    -- key: of the bucket; a: microseconds to add; b: the depth of the bucket in milliseconds;
-    -- text: the namespace that owns the bucket. Release 0.3 leaves it empty, and ignores it.
+    -- Adds usage to a rate limit bucket.
+    --   key   the bucket's key
+    --   text  the namespace that owns the bucket. Release 0.3 leaves it empty, and ignores it.
+    --   a     the microseconds to add to the bucket
+    --   b     the depth of the bucket in milliseconds
     RATE = 1,
-    -- key: 8 bytes; text: the file, or empty for that of the record before; a: the count of one
-    -- host; b: the end of the period.
+    -- Reports one host's count for a quota.
+    --   key   the 8-byte key of the counter
+    --   text  the name of the quota file, or empty if it is the same as in the previous record
+    --   a     the count
+    --   b     the end of the quota period, in Unix seconds
     QUOTA = 2,
-    -- Entries of shared dicts. text: the value; a: its seconds. The value of a logout is its
-    -- namespace, or empty from release 0.3.
+    -- These kinds copy an entry of a shared dict.
+    --   text  the entry's value. For a logout, this is the namespace (release 0.3 leaves it empty).
+    --   a     the entry's TTL in seconds
     TICKET_KEY = 3, LOGIN = 4, BINDING = 5,
 }
 
 pcall(ffi.cdef, [[
 typedef struct { uint8_t kind, key_bytes; uint16_t text_bytes; uint32_t a, b; } headgate_record;
 ]])
-local HEAD_BYTES, LARGEST = 12, 2 ^ 32 - 1
-local head = ffi.new("headgate_record")
+local HEADER_BYTES, MAX_UINT32 = 12, 2 ^ 32 - 1
+local header = ffi.new("headgate_record")
 
 --- Append a record to a string.buffer.
 function _M.put(out, kind, key, text, a, b)
-    head.kind, head.key_bytes, head.text_bytes = kind, #key, #text
-    head.a, head.b = min(a, LARGEST), min(b, LARGEST)
-    return out:putcdata(head, HEAD_BYTES):put(key, text)
+    header.kind, header.key_bytes, header.text_bytes = kind, #key, #text
+    header.a, header.b = min(a, MAX_UINT32), min(b, MAX_UINT32)
+    return out:putcdata(header, HEADER_BYTES):put(key, text)
 end
 
---- Iterate over kind, key, text, a and b of records. One that is cut off ends the list.
+--- Return an iterator that yields kind, key, text, a and b for each record in a string. It stops at a truncated record.
 function _M.each(records)
-    local at = 0
+    local offset = 0
     return function()
-        if at + HEAD_BYTES > #records then
+        if offset + HEADER_BYTES > #records then
             return nil
         end
-        ffi.copy(head, ffi.cast("const char *", records) + at, HEAD_BYTES)
-        local key = at + HEAD_BYTES
-        local text = key + head.key_bytes
-        at = text + head.text_bytes
-        if at > #records then
+        ffi.copy(header, ffi.cast("const char *", records) + offset, HEADER_BYTES)
+        local key_offset = offset + HEADER_BYTES
+        local text_offset = key_offset + header.key_bytes
+        offset = text_offset + header.text_bytes
+        if offset > #records then
             return nil
         end
-        return head.kind, sub(records, key + 1, text), sub(records, text + 1, at), head.a, head.b
+        return header.kind, sub(records, key_offset + 1, text_offset), sub(records, text_offset + 1, offset), header.a, header.b
     end
 end
 

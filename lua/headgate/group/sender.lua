@@ -1,5 +1,5 @@
---- Queues what the other hosts of the group are to know, for the daemon to fetch. A worker adds up
--- its counts for a moment, so that a request costs no more than an entry in a table.
+--- Queues updates of rate limits, quotas and sessions for the other edge hosts. The daemon fetches the queue and sends it to them.
+-- Each worker batches its counts for 50 ms, so that a request only costs one table update.
 local buffer = require "string.buffer"
 local outbox = require "headgate.telemetry.outbox"
 local records = require "headgate.group.records"
@@ -9,13 +9,13 @@ local ceil = math.ceil
 local _M = {}
 local mt = { __index = _M }
 
-local GATHER_SECONDS, MOST_GATHERED = 0.05, 512
--- The keys of session tickets are in the same dict, and must find room.
-local RESERVE = 1024 * 1024
+local BATCH_SECONDS, MAX_BATCH_KEYS = 0.05, 512
+-- The queue leaves this much of the shared dict free, because the TLS session ticket keys are stored there too.
+local RESERVED_BYTES = 1024 * 1024
 -- A record must fit into one message between hosts.
 local MAX_VALUE_BYTES = 16 * 1024
 
---- Tell the daemon if the dict is new. In the master.
+--- If the shared dict is new, queue a START record to tell the daemon. Call this in nginx's master process.
 function _M.prepare(dict)
     if dict:safe_add("started", true) then
         outbox.prepare(dict)
@@ -23,29 +23,33 @@ function _M.prepare(dict)
     end
 end
 
---- @tparam table o dict; quotas: see quotas.lua, or nil; later: see shared/timers.lua;
---   now: Unix seconds
-function _M.new(o)
+--- Create the sender of a worker.
+-- @tparam table deps
+--   dict    the shared dict that holds the queue
+--   quotas  see quotas.lua; may be nil
+--   later   function(seconds, callback) starts a timer; see shared/timers.lua
+--   now     function() returns Unix seconds
+function _M.new(deps)
     local self = setmetatable({
-        dict = o.dict, quotas = o.quotas, later = o.later, now = o.now, out = buffer.new(),
+        dict = deps.dict, quotas = deps.quotas, later = deps.later, now = deps.now, out = buffer.new(),
         rates = {}, counts = {}, gathered = 0,
     }, mt)
     function self.on_timer() self:flush() end
     return self
 end
 
-local function queue(self)
+local function enqueue_buffer(self)
     local item = self.out:get()
     if item == "" then
         return
-    elseif self.dict:free_space() > RESERVE then
+    elseif self.dict:free_space() > RESERVED_BYTES then
         outbox.put(self.dict, item)
     else
         outbox.drop(self.dict)
     end
 end
 
---- Queue what has been gathered.
+--- Encode the current batch as records, and queue them.
 function _M:flush()
     if self.gathered == 0 then
         return
@@ -66,47 +70,48 @@ function _M:flush()
             records.put(out, records.QUOTA, key, file, quota.count, quota.ends)
         end
     end
-    queue(self)
+    enqueue_buffer(self)
 end
 
---- Add a key to a table of this moment. A worker that is leaving gets no timer.
-local function gather(self, into, key, entry)
-    into[key], self.gathered = entry, self.gathered + 1
-    if self.gathered >= MOST_GATHERED
-        or self.gathered == 1 and not self.later(GATHER_SECONDS, self.on_timer) then
+--- Add a key to the batch. The first key starts the flush timer. The batch is flushed immediately if it is full,
+-- or if the timer cannot be started, as in a worker that is shutting down.
+local function add_to_batch(self, batch, key, entry)
+    batch[key], self.gathered = entry, self.gathered + 1
+    if self.gathered >= MAX_BATCH_KEYS
+        or self.gathered == 1 and not self.later(BATCH_SECONDS, self.on_timer) then
         self:flush()
     end
 end
 
---- Note that a bucket of pdk/rate.lua has risen or fallen by some microseconds.
+--- Record that the level of a rate limit bucket (pdk/rate.lua) has changed by `cost` microseconds, which may be negative.
 function _M:rate(key, cost, depth, namespace)
     local rate = self.rates[key]
     if rate then
         rate.cost = rate.cost + cost
     else
-        gather(self, self.rates, key, { cost = cost, depth = depth, namespace = namespace })
+        add_to_batch(self, self.rates, key, { cost = cost, depth = depth, namespace = namespace })
     end
 end
 
---- Note the count of this host.
--- @tparam string name of its file
--- @tparam string key of quotas:key()
+--- Record this host's current count for a quota.
+-- @tparam string name the name of the quota file
+-- @tparam string key the result of quotas:key()
 function _M:quota(name, key, count, ends)
     local quota = self.counts[key]
     if quota then
         quota.count = count
     else
-        gather(self, self.counts, key, { name = name, count = count, ends = ends })
+        add_to_batch(self, self.counts, key, { name = name, count = count, ends = ends })
     end
 end
 
---- Have the other hosts store an entry of a shared dict, if they hear of it.
+--- Replicate an entry of a shared dict to the other hosts, with a TTL in seconds. Delivery is not guaranteed.
 -- @tparam string kind "TICKET_KEY", "LOGIN" or "BINDING"
 -- @tparam string value
 function _M:copy(kind, key, value, seconds)
     if #value <= MAX_VALUE_BYTES then
         records.put(self.out, records[kind], key, value, ceil(seconds), 0)
-        queue(self)
+        enqueue_buffer(self)
     end
 end
 

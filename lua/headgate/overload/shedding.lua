@@ -1,8 +1,9 @@
 --- Load shedding: decides which requests a nearly full worker refuses, so that one Service cannot
 -- take the connections that the others need. docs/operations/overload.md describes the behaviour.
 --
--- Below 75 % of the worker's connections, a request is only assigned to the account of its
--- Service. Above that, the decision rests on a census of all connections (connection_table.lua).
+-- Each Service has a numbered "account", to which the connections of its requests are assigned. While less than 75 % of the
+-- worker's connections are busy, every request is admitted. Above that, the decision is based on a "census": a scan of all
+-- connections that counts them by account and by client IP (connection_table.lua).
 local max, min = math.max, math.min
 
 local _M = {}
@@ -17,10 +18,10 @@ local LIMIT_TOTAL_FROM = 0.80
 local CEILING = 0.90 -- from here on, only Services without any connection are admitted
 local REFUSE_ALL_FROM = 0.96 -- the rest is for the control socket, timers and the 503s themselves
 
-local CONNECTIONS_PER_REQUEST = 2
+local CONNECTIONS_PER_REQUEST = 2 -- one to the client and one to the backend
 local CENSUS_SECONDS = 1
 local MIN_CENSUS_SECONDS = 0.05
-local UNUSED = { total = 0, waiting = 0 }
+local NO_USAGE = { total = 0, waiting = 0 }
 
 --- Find the client IP that holds more than half of an account's connections.
 local function dominant_client(usage, is_trusted)
@@ -32,47 +33,51 @@ local function dominant_client(usage, is_trusted)
     return nil
 end
 
---- Make a function(namespace) that returns the usage to compare a Service of that namespace with:
--- that of the largest Service, or of the largest other namespace. So a namespace gains nothing
--- by spreading its load over many Services.
+--- Return a function(namespace) that gives the reference usage from which a Service's allowance is calculated.
+-- Services of the largest namespace are compared with the largest single Service. All other Services are compared with the
+-- total of the largest namespace. So a namespace gains nothing by spreading its load over many Services.
 -- @tparam string measure "waiting" or "total"
 local function largest_user(census, accounts, measure)
     local largest_service = 0
     local namespaces = {}
-    for number, usage in pairs(census.accounts) do
-        local namespace = accounts[number].namespace
+    for account_id, usage in pairs(census.accounts) do
+        local namespace = accounts[account_id].namespace
         namespaces[namespace] = (namespaces[namespace] or 0) + usage[measure]
         largest_service = max(largest_service, usage[measure])
     end
-    local top
+    local largest_namespace
     for namespace, used in pairs(namespaces) do
-        if not top or used > namespaces[top] then
-            top = namespace
+        if not largest_namespace or used > namespaces[largest_namespace] then
+            largest_namespace = namespace
         end
     end
     return function(namespace)
-        return top and namespace ~= top and namespaces[top] or largest_service
+        return largest_namespace and namespace ~= largest_namespace and namespaces[largest_namespace] or largest_service
     end
 end
 
---- @tparam table o now: function() monotonic seconds; client_ip: function() of the current request;
---   count_refusal: function(service)
+--- Create the load shedder of a worker.
+-- @tparam table deps
+--   now            function() returns monotonic seconds
+--   client_ip      function() returns the client IP of the current request
+--   count_refusal  function(service) counts a refused request
 -- @treturn table the functions below. Every request is admitted until start() is called.
-function _M.new(o)
+function _M.new(deps)
     local self = {}
     local connections, limit, pressure_from
     local accounts = {} -- by number: service ("shop/web") and namespace
     local census
 
-    --- Return a census that is at most some seconds old, and newer than any large change.
-    local function recent_census(seconds)
+    --- Return the cached census. Take a new one if it is too old, or if the number of busy connections has changed
+    -- by more than 1/32 of the limit.
+    local function recent_census(max_age_seconds)
         local busy = connections.busy()
-        if census and o.now() - census.time < seconds
+        if census and deps.now() - census.time < max_age_seconds
             and math.abs(busy - census.busy) <= limit / 32 then
             return census
         end
         census = connections.census()
-        census.time = o.now()
+        census.time = deps.now()
         census.busy = busy
         census.reclaimable = #census.excess + #census.incomplete + #census.pooled
             + census.idle_streams
@@ -81,71 +86,73 @@ function _M.new(o)
         -- The connections of requests that are admitted after the census, in all and by account.
         census.added = 0
         census.added_to = {}
-        for number, usage in pairs(census.accounts) do
-            usage.service = accounts[number].service
+        for account_id, usage in pairs(census.accounts) do
+            usage.service = accounts[account_id].service
             usage.dominant_client = dominant_client(usage, connections.is_trusted)
         end
         return census
     end
     self.census = recent_census
 
-    --- How many connections one Service may hold. At the share `from`, that is as many as the
-    -- largest user has, so only that one is refused. It falls to nothing at the ceiling.
-    local function allowance(load, from, largest)
-        if load < from * limit then
+    --- Return how many connections one Service may hold. There is no limit until the load reaches `threshold` (a share, such as 0.75).
+    -- At the threshold, the allowance equals the usage of the largest user, so only that user is refused.
+    -- It then falls quadratically, to a single connection at CEILING.
+    local function allowance(load, threshold, largest)
+        if load < threshold * limit then
             return math.huge
         end
-        local reserve = CEILING * limit - from * limit
+        local reserve = CEILING * limit - threshold * limit
         local share_left = max(0, CEILING * limit - load) / reserve
         return max(1, max(largest, reserve) * share_left ^ 2)
     end
 
-    --- Does the current request fit, if so many connections were added since the census?
-    local function fits(number, added, added_to_account)
-        local usage = census.accounts[number] or UNUSED
-        local namespace = accounts[number].namespace
+    --- Report whether the account is below its allowances. `added` and `added_to_account` are the connections that are assumed
+    -- to have been opened since the census, in the whole worker and in this account.
+    local function fits(account_id, added, added_to_account)
+        local usage = census.accounts[account_id] or NO_USAGE
+        local namespace = accounts[account_id].namespace
         local load = connections.busy() - max(0, census.reclaimable - added)
         local change = added_to_account
         -- One client must not lock all others out of a Service.
-        if usage.dominant_client and usage.dominant_client ~= o.client_ip() then
+        if usage.dominant_client and usage.dominant_client ~= deps.client_ip() then
             change = change - usage.clients[usage.dominant_client]
         end
-        local may_wait = allowance(load, LIMIT_WAITING_FROM, census.largest_waiting(namespace))
-        local may_hold = allowance(load, LIMIT_TOTAL_FROM, census.largest_total(namespace))
-        return usage.waiting + change < may_wait and usage.total + change < may_hold
+        local max_waiting = allowance(load, LIMIT_WAITING_FROM, census.largest_waiting(namespace))
+        local max_total = allowance(load, LIMIT_TOTAL_FROM, census.largest_total(namespace))
+        return usage.waiting + change < max_waiting and usage.total + change < max_total
     end
 
-    local function has_room_for(number)
+    local function has_room_for(account_id)
         if connections.busy() >= min(REFUSE_ALL_FROM * limit, limit - 4) then
             return false
         end
         recent_census(CENSUS_SECONDS)
-        if fits(number, census.added, census.added_to[number] or 0) then
+        if fits(account_id, census.added, census.added_to[account_id] or 0) then
             return true
-        elseif not fits(number, 0, 0) then
+        elseif not fits(account_id, 0, 0) then
             -- A small user may have had a short peak just when the census was taken.
-            if (census.accounts[number] or UNUSED).total > limit / 16 then
+            if (census.accounts[account_id] or NO_USAGE).total > limit / 16 then
                 return false
             end
             recent_census(MIN_CENSUS_SECONDS)
         else
-            -- It depends on whether the requests since the census have ended.
+            -- The request only fits if the requests that were admitted since the census have ended, so count again.
             recent_census(census.added > limit / 256 and 0 or MIN_CENSUS_SECONDS)
         end
-        return fits(number, census.added, census.added_to[number] or 0)
+        return fits(account_id, census.added, census.added_to[account_id] or 0)
     end
 
-    local function admit_under_pressure(number)
+    local function admit_under_pressure(account_id)
         connections.unassign()
         connections.make_room()
-        if not has_room_for(number) then
-            self.refused_at = o.now()
-            o.count_refusal(accounts[number].service)
+        if not has_room_for(account_id) then
+            self.refused_at = deps.now()
+            deps.count_refusal(accounts[account_id].service)
             return false
         end
         census.added = census.added + CONNECTIONS_PER_REQUEST
-        census.added_to[number] = (census.added_to[number] or 0) + CONNECTIONS_PER_REQUEST
-        connections.assign(number)
+        census.added_to[account_id] = (census.added_to[account_id] or 0) + CONNECTIONS_PER_REQUEST
+        connections.assign(account_id)
         return true
     end
 
@@ -169,11 +176,11 @@ function _M.new(o)
             if not connections then
                 return true
             end
-            local number = by_upstream[id] or open_account(id)
+            local account_id = by_upstream[id] or open_account(id)
             if connections.busy() >= pressure_from then
-                return admit_under_pressure(number)
+                return admit_under_pressure(account_id)
             end
-            connections.assign(number)
+            connections.assign(account_id)
             return true
         end
     end

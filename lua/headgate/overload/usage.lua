@@ -1,9 +1,9 @@
---- Publishes how many connections each worker uses, and for whom. `headgate status`, `headgate top`
--- and the metrics show the fullest worker, because each worker has a limit of its own.
+--- Publishes how many connections each nginx worker uses, and which Services and clients use the most. `headgate status`,
+-- `headgate top` and the metrics show the fullest worker, because each worker has its own connection limit.
 local _M = {}
 
-local KEY = "connections/"
--- A census is only worth its cost in a worker that is at least this full.
+local KEY_PREFIX = "connections/"
+-- A census (a scan of all connections) is expensive, so the largest users are only listed for a worker that is at least this full.
 local NAME_USERS_FROM = 0.5
 -- With HTTP/3 it is needed earlier, because only a census can tell which streams are idle.
 local COUNT_STREAMS_FROM = 0.02
@@ -11,6 +11,7 @@ local CENSUS_SECONDS = 5
 local MAX_USERS = 3
 local REMEMBER_SHEDDING_SECONDS = 60
 
+-- List the Services and clients that hold the most connections, largest first. Users below 5 % are left out.
 local function largest_users(census)
     local used_by = {}
     local function add(name, used)
@@ -39,12 +40,18 @@ local function largest_users(census)
     return { unpack(users, 1, math.min(#users, MAX_USERS)) }
 end
 
---- @tparam table o meta: a shared dict; encode, decode: JSON; now: function() monotonic seconds;
---   worker: ngx.worker; shedding: see shedding.lua; count_closed: function(amount);
---   http3: whether a listener has HTTP/3
-function _M.new(o)
+--- Create the usage reporter of a worker.
+-- @tparam table deps
+--   meta            the shared dict in which the workers publish their reports
+--   encode, decode  JSON functions
+--   now             function() returns monotonic seconds
+--   worker          ngx.worker
+--   shedding        see shedding.lua
+--   count_closed    function(amount) counts connections that were closed to make room
+--   http3           whether any listener has HTTP/3
+function _M.new(deps)
     local self = {}
-    local census_from = o.http3 and COUNT_STREAMS_FROM or NAME_USERS_FROM
+    local census_from = deps.http3 and COUNT_STREAMS_FROM or NAME_USERS_FROM
     local closed_at = -math.huge
 
     --- Publish the figures of this worker. Call this once a second.
@@ -52,29 +59,29 @@ function _M.new(o)
     function self.publish(connections)
         local closed = connections.take_closed()
         if closed > 0 then
-            closed_at = o.now()
-            o.count_closed(closed)
+            closed_at = deps.now()
+            deps.count_closed(closed)
         end
-        local shed_at = math.max(closed_at, o.shedding.refused_at or -math.huge)
+        local shed_at = math.max(closed_at, deps.shedding.refused_at or -math.huge)
         local report = {
             used = connections.busy(), limit = connections.limit, users = {},
-            refused = o.now() - shed_at < REMEMBER_SHEDDING_SECONDS,
+            refused = deps.now() - shed_at < REMEMBER_SHEDDING_SECONDS,
         }
         if report.used >= census_from * report.limit then
-            local census = o.shedding.census(CENSUS_SECONDS)
+            local census = deps.shedding.census(CENSUS_SECONDS)
             report.used = report.used - census.idle_streams
             if report.used >= NAME_USERS_FROM * report.limit then
                 report.users = largest_users(census)
             end
-            report.used = math.max(0, report.used - #census.pooled) -- they give way on demand
+            report.used = math.max(0, report.used - #census.pooled) -- pooled connections are closed when room is needed
         end
-        o.meta:safe_set(KEY .. o.worker.id(), o.encode(report))
+        deps.meta:safe_set(KEY_PREFIX .. deps.worker.id(), deps.encode(report))
     end
 
-    --- @treturn table|nil what one worker has published, with the fields of fullest()
+    --- @treturn table|nil the latest report of one worker, with the same fields as the result of fullest()
     function self.of_worker(id)
-        local text = o.meta:get(KEY .. id)
-        return text and o.decode(text)
+        local text = deps.meta:get(KEY_PREFIX .. id)
+        return text and deps.decode(text)
     end
 
     --- @treturn table|nil used, limit and users (a list of name and used) of the fullest worker,
@@ -82,7 +89,7 @@ function _M.new(o)
     function self.fullest()
         local fullest
         local refused = false
-        for id = 0, o.worker.count() - 1 do
+        for id = 0, deps.worker.count() - 1 do
             local report = self.of_worker(id)
             if report then
                 refused = refused or report.refused

@@ -9,9 +9,9 @@
 --   leave()
 local _M = {}
 
---- @tparam function place returns the key of the current request; see route/handover.lua
+--- @tparam function request_key returns the key of the current request; see route/handover.lua
 -- @treturn table the functions below, and pending: how many cleanups have not run yet
-function _M.new(place)
+function _M.new(request_key)
     local by_request = {} -- for each request, the set of its pending cleanups
     local self = { pending = 0 }
 
@@ -19,30 +19,30 @@ function _M.new(place)
     -- @tparam function cleanup must not yield
     -- @treturn function runs the cleanup now
     function self.defer(cleanup)
-        local request = place()
-        local of_request = by_request[request] or {}
+        local request = request_key()
+        local request_cleanups = by_request[request] or {}
         local function run()
-            if not of_request[run] then
+            if not request_cleanups[run] then
                 return
             end
-            of_request[run] = nil
-            if next(of_request) == nil then
+            request_cleanups[run] = nil
+            if next(request_cleanups) == nil then
                 by_request[request] = nil
             end
             self.pending = self.pending - 1
             cleanup()
         end
-        of_request[run] = true
-        by_request[request] = of_request
+        request_cleanups[run] = true
+        by_request[request] = request_cleanups
         self.pending = self.pending + 1
         return run
     end
 
     --- Run the cleanups that the current request has left behind. The log phase calls this.
     function self.finish()
-        local of_request = by_request[place()]
-        if of_request then
-            for run in pairs(of_request) do
+        local request_cleanups = by_request[request_key()]
+        if request_cleanups then
+            for run in pairs(request_cleanups) do
                 run()
             end
         end

@@ -1,14 +1,14 @@
---- Counters that all workers share, in memory that the master maps before it forks. A read costs 1
--- ns, against 26 ns in a shared dict. A dict holds the address, so the memory survives reloads, and
+--- Lock-free counters that all nginx workers share, in memory that the master maps before it forks. A read costs 1 ns,
+-- compared with 26 ns in a shared dict. The memory's address is stored in a shared dict, so the counters survive reloads, and
 -- old workers keep counting while they finish their requests.
 --
--- A counter has one part for each worker. Only that worker writes it, and always as an absolute
--- value, so it cannot drift. Other workers clear the parts of one that died. A counter belongs to a
--- key, and goes to another key if nobody renews it for ten minutes.
+-- A counter is the sum of one "part" per worker. A worker writes only its own part, and always as an absolute value, so the part
+-- cannot drift. When a worker dies, another worker clears its parts. find() assigns a counter to a string key. If no worker
+-- calls find() for that key for ten minutes, the counter may be reused for another key.
 --
--- There are two mappings. The base page has the first 256 workers; its layout must not change,
--- because workers of older releases use it during an upgrade. The extension page has the further
--- workers, and one free-form record for each counter.
+-- There are two memory mappings. The "base page" holds the parts of the first 256 workers. Its layout must not change, because
+-- workers of older releases use it during an upgrade. The "extension page" holds the parts of any further workers, and
+-- one free-form record for each counter.
 local ffi = require "ffi"
 
 local C, cast, tonumber = ffi.C, ffi.cast, tonumber
@@ -20,16 +20,16 @@ pcall(ffi.cdef, [[
 void *mmap(void *addr, size_t length, int prot, int flags, int fd, long offset);
 ]])
 
--- sys/mman.h of Linux.
+-- Flags for mmap, from Linux's sys/mman.h.
 local PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE = 3, 0x4021
--- Each running worker has a slot. Slots come in banks, of which the first is in the base page.
--- Nine banks hold nine generations of 256 workers.
+-- Each running worker has a slot, which is the index of its part in every counter. Slots are grouped into banks, and the first
+-- bank is in the base page. Nine banks are enough for 256 workers and eight older generations that are still draining after reloads.
 local BANK_SLOTS, BANKS = 256, 9
 local SLOTS = BANK_SLOTS * BANKS
 local COUNTERS = 32768
 local BANK_SIZE = COUNTERS * BANK_SLOTS
 local RECORD_BYTES = 128
--- The keys name the layouts: workers with other Lua files may have other ones.
+-- The dict keys for the pages' addresses. Each key describes the layout, because another release may use a different layout.
 local BASE_PAGE, EXTENSION_PAGE = "page/2/256/32768", "extension/1/2048/32768"
 -- The 32-bit fields at the start of the base page.
 local EVENTS, USED_SLOTS, STAMP, LOSSES, LOAD = 0, 1, 2, 3, 4
@@ -38,14 +38,15 @@ local HEAD_FIELDS = 16
 local UINT32_RANGE = 2 ^ 32
 local BASE_BYTES = 4 * (HEAD_FIELDS + COUNTERS + BANK_SIZE)
 local EXTENSION_BYTES = RECORD_BYTES * COUNTERS + 4 * BANK_SIZE * (BANKS - 1)
-local KEEP_SECONDS = 600
--- A counter is reused later than its key expires, because another worker may just have read that.
-local REST_SECONDS = 60
+local KEY_TTL_SECONDS = 600
+-- Wait this long after a key has expired before reusing its counter, because another worker may just have looked up the key.
+local REUSE_DELAY_SECONDS = 60
+-- How many counters are examined in the search for a reusable one.
 local PROBES = 64
 local TAKE_OVER_SECONDS = 10
 
 --- Find a page that an earlier load of the configuration has mapped, or map it.
-local function map(home, key, bytes)
+local function map_page(home, key, bytes)
     local address = home:get(key)
     if not address then
         local page = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0)
@@ -61,26 +62,27 @@ local function map(home, key, bytes)
     return cast("char *", cast("intptr_t", address))
 end
 
---- Open the page, in the master. Pages of memory are only used as they are written: 1 KiB a
--- counter.
--- @tparam table o dict: shared dict of the peers, which may become full, and then forgets; home:
---   one that does not, for the address of the page and who has which slot; now: function()
---   monotonic seconds; random: as math.random
+--- Map the counters' memory. Call this in nginx's master process. Physical memory is only used once it is written: 1 KiB per counter.
+-- @tparam table deps
+--   dict    the shared dict for endpoint state, which maps keys to counters. It may lose entries when it is full.
+--   home    a shared dict that never loses entries. It holds the pages' addresses and the owner of each slot.
+--   now     function() returns monotonic seconds
+--   random  math.random
 -- @treturn[1] table
 -- @treturn[2] nil
 -- @treturn[2] string error
-function _M.open(o)
-    local base, err = map(o.home, BASE_PAGE, BASE_BYTES)
+function _M.open(deps)
+    local base, err = map_page(deps.home, BASE_PAGE, BASE_BYTES)
     if not base then
         return nil, err
     end
     local extension
-    extension, err = map(o.home, EXTENSION_PAGE, EXTENSION_BYTES)
+    extension, err = map_page(deps.home, EXTENSION_PAGE, EXTENSION_BYTES)
     if not extension then
         return nil, err
     end
-    -- The keys "cells" and "cell/…" are shared with workers of older releases.
-    o.home:safe_add("cells", 0)
+    -- "cells" is the number of allocated counters. The keys "cells" and "cell/…" keep these names because older releases use them.
+    deps.home:safe_add("cells", 0)
     local head = cast("uint32_t *", base)
     local banks = { [0] = cast("int32_t *", head + HEAD_FIELDS + COUNTERS) }
     local further_banks = cast("int32_t *", extension + RECORD_BYTES * COUNTERS)
@@ -88,19 +90,19 @@ function _M.open(o)
         banks[bank] = further_banks + (bank - 1) * BANK_SIZE
     end
     return setmetatable({
-        dict = o.dict, home = o.home, now = o.now, random = o.random,
+        dict = deps.dict, home = deps.home, now = deps.now, random = deps.random,
         head = head, seen = head + HEAD_FIELDS, banks = banks, records = extension,
         slot = nil,
         unpublished = {}, -- this worker's parts, by counter, while it has no slot
     }, mt)
 end
 
---- The parts that belong to a slot. That of a counter has the index counter * BANK_SLOTS.
+--- Return a pointer to the parts of a slot. The slot's part of a counter is at the index counter * BANK_SLOTS.
 local function parts_of(self, slot)
     return self.banks[math.floor(slot / BANK_SLOTS)] + slot % BANK_SLOTS
 end
 
-local function clear(self, slot)
+local function clear_slot(self, slot)
     local counters = math.min(self.home:get("cells") or 0, COUNTERS)
     local parts = parts_of(self, slot)
     for counter = 0, counters - 1 do
@@ -116,14 +118,14 @@ local function take_over(self, slot, owner, pid)
     if not self.home:safe_add("slot/" .. slot .. "/" .. owner, pid, TAKE_OVER_SECONDS) then
         return false
     end
-    clear(self, slot)
+    clear_slot(self, slot)
     return true
 end
 
---- In a worker: take a slot, and clear those of workers that died.
--- @tparam number pid of this worker
--- @tparam function alive function(pid) reports whether there is such a worker
--- @treturn boolean false when all are taken: this worker then counts for itself only
+--- Claim a slot for this worker, and clear the slots of dead workers.
+-- @tparam number pid this worker's process ID
+-- @tparam function alive function(pid) reports whether that worker is running
+-- @treturn boolean false if all slots are taken. Other workers then do not see this worker's counts.
 function _M:claim(pid, alive)
     self.pid = pid
     self:reap(pid, alive)
@@ -197,7 +199,7 @@ function _M:reap(pid, alive)
 end
 
 --- Set this worker's part of a counter.
--- @tparam number counter of find()
+-- @tparam number counter the result of find()
 -- @tparam number count
 function _M:set(counter, count)
     if self.slot then
@@ -224,10 +226,10 @@ end
 --- The sum of all workers.
 function _M:sum(counter)
     local sum = sum_of_bank(self.banks[0], counter, self.head[USED_SLOTS])
-    local further = self.head[USED_EXTENSION_SLOTS]
-    for bank = 1, math.ceil(further / BANK_SLOTS) do
-        sum = sum + sum_of_bank(self.banks[bank], counter, math.min(further, BANK_SLOTS))
-        further = further - BANK_SLOTS
+    local extension_slots = self.head[USED_EXTENSION_SLOTS]
+    for bank = 1, math.ceil(extension_slots / BANK_SLOTS) do
+        sum = sum + sum_of_bank(self.banks[bank], counter, math.min(extension_slots, BANK_SLOTS))
+        extension_slots = extension_slots - BANK_SLOTS
     end
     return self.slot and sum or sum + (self.unpublished[counter] or 0)
 end
@@ -239,14 +241,14 @@ function _M:record(counter)
     return self.records + counter * RECORD_BYTES
 end
 
---- Make what this worker wrote visible before it reads what others write: without it two workers
--- that add at once may each miss the other. The lock of a dict is the only barrier that Lua has.
+--- A memory barrier: makes this worker's writes visible before it reads those of other workers. Without it, two workers that
+-- increment at the same time may each miss the other's write. Taking the lock of a shared dict is the only barrier available in Lua.
 function _M:fence()
     return self.home:get("cells")
 end
 
---- A counter that no key has: a new one, or one that was not renewed for long.
-local function free_counter(self, now)
+--- Return an unassigned counter: a new one if any is left, or else one whose key has expired. Returns nil if none is found.
+local function allocate_counter(self, now)
     local next_counter = (self.home:get("cells") or 0) < COUNTERS and self.home:incr("cells", 1)
     if next_counter and next_counter <= COUNTERS then
         return next_counter - 1
@@ -254,7 +256,7 @@ local function free_counter(self, now)
     local start = self.random(COUNTERS)
     for i = 0, PROBES - 1 do
         local counter = (start + i) % COUNTERS
-        if self.seen[counter] + KEEP_SECONDS + REST_SECONDS < now and self:sum(counter) == 0
+        if self.seen[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS < now and self:sum(counter) == 0
             and self.dict:safe_add("taken/" .. counter, true, TAKE_OVER_SECONDS) then
             ffi.fill(self:record(counter), RECORD_BYTES)
             return counter
@@ -275,18 +277,18 @@ function _M:find(key)
     local counter = self.dict:get(name)
     if counter then
         self.seen[counter] = now
-        self.dict:expire(name, KEEP_SECONDS)
+        self.dict:expire(name, KEY_TTL_SECONDS)
         return counter
     end
     if not self.slot then
         return nil
     end
-    counter = free_counter(self, now)
+    counter = allocate_counter(self, now)
     if not counter then
         return nil
     end
     self.seen[counter] = now
-    if self.dict:safe_add(name, counter, KEEP_SECONDS) then
+    if self.dict:safe_add(name, counter, KEY_TTL_SECONDS) then
         return counter
     end
     -- Another worker was faster, or the dict is full.
@@ -294,12 +296,12 @@ function _M:find(key)
     return self.dict:get(name)
 end
 
---- A number that changes when a worker died while it counted something.
+--- Return a number that changes when the non-zero counts of a dead worker are cleared.
 function _M:losses()
     return self.head[LOSSES]
 end
 
---- How many events there were (see ejections.lua).
+--- Return the number of events that ejections.lua has published about failing endpoints.
 function _M:events()
     return self.head[EVENTS]
 end
@@ -308,7 +310,7 @@ function _M:set_events(n)
     self.head[EVENTS] = n
 end
 
---- The load of the configuration that is in force (see load_number.lua), without a lock.
+--- Return the sequence number of the active nginx configuration (see load_number.lua), without taking a lock.
 function _M:load()
     return self.head[LOAD]
 end
@@ -317,7 +319,7 @@ function _M:set_load(number)
     self.head[LOAD] = math.max(self.head[LOAD], number)
 end
 
---- The low 32 bits of the stamp, as far as it knows (see state.lua).
+--- Return the low 32 bits of the last published stamp, a number that changes with the pushed state (see state.lua).
 function _M:stamp()
     return self.head[STAMP]
 end

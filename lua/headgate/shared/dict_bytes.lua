@@ -1,51 +1,54 @@
---- Copies bytes from and to a shared dict without making a Lua string of them. With 5,000
--- busy routes, the strings of the metrics kept the garbage collector running all the time.
--- resty.core.shdict declares the functions.
+--- Copies bytes between C memory and a shared dict without creating Lua strings. With 5,000 busy routes, such strings for the
+-- metrics kept the garbage collector running all the time. The C functions that are used here are declared by resty.core.shdict.
 local ffi = require "ffi"
 
 local C = ffi.C
 
 local _M = {}
 
+-- Constants of lua-nginx-module: the type of a string value, and the flags of two store operations.
 local STRING, SAFE_SET, SAFE_ADD = 4, 4, 5
-local kind, unused = ffi.new("int[1]"), ffi.new("int[1]")
+-- Output parameters of the C functions, which all calls reuse.
+local value_type, unused = ffi.new("int[1]"), ffi.new("int[1]")
 local buffer, length = ffi.new("unsigned char *[1]"), ffi.new("size_t[1]")
 local number, message = ffi.new("double[1]"), ffi.new("char *[1]")
 local BYTES = ffi.typeof("unsigned char *")
 
---- @return nil for a dict that is not one of nginx
+--- Return the shared memory zone of a dict, or nil if it is not a real nginx dict, such as a fake in a test.
 local function zone_of(dict)
     return type(dict[1]) == "userdata" and C.ngx_http_lua_ffi_shdict_udata_to_zone(dict[1]) or nil
 end
 
---- Copy a value to into, or, if it is larger, to memory that the caller must free: buffer[0].
--- @treturn number|nil its size; nil if the key has no string
-local function read(zone, key, into, size)
-    buffer[0], length[0] = ffi.cast(BYTES, into), size
-    if C.ngx_http_lua_ffi_shdict_get(zone, key, #key, kind, buffer, length, number, unused, 0,
-        unused, message) ~= 0 or kind[0] ~= STRING then
+--- Copy a value to `destination`. If the value is larger than `size`, nginx allocates memory for it instead, and the caller
+-- must free buffer[0].
+-- @treturn number|nil the size of the value; nil if the key has no string value
+local function read(zone, key, destination, size)
+    buffer[0], length[0] = ffi.cast(BYTES, destination), size
+    if C.ngx_http_lua_ffi_shdict_get(zone, key, #key, value_type, buffer, length, number, unused, 0,
+        unused, message) ~= 0 or value_type[0] ~= STRING then
         return nil
     end
     return tonumber(length[0])
 end
 
---- @treturn boolean false if the key has no value of that size; into may then hold anything
-function _M.get(dict, key, into, size)
+--- Copy a value of exactly `size` bytes to `destination`.
+-- @treturn boolean false if the key is missing or its value has another size. The contents of `destination` are then undefined.
+function _M.get(dict, key, destination, size)
     local zone = zone_of(dict)
     if not zone then
         local text = dict:get(key) or ""
-        ffi.copy(into, text, math.min(#text, size))
+        ffi.copy(destination, text, math.min(#text, size))
         return #text == size
     end
-    local found = read(zone, key, into, size)
-    if found and found > size then
+    local value_size = read(zone, key, destination, size)
+    if value_size and value_size > size then
         C.free(buffer[0])
     end
-    return found == size
+    return value_size == size
 end
 
 --- Append the value of a key to a string.buffer.
--- @treturn boolean false if the key has none
+-- @treturn boolean false if the key has no value
 function _M.append(dict, key, out)
     local zone = zone_of(dict)
     if not zone then
@@ -53,33 +56,33 @@ function _M.append(dict, key, out)
         out:put(text or "")
         return text ~= nil
     end
-    local into, size = out:reserve(1)
-    local found = read(zone, key, into, size)
-    if found and found > size then
-        out:putcdata(buffer[0], found)
+    local destination, size = out:reserve(1)
+    local value_size = read(zone, key, destination, size)
+    if value_size and value_size > size then
+        out:putcdata(buffer[0], value_size)
         C.free(buffer[0])
-    elseif found then
-        out:commit(found)
+    elseif value_size then
+        out:commit(value_size)
     end
-    return found ~= nil
+    return value_size ~= nil
 end
 
---- Make the twin of a method of dicts that evicts nothing.
--- @treturn function function(dict, key, from, size) gives true, or nil and the method's error
-local function storing(method, operation)
-    return function(dict, key, from, size)
+--- Create the equivalent of dict:safe_set or dict:safe_add that takes its value from C memory.
+-- @treturn function function(dict, key, source, size) returns true, or nil and an error message
+local function new_store_function(method, operation)
+    return function(dict, key, source, size)
         local zone = zone_of(dict)
         if not zone then
-            return dict[method](dict, key, ffi.string(from, size))
+            return dict[method](dict, key, ffi.string(source, size))
         end
         if C.ngx_http_lua_ffi_shdict_store(zone, operation, key, #key, STRING,
-            ffi.cast(BYTES, from), size, 0, 0, 0, message, unused) == 0 then
+            ffi.cast(BYTES, source), size, 0, 0, 0, message, unused) == 0 then
             return true
         end
         return nil, ffi.string(message[0])
     end
 end
 
-_M.safe_set, _M.safe_add = storing("safe_set", SAFE_SET), storing("safe_add", SAFE_ADD)
+_M.safe_set, _M.safe_add = new_store_function("safe_set", SAFE_SET), new_store_function("safe_add", SAFE_ADD)
 
 return _M

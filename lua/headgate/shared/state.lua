@@ -1,8 +1,11 @@
---- A worker's view of the pushed state. Objects are decoded at their first use, and again when
--- their pointer has changed. The stamp says that a pointer may have changed: it is the revision
--- plus the number of deletes, which may follow the commit in later parts of a push. Both are in a
--- dict. Each request reads the stamp twice, so a word in shared memory (counters.lua) mirrors it
--- without a lock.
+--- A worker's cache of the objects that the daemon pushes into nginx, such as hosts and upstreams.
+--
+-- In the shared dict, each object has a "pointer" (KIND/NAME), whose value is a hash, and a JSON "body" (body/HASH).
+-- A worker decodes an object on first use, and again when its pointer has changed.
+--
+-- The "stamp" is a number that changes whenever a pointer may have changed. It is the revision of the last push plus the number of
+-- deletes, because a push may delete objects after it has committed its revision. Both numbers are stored in a shared dict.
+-- Each request reads the stamp twice, so it is also copied to shared memory (counters.lua), where reading needs no lock.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local clear = require "table.clear"
@@ -18,20 +21,25 @@ local mt = { __index = _M }
 local collection = {}
 local collection_mt = { __index = collection }
 
-local WORD = 2 ^ 32
+local UINT32_RANGE = 2 ^ 32
 -- How many hexadecimal digits of a hash fit into a Lua number.
-local DIGITS = 13
+local HASH_DIGITS = 13
 local SWEPT_PER_YIELD = 250
 -- peek() keeps objects with more entries than this.
 local LARGE_OBJECT = 16
 
---- @tparam table o dict, meta: the shared dicts; counters: see shared/counters.lua; decode:
---   function(string) value or nil, err; report: see report.lua; yield: function() that lets others
---   run
-function _M.new(o)
+--- Create the cache of a worker.
+-- @tparam table deps
+--   dict      the shared dict with the pointers and bodies
+--   meta      the shared dict with the revision and the number of deletes
+--   counters  see shared/counters.lua
+--   decode    function(json) returns a value, or nil and an error
+--   report    records the worker's revision and unusable objects; see control/report.lua
+--   yield     function() lets other coroutines run
+function _M.new(deps)
     return setmetatable({
-        dict = o.dict, meta = o.meta, counters = o.counters, decode = o.decode, report = o.report,
-        yield = o.yield, seen = 0, stamped = 0, swept = 0, collections = {}, built = 0,
+        dict = deps.dict, meta = deps.meta, counters = deps.counters, decode = deps.decode, report = deps.report,
+        yield = deps.yield, seen = 0, stamped = 0, swept = 0, collections = {}, built = 0,
     }, mt)
 end
 
@@ -44,12 +52,12 @@ function _M:kind(kind, build)
     -- values and hashes hold, by name, the last decoded value and the hash of its body; false marks
     -- an object that was never usable. fresh holds the values that are current at the stamp. A
     -- request reads only fresh: a table for each object would cost two more cache misses.
-    local c = setmetatable({
+    local objects = setmetatable({
         state = self, prefix = kind .. "/", build = build, values = {}, hashes = {}, fresh = {},
         stamp = 0, deleted = {},
     }, collection_mt)
-    self.collections[#self.collections + 1] = c
-    return c
+    self.collections[#self.collections + 1] = objects
+    return objects
 end
 
 --- How many objects this worker decoded so far.
@@ -78,22 +86,21 @@ local function read_stamp(meta)
     return revision + (meta:get("deletes") or 0), revision
 end
 
---- Read the committed revision from the dict, and publish the stamp to the other workers. Call it
--- after a commit or delete, and before answering for all workers, because the worker that committed
--- may have been killed before it published.
+--- Read the committed revision from the dict, and publish the stamp to the other workers. Call this after a commit or delete.
+-- Also call it before reporting the state of all workers, because the committing worker may have been killed before it published.
 function _M:refresh()
     local counters, meta = self.counters, self.meta
     local stamp = read_stamp(meta)
     local published, revision
     repeat
-        if counters:stamp() ~= stamp % WORD then
+        if counters:stamp() ~= stamp % UINT32_RANGE then
             counters:set_stamp(stamp)
         end
         -- Another worker may have published a later stamp, which was just overwritten.
         published = stamp
         stamp, revision = read_stamp(meta)
     until stamp == published
-    self.stamped, self.word = stamp, stamp % WORD
+    self.stamped, self.word = stamp, stamp % UINT32_RANGE
     if revision ~= self.seen then
         self.seen = revision
         self.report.revision = revision
@@ -102,25 +109,25 @@ function _M:refresh()
     return revision
 end
 
-local text, texts = buffer.new(), 0
-local SPACE = { [0] = " ", "\t", "\n", "\r" }
+local body_buffer, bodies_read = buffer.new(), 0
+local WHITESPACE = { [0] = " ", "\t", "\n", "\r" }
 -- A buffer that has grown beyond this many bytes is freed after use.
-local KEPT = 65536
+local MAX_RETAINED_BYTES = 65536
 
---- Read a body as a string. LuaJIT hashes only some bytes of a long string, so the bodies of
--- similar hosts would share one chain (span.lua). It always hashes the last eight, and JSON may end
--- in white space: these count the bodies.
+--- Read a body as a Lua string. When LuaJIT interns a long string, it hashes only some of the bytes, so the bodies of similar
+-- hosts would collide (see span.lua). The last eight bytes are always hashed, and JSON may end in whitespace. This function
+-- therefore appends a counter, written in base 4 as eight whitespace characters.
 local function body_of(dict, hash)
-    if not dict_bytes.append(dict, "body/" .. hash, text:reset()) then
+    if not dict_bytes.append(dict, "body/" .. hash, body_buffer:reset()) then
         return nil
     end
-    texts = (texts + 1) % 4 ^ 8
+    bodies_read = (bodies_read + 1) % 4 ^ 8
     for shift = 0, 14, 2 do
-        text:put(SPACE[bit.band(bit.rshift(texts, shift), 3)])
+        body_buffer:put(WHITESPACE[bit.band(bit.rshift(bodies_read, shift), 3)])
     end
-    local body = text:tostring()
-    if #body > KEPT then
-        text:free()
+    local body = body_buffer:tostring()
+    if #body > MAX_RETAINED_BYTES then
+        body_buffer:free()
     end
     return body
 end
@@ -157,12 +164,12 @@ end
 --- Shorten a hash to a number, because 30,000 strings take 2 MiB in a worker. 52 bits are enough to
 -- tell the versions of one object apart.
 local function digest(hash)
-    return tonumber(sub(hash, 1, DIGITS), 16) or hash
+    return tonumber(sub(hash, 1, HASH_DIGITS), 16) or hash
 end
 
---- Store the value that an object has at the stamp.
--- @param value false when it never could be used
-local function keep(self, name, value)
+--- Cache an object's value for the current stamp, and return it in the same form as collection:get().
+-- @param value false if no version of the object was ever usable
+local function cache_value(self, name, value)
     self.values[name], self.fresh[name] = value, value
     if value then
         return value
@@ -176,6 +183,8 @@ local function note_deleted(self, name)
     self.deleted[name] = last
 end
 
+-- The slow path of collection:get(): read the pointer, and decode the body if it has changed.
+-- If the new version is unusable, the previous value stays in use.
 local function load(self, name, stamp)
     if self.stamp ~= stamp then
         clear(self.fresh)
@@ -189,38 +198,38 @@ local function load(self, name, stamp)
         return nil
     end
     if self.hashes[name] == digest(hash) then
-        return keep(self, name, self.values[name])
+        return cache_value(self, name, self.values[name])
     end
     local body, value, err
-    local before = self.values[name] or nil
+    local previous_value = self.values[name] or nil
     body, hash = read_body(state.dict, pointer, hash)
     if not hash then
         note_deleted(self, name)
         return nil
     end
     if body then
-        value, err = decode(self, body, name, before)
+        value, err = decode(self, body, name, previous_value)
     else
         err = "its body is missing"
     end
     if value == nil then
         if body and state.dict:get(pointer) ~= hash then
-            return load(self, name, stamp) -- a push has dropped what the body refers to
+            return load(self, name, stamp) -- a concurrent push has removed data that the body refers to
         end
         state.report:failed(pointer, err or "unusable")
-        return keep(self, name, before or false)
+        return cache_value(self, name, previous_value or false)
     end
     state.report:fine(pointer)
     self.hashes[name] = digest(hash)
-    return keep(self, name, value)
+    return cache_value(self, name, value)
 end
 
---- Get an object as it is now.
+--- Get the current version of an object.
 -- @tparam string name
--- @tparam number stamp of state:stamp(), read for this request or pick
--- @return[1] the value that build made
--- @return[2] nil, true when there is one that never could be used
--- @return[3] nil when there is none
+-- @tparam number stamp the result of state:stamp(), read for this request or this choice of an endpoint
+-- @return[1] the value that the build function made
+-- @return[2] nil, true if the object exists, but was never usable
+-- @return[3] nil if the object does not exist
 function collection:get(name, stamp)
     if self.stamp == stamp then
         local value = self.fresh[name]
@@ -233,10 +242,10 @@ function collection:get(name, stamp)
     return load(self, name, stamp)
 end
 
---- Get an object only if nothing has to be read for it.
+--- Get an object only if it is cached for this stamp. This never reads the shared dict.
 -- @tparam string name
 -- @tparam number stamp as for get
--- @treturn any|nil the value; nil proves nothing: get knows
+-- @treturn any|nil the value. After nil, call get() to learn whether the object exists.
 function collection:held(name, stamp)
     return self.stamp == stamp and self.fresh[name] or nil
 end
@@ -286,7 +295,7 @@ end
 --- Drop objects that are no longer pushed. Changed ones stay until their next use, to pass on their
 -- balancing state. Runs in a timer, and only after a delete: a scan of 50,000 objects makes 5 MiB
 -- of garbage.
--- @treturn boolean it looked
+-- @treturn boolean whether the cache was scanned
 function _M:sweep()
     self:refresh()
     local deletes = self.meta:get("deletes") or 0
@@ -294,16 +303,16 @@ function _M:sweep()
         return false
     end
     self.swept = deletes
-    for _, c in pairs(self.collections) do
-        clear(c.deleted)
+    for _, objects in pairs(self.collections) do
+        clear(objects.deleted)
         local names = {}
-        for name in pairs(c.values) do
+        for name in pairs(objects.values) do
             names[#names + 1] = name
         end
         for i, name in ipairs(names) do
-            if not self.dict:get(c.prefix .. name) then
-                c:forget(name)
-                self.report:fine(c.prefix .. name)
+            if not self.dict:get(objects.prefix .. name) then
+                objects:forget(name)
+                self.report:fine(objects.prefix .. name)
             end
             if i % SWEPT_PER_YIELD == 0 then
                 self.yield()

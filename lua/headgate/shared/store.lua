@@ -20,7 +20,8 @@ local _M = {}
 --   "evict": it replaces another entry of that namespace.
 --   "refuse": it is not stored, and the filter rejects the request.
 --   "reset": all entries of the namespace are dropped, and reset_at() tells the filter when.
--- inherited: release 0.3 kept these entries in the dict headgate_limits.
+-- inherited: release 0.3 kept these entries in the dict headgate_limits, from which they are migrated on first use.
+-- counts_requests: the values count requests in progress, so they become obsolete when a worker dies.
 _M.KINDS = {
     { name = "rates", capacity = 320000, when_full = "evict", inherited = true },
     { name = "requests", capacity = 160000, when_full = "refuse", counts_requests = true },
@@ -32,16 +33,18 @@ _M.KINDS = {
     { name = "logouts", capacity = 80000, when_full = "reset" },
 }
 
-local FULL = "the namespace has used up its share of the store"
+local ERR_FULL = "the namespace has used up its share of the store"
 -- A worker records evictable entries in batches. Most buckets of rate limits have expired by then,
 -- and never cost any work in the index.
-local BATCH = 64
+local BATCH_SIZE = 64
 -- More than one, so that the sweep keeps up with any rate of new entries.
 local SWEPT_PER_NEW_ENTRY = 3
 local SWEPT_PER_SECOND = 1000
-local MOST_SWEEP_ROUNDS = 10
+local MAX_SWEEP_ROUNDS = 10
 local FLUSHED_AT_ONCE = 20000
 
+-- A Store holds the entries of one kind in one namespace. Its field `account` tracks them in the index (store_index.lua),
+-- and its field `all` is the Stores object that opened it.
 local Store = {}
 local store_mt = { __index = Store }
 
@@ -63,6 +66,7 @@ local function record_evictable(self, key, tag)
     account:record(key, tag)
 end
 
+-- Add the batched entries to the index. An entry whose random tag no longer matches has expired or was replaced, and is skipped.
 local function record_batch(all)
     local tags, stores = all.batch_tags, all.batch_stores
     for key, tag in pairs(tags) do
@@ -82,7 +86,7 @@ local function refuse(self)
         self.all.index:safe_set(self.reset_time_key, self.all.wall_clock())
         tally(self.all.index, self.resets_key)
     end
-    return false, FULL
+    return false, ERR_FULL
 end
 
 --- Create an entry, unless the key has one.
@@ -112,14 +116,14 @@ local function create(self, key, value, seconds)
     all.batch_tags[key] = tag
     all.batch_stores[key] = self
     all.batch_size = all.batch_size + 1
-    if all.batch_size >= BATCH then
+    if all.batch_size >= BATCH_SIZE then
         record_batch(all)
     end
     return true
 end
 
 --- Move an entry that a worker of release 0.3 has written, so that an upgrade lifts no ban.
-local function inherit(self, key, short_key)
+local function migrate_old_entry(self, key, short_key)
     local value = self.previous:get(key)
     local seconds = value and self.previous:ttl(key)
     if seconds and seconds > 0 then
@@ -128,8 +132,9 @@ local function inherit(self, key, short_key)
     end
 end
 
---- Give the key under which an entry is stored. Filters use one key several times in a row.
-local function locate(self, key)
+--- Return the key under which an entry is stored: the key itself, or its hash if it is too long.
+-- The last result is cached, because filters use the same key several times in a row.
+local function storage_key(self, key)
     if #key <= LONGEST_KEY and not self.previous then
         return key
     end
@@ -137,7 +142,7 @@ local function locate(self, key)
         self.last_key = key
         self.last_short_key = #key <= LONGEST_KEY and key or self.all.hash(key)
         if self.previous then
-            inherit(self, key, self.last_short_key)
+            migrate_old_entry(self, key, self.last_short_key)
         end
     end
     return self.last_short_key
@@ -145,7 +150,7 @@ end
 
 --- @return the value, or nil
 function Store:get(key)
-    local value = self.entries:get(locate(self, key))
+    local value = self.entries:get(storage_key(self, key))
     return value
 end
 
@@ -153,7 +158,7 @@ end
 -- @treturn boolean whether it was stored
 -- @treturn string|nil "exists", or why there is no room
 function Store:add(key, value, seconds)
-    key = locate(self, key)
+    key = storage_key(self, key)
     if self.entries:get(key) ~= nil then
         return false, "exists"
     end
@@ -162,7 +167,7 @@ end
 
 --- Store a value. The results are those of add().
 function Store:set(key, value, seconds)
-    key = locate(self, key)
+    key = storage_key(self, key)
     local _, tag = self.entries:get(key)
     if tag then
         return self.entries:safe_set(key, value, seconds, tag)
@@ -179,27 +184,27 @@ end
 -- @treturn number|nil the new value
 -- @treturn string|nil why there is none
 function Store:incr(key, amount, initial, seconds)
-    key = locate(self, key)
+    key = storage_key(self, key)
     local value, err = self.entries:incr(key, amount)
     if value or not initial or err ~= "not found" then
         return value, err
     end
-    local created, why = create(self, key, initial + amount, seconds or 0)
+    local created, create_err = create(self, key, initial + amount, seconds or 0)
     if created then
         return initial + amount
-    elseif why == "exists" then -- another worker was faster; its entry may already have expired
+    elseif create_err == "exists" then -- another worker was faster; its entry may already have expired
         return self.entries:incr(key, amount) or initial + amount
     end
-    return nil, why
+    return nil, create_err
 end
 
 --- Set the remaining lifetime of an entry. 0 means that it never expires.
 function Store:expire(key, seconds)
-    self.entries:expire(locate(self, key), seconds)
+    self.entries:expire(storage_key(self, key), seconds)
 end
 
 function Store:delete(key)
-    self.entries:delete(locate(self, key))
+    self.entries:delete(storage_key(self, key))
 end
 
 --- @treturn number|nil the Unix time at which the entries were last dropped for lack of room
@@ -210,20 +215,25 @@ end
 
 local Stores = {}
 
---- Make the stores of all namespaces.
--- @tparam table o entries, index: shared dicts; previous: the dict of release 0.3, or nil; hash:
---   function(text) gives a short keyed hash; wall_clock: function() Unix seconds; lost_workers:
---   function() gives a number that changes when a worker dies; overflow_counter: function(kind,
---   namespace) gives a function that counts; kinds: replaces KINDS in tests
-function _M.new(o)
+--- Create the object that opens and maintains the stores of all namespaces.
+-- @tparam table deps
+--   entries           the shared dict with the values
+--   index             the shared dict that records which namespace owns each entry
+--   previous          the shared dict of release 0.3, or nil
+--   hash              function(text) returns a short keyed hash
+--   wall_clock        function() returns Unix seconds
+--   lost_workers      function() returns a number that changes when a worker dies
+--   overflow_counter  function(kind, namespace) returns a function that counts an evicted or refused entry
+--   kinds             replaces KINDS in tests
+function _M.new(deps)
     local self = setmetatable({
-        entries = o.entries, index = o.index, hash = o.hash, wall_clock = o.wall_clock,
-        lost_workers = o.lost_workers, overflow_counter = o.overflow_counter,
-        previous = o.previous and o.previous:get_keys(1)[1] and o.previous,
+        entries = deps.entries, index = deps.index, hash = deps.hash, wall_clock = deps.wall_clock,
+        lost_workers = deps.lost_workers, overflow_counter = deps.overflow_counter,
+        previous = deps.previous and deps.previous:get_keys(1)[1] and deps.previous,
         kinds = {}, opened = setmetatable({}, { __mode = "v" }),
         batch_tags = {}, batch_stores = {}, batch_size = 0,
     }, { __index = Stores })
-    for _, kind in ipairs(o.kinds or _M.KINDS) do
+    for _, kind in ipairs(deps.kinds or _M.KINDS) do
         self.kinds[kind.name] = kind
     end
     return self
@@ -279,7 +289,7 @@ function Stores:sweep()
     local stores = stores_in_use(self)
     local items = math.ceil(SWEPT_PER_SECOND / math.max(1, #stores))
     for _, store in ipairs(stores) do
-        for _ = 1, MOST_SWEEP_ROUNDS do
+        for _ = 1, MAX_SWEEP_ROUNDS do
             if store.account:sweep(items) < items / 2 then
                 break
             end

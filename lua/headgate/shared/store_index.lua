@@ -30,11 +30,16 @@ local CAPACITY_WITH_RESERVE = 1.125
 local EVICTION_SAMPLE = 5
 local ZERO_COUNT_SECONDS = 1
 
---- @tparam table o entries, index: shared dicts; name: of the account; kind: see store.lua;
---   generation: function() gives a number. When it changes, all earlier entries are obsolete
-function _M.account(o)
-    o.total_key = "total " .. o.kind.name
-    return setmetatable(o, mt)
+--- Create an account.
+-- @tparam table deps
+--   entries     the shared dict with the store's values
+--   index       the shared dict with the lists
+--   name        the account's name, such as "rates/shop"
+--   kind        an element of KINDS in store.lua
+--   generation  function() returns a number. When the number changes, all earlier entries are obsolete.
+function _M.account(deps)
+    deps.total_key = "total " .. deps.kind.name
+    return setmetatable(deps, mt)
 end
 
 --- @treturn number how many entries the account has, including expired ones that await the sweep
@@ -48,7 +53,7 @@ function _M:usage()
     return own, floor(max(0, share, guaranteed))
 end
 
---- Add an entry to the account.
+--- Add an entry to the account. Its item consists of the tag (3 bytes), the generation (1 byte) and the key.
 function _M:record(key, tag)
     local head = char(tag % 256, floor(tag / 256) % 256, floor(tag / 65536),
         self.generation() % 256)
@@ -57,13 +62,13 @@ function _M:record(key, tag)
     end
 end
 
-local function uncount(self)
+local function decrement_total(self)
     self.index:incr(self.total_key, -1)
 end
 
 local function put_back(self, item)
     if not self.index:rpush(self.name, item) then
-        uncount(self)
+        decrement_total(self)
     end
 end
 
@@ -78,7 +83,7 @@ local function expire_zero_count(entries, key)
     end
 end
 
---- Take the first item off the list. The caller must put it back or uncount it.
+--- Take the first item off the list. The caller must put it back or call decrement_total.
 -- @treturn string|nil the item; nil if its entry is gone, or the list is empty
 -- @treturn string|nil the key of its entry
 local function take_live_item(self)
@@ -90,12 +95,12 @@ local function take_live_item(self)
     local key = sub(item, 5)
     local value, tag = self.entries:get(key)
     if tag ~= low + middle * 256 + high * 65536 then
-        uncount(self)
+        decrement_total(self)
         return nil
     end
     if generation ~= self.generation() % 256 then
         self.entries:delete(key)
-        uncount(self)
+        decrement_total(self)
         return nil
     end
     if value == 0 and self.kind.counts_requests then
@@ -123,11 +128,11 @@ end
 -- example the emptiest bucket of a rate limit, or a count of failures rather than a long ban.
 -- @treturn boolean false if an expired entry made room, so that nothing was lost
 function _M:evict()
-    local victim, victim_key, shortest
+    local victim, victim_key, shortest_ttl
     for _ = 1, min(EVICTION_SAMPLE, self.index:llen(self.name) or 0) do
         local item, key = take_live_item(self)
         local seconds = item and self.entries:ttl(key) or 0
-        if item and victim and seconds >= shortest then
+        if item and victim and seconds >= shortest_ttl then
             put_back(self, item)
         else
             if victim then
@@ -138,12 +143,12 @@ function _M:evict()
             end
             victim = item
             victim_key = key
-            shortest = seconds
+            shortest_ttl = seconds
         end
     end
     if victim then
         self.entries:delete(victim_key)
-        uncount(self)
+        decrement_total(self)
     end
     return victim ~= nil
 end

@@ -1,12 +1,12 @@
---- Counts in a shared dict that may be full. incr() with an initial value would evict other keys;
--- this function fails instead.
+--- Increments a counter in a shared dict that may be full. In a full dict, incr() with an initial value would evict other keys.
+-- This function fails instead.
 
---- Add one to a number, which begins at 0.
--- @tparam table dict shared
+--- Add 1 to a counter. A missing counter starts at 0.
+-- @tparam table dict a shared dict
 -- @tparam string key
--- @tparam number|nil seconds the TTL, from the first count; nil: none
+-- @tparam number|nil seconds the TTL of a new key; nil means that it never expires
 -- @tparam number|nil flags the user flags of a new key
--- @treturn number|nil nil when the dict is full
+-- @treturn number|nil the new value; nil if the dict is full
 return function(dict, key, seconds, flags)
     local n, err = dict:incr(key, 1)
     if n or err ~= "not found" then
@@ -17,5 +17,6 @@ return function(dict, key, seconds, flags)
     if ok then
         return 1
     end
+    -- Another worker may have created the key in the meantime.
     return err == "exists" and dict:incr(key, 1) or nil
 end

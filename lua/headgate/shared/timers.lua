@@ -7,12 +7,15 @@
 -- ngx.timer.every needs no such help. nginx may skip one run, but it schedules the next one first.
 local _M = {}
 
---- @tparam table o at: ngx.timer.at; now: function() monotonic seconds
-function _M.new(o)
+--- Create the job scheduler of a worker.
+-- @tparam table deps
+--   at   ngx.timer.at
+--   now  function() returns monotonic seconds
+function _M.new(deps)
     local pending = {} -- for each job that has not started, the time at which it is due
     local self = {}
 
-    --- A timer that was only late may have got a replacement. The first of the two runs the job.
+    --- Run a job at most once. If its timer was merely late, recover() may have set a second timer for it.
     local function start(premature, job)
         if pending[job] then
             pending[job] = nil
@@ -23,9 +26,9 @@ function _M.new(o)
     --- Call run(premature, ...) once in a timer. Arguments and results are those of ngx.timer.at.
     function self.later(seconds, run, ...)
         local job = { run = run, argument_count = select("#", ...), ... }
-        local ok, err = o.at(seconds, start, job)
+        local ok, err = deps.at(seconds, start, job)
         if ok then
-            pending[job] = o.now() + seconds
+            pending[job] = deps.now() + seconds
         end
         return ok, err
     end
@@ -33,8 +36,8 @@ function _M.new(o)
     --- Set a new timer for each job that is overdue. The worker calls this once a second.
     function self.recover()
         for job, due in pairs(pending) do
-            if due < o.now() then
-                o.at(0, start, job) -- if this timer fails too, the next call tries again
+            if due < deps.now() then
+                deps.at(0, start, job) -- if this timer fails too, the next call tries again
             end
         end
     end
