@@ -1,9 +1,9 @@
---- Works around a fault of lua-nginx-module before 0.10.31, which Debian 12 and 13 have.
+--- Lets a response have several WWW-Authenticate headers (challenges). This works around a bug in lua-nginx-module
+-- before 0.10.31, as shipped by Debian 12 and 13.
 --
--- A request has a pointer to its WWW-Authenticate line, and those modules overwrite that line when
--- they should add another. The challenges cannot be joined, because browsers read only one from
--- each line. Without the pointer, which only nginx's "satisfy any" reads, the module treats the
--- header like any other.
+-- nginx's request structure has a pointer to the response's WWW-Authenticate line. While the pointer is set, the old module
+-- overwrites that line instead of adding a second line. We cannot join the challenges, because browsers read only one per line.
+-- So we clear the pointer, and the module then treats the header like any other. Only nginx's "satisfy any" needs the pointer.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
@@ -17,18 +17,18 @@ intptr_t ngx_http_lua_set_output_header(void *request, void *context, headgate_h
     headgate_header_text value, unsigned replace);
 ]])
 
-local FIXED_IN = 10031
+local FIXED_IN = 10031 -- version 0.10.31, in the format of ngx.config.ngx_lua_version
 local NAME, VALUE = "WWW-Authenticate", "probe"
--- More words than ngx_http_request_t has.
+-- An upper bound for the size of ngx_http_request_t, in pointer-sized words.
 local REQUEST_WORDS = 256
 local WORDS = ffi.typeof("void **")
 
--- Which word of a request is the pointer; nil if it must not be written.
+-- The index of the word in ngx_http_request_t that holds the pointer. It is nil if the workaround is unnecessary or impossible.
 local pointer_word
 
 --- Find the pointer when a worker starts. This builds a dummy request in which each word points to
 -- a different header line, lets the module set the header, and sees which line has changed.
--- @param request the stand-in request, whose declared fields layout.lua has checked; or false
+-- @param request the fake request of the init_worker phase, or false if layout.lua could not verify its fields
 -- @treturn boolean false if a response cannot have several challenges
 function _M.check(request)
     if ngx.config.ngx_lua_version >= FIXED_IN then
@@ -52,7 +52,7 @@ function _M.check(request)
     return pointer_word ~= nil
 end
 
---- Clear the pointer of a request, if this module needs that.
+--- Clear the request's WWW-Authenticate pointer, so that the next challenge gets its own line. Does nothing on fixed versions.
 function _M.forget_line(request)
     if pointer_word then
         ffi.cast(WORDS, request)[pointer_word] = nil

@@ -1,4 +1,4 @@
---- Fields of a client's ngx_connection_t that Lua has no access to, or only by formatting a text.
+--- Reads and writes fields of the client's ngx_connection_t. The Lua API offers these fields only as formatted text, or not at all.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local socket_of = require("headgate.ffi.layout").socket
@@ -10,21 +10,22 @@ local _M = {}
 ffi.cdef "intptr_t ngx_connection_local_sockaddr(void *connection, void *text, uintptr_t port);"
 
 local REQUEST = ffi.typeof("headgate_request *")
--- The sizes of sockaddr_in and sockaddr_in6.
-local INET, INET6 = 16, 28
--- More milliseconds than any keepalive_time.
-local AGES = 2 ^ 40
+local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
+-- This duration is longer than any keepalive_time.
+local VERY_LONG_MS = 2 ^ 40
 
-local function current()
+-- Return the socket fields of the current request's connection (false if this nginx build is unsupported), and the connection.
+local function current_socket()
     local connection = cast(REQUEST, get_request()).connection
     return socket_of(connection), connection
 end
 
---- @treturn string|nil bytes that are the same only for the same $server_addr and $server_port; nil
---   if they are not known, or on a unix socket
+--- Return the address and port to which the client has connected, as the raw bytes of a sockaddr.
+-- Two requests get equal bytes only if their $server_addr and $server_port are equal.
+-- @treturn string|nil nil if the address is unknown, or on a Unix socket
 function _M.destination()
-    local socket, connection = current()
-    if socket and (socket.local_socklen == INET or socket.local_socklen == INET6)
+    local socket, connection = current_socket()
+    if socket and (socket.local_socklen == SOCKADDR_IN_BYTES or socket.local_socklen == SOCKADDR_IN6_BYTES)
         and C.ngx_connection_local_sockaddr(connection, nil, 0) == 0 then
         local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen)
         return bytes
@@ -32,12 +33,12 @@ function _M.destination()
     return nil
 end
 
---- Make the current request the last of its connection: nginx keeps none that is too old. It looks
--- at that when it enters a location.
+--- Make nginx close the connection after the current request. This backdates the connection, so that it exceeds
+-- keepalive_time. nginx checks the age of the connection when the request enters a location.
 function _M.end_keepalive()
-    local socket = current()
+    local socket = current_socket()
     if socket then
-        socket.start_time = socket.start_time - AGES
+        socket.start_time = socket.start_time - VERY_LONG_MS
     end
 end
 

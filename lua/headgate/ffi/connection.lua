@@ -1,6 +1,9 @@
---- Gives access to the parts of a client's connection that ngx.ssl lacks. Above all, OpenSSL's
--- session ID context names the authorities that verified a session: OpenSSL resumes a session only
--- in the context that made it, and a request can read the context back.
+--- Gives access to the parts of a client's connection that ngx.ssl lacks, mainly to verify client certificates (mutual TLS).
+--
+-- "Authorities" are a set of trusted CA certificates. We store the ID of that set as OpenSSL's session ID context. OpenSSL
+-- resumes a session only in the context that created it, and a request can read the ID to learn which CAs verified its client.
+--
+-- The flags in `fits` say which of our C declarations match the running nginx.
 local bit = require "bit"
 local ffi = require "ffi"
 local ssl = require "ngx.ssl"
@@ -51,67 +54,67 @@ local VERIFY_ALWAYS = 3
 local VERIFY_PEER = 1
 local X509_V_FLAG_PARTIAL_CHAIN = 0x80000
 local ADDRESS_BYTES = 64
--- nginx's own contexts are hashes of 20 bytes.
+-- The length of the ID of a set of authorities. It tells our contexts from nginx's own, which are hashes of 20 bytes.
 local CONTEXT_BYTES = 32
 
-local text, length = new_array("char[?]", ADDRESS_BYTES), ffi.new("unsigned int[1]")
+local address_buffer, context_length = new_array("char[?]", ADDRESS_BYTES), ffi.new("unsigned int[1]")
 
-local function current()
+local function current_connection()
     return ffi.cast("headgate_request *", get_request()).connection
 end
 
---- Where the client of a handshake has connected to.
+--- During a TLS handshake, return the address and port to which the client has connected.
 -- @treturn string address
 -- @treturn number port
--- @treturn boolean|nil true on the socket of explain, where a PROXY header says so
+-- @treturn boolean|nil true on the Unix socket of `headgate explain`, where a PROXY header supplies the address and port
 function _M.destination()
     local bytes, kind = ssl.raw_server_addr()
     if FAMILIES[kind] then
-        local size = C.ngx_inet_ntop(FAMILIES[kind], bytes, text, ADDRESS_BYTES)
-        return ffi_string(text, size), ssl.server_port()
+        local size = C.ngx_inet_ntop(FAMILIES[kind], bytes, address_buffer, ADDRESS_BYTES)
+        return ffi_string(address_buffer, size), ssl.server_port()
     end
-    local own = handshake.current()
-    local header = own and handshake.proxy_addresses(own) or ""
+    local ssl_object = handshake.current()
+    local header = ssl_object and handshake.proxy_addresses(ssl_object) or ""
     local address, port = header:match("^ %S+ (%S+) %d+ (%d+)$")
     return address or "", tonumber(port) or 0, true
 end
 
---- In the phase of the ClientHello: the connection stays with nginx.
+--- Call this in the ClientHello phase when nginx terminates TLS itself, instead of passing the connection through.
 function _M.keep()
-    local own = handshake.current()
-    if own then
-        handshake.read_hellos_alone(own)
+    local ssl_object = handshake.current()
+    if ssl_object then
+        handshake.read_hellos_alone(ssl_object)
     end
 end
 
---- In the phase of the ClientHello: put the handshake into the context of some authorities. Each
--- of them is a trust anchor, also an intermediate one.
+--- Bind the handshake to a set of authorities. Call this in the ClientHello phase.
+-- Every certificate of the set is a trust anchor, even an intermediate CA.
 -- @tparam string id of the authorities
 function _M.enter(id)
-    local own = handshake.current()
-    if own then
-        C.SSL_set_session_id_context(own, id, #id)
-        C.X509_VERIFY_PARAM_set_flags(C.SSL_get0_param(own), X509_V_FLAG_PARTIAL_CHAIN)
+    local ssl_object = handshake.current()
+    if ssl_object then
+        C.SSL_set_session_id_context(ssl_object, id, #id)
+        C.X509_VERIFY_PARAM_set_flags(C.SSL_get0_param(ssl_object), X509_V_FLAG_PARTIAL_CHAIN)
     end
 end
 
---- After ngx.ssl.verify_client, whose callback admits everybody: fail the handshake of a client
--- without a valid certificate. A callback cannot be removed; abs returns OpenSSL's own result.
+--- Fail the handshake unless the client has a valid certificate. Call this after ngx.ssl.verify_client, whose callback accepts
+-- every client. OpenSSL cannot remove a callback, so we replace it with C's abs(), which returns OpenSSL's verdict (0 or 1) unchanged.
 function _M.insist()
     C.headgate_set_verify(assert(handshake.current()), VERIFY_ALWAYS, C.abs)
 end
 
---- After ngx.ssl.verify_client: admit everybody. Its own callback leaves the errors of a wrong
--- signature in OpenSSL's queue, and nginx logs them as an alert.
+--- Complete the handshake even if the client's certificate is invalid. Call this after ngx.ssl.verify_client. That function's
+-- callback also accepts every client, but leaves signature errors in OpenSSL's error queue, and nginx logs them as an alert.
 function _M.tolerate()
     C.headgate_set_verify(assert(handshake.current()), VERIFY_PEER, native.hooks().tolerate)
 end
 
---- Make a function that gives what read(session) finds in the TLS session of the current request,
--- or nil. The connection must have TLS.
-local function of_session(read)
+--- Build a function that returns read(session) for the TLS session of the current request, or nil if there is no session.
+-- The connection must use TLS.
+local function session_getter(read)
     return function()
-        local session = fits.connection and C.ngx_ssl_get_session(current()) or nil
+        local session = fits.connection and C.ngx_ssl_get_session(current_connection()) or nil
         if session == nil then
             return nil
         end
@@ -121,20 +124,20 @@ local function of_session(read)
     end
 end
 
---- The ID that enter() was given for the session.
-_M.authorities = of_session(function(session)
-    local context = C.SSL_SESSION_get0_id_context(session, length)
-    return length[0] == CONTEXT_BYTES and ffi_string(context, CONTEXT_BYTES) or nil
+--- Return the ID of the authorities to which enter() bound the current session, or nil.
+_M.authorities = session_getter(function(session)
+    local context = C.SSL_SESSION_get0_id_context(session, context_length)
+    return context_length[0] == CONTEXT_BYTES and ffi_string(context, CONTEXT_BYTES) or nil
 end)
 
 --- The server name of the handshake that began the session.
-_M.session_name = of_session(function(session)
+_M.session_name = session_getter(function(session)
     local name = C.SSL_SESSION_get0_hostname(session)
     return name ~= nil and ffi_string(name) or nil
 end)
 
---- Verify the client of a request against authorities that have changed since its handshake, so
--- that a rotation ends only the connections that it must.
+--- Verify the client's certificate again, because the authorities have changed since the handshake.
+-- This way, a CA rotation closes only the connections of clients that are no longer trusted.
 -- @tparam string id of the authorities
 -- @param authorities as ngx.ssl parses them, or nil
 -- @treturn boolean
@@ -142,39 +145,40 @@ function _M.verify_again(id, authorities)
     if not authorities or not _M.authorities() then
         return false
     end
-    local c = current()
-    local own = c.ssl[(c.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0") and 1 or 0][0]
-    local session, check = C.SSL_get_session(own), C.X509_STORE_CTX_new()
-    local valid = check ~= nil and C.X509_STORE_CTX_init(check, nil,
-        C.SSL_SESSION_get0_peer(session), C.SSL_get_peer_cert_chain(own)) == 1
+    local connection = current_connection()
+    -- In an nginx that is built with QUIC, c.ssl[0] is the QUIC stream and c.ssl[1] is the TLS state. Otherwise c.ssl[0] is the TLS state.
+    local ssl_object = connection.ssl[(connection.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0") and 1 or 0][0]
+    local session, store_context = C.SSL_get_session(ssl_object), C.X509_STORE_CTX_new()
+    local valid = store_context ~= nil and C.X509_STORE_CTX_init(store_context, nil,
+        C.SSL_SESSION_get0_peer(session), C.SSL_get_peer_cert_chain(ssl_object)) == 1
     if valid then
-        C.X509_STORE_CTX_set0_trusted_stack(check, authorities)
-        C.X509_STORE_CTX_set_flags(check, X509_V_FLAG_PARTIAL_CHAIN)
-        valid = C.X509_STORE_CTX_set_default(check, "ssl_client") == 1
-            and C.X509_verify_cert(check) == 1
+        C.X509_STORE_CTX_set0_trusted_stack(store_context, authorities)
+        C.X509_STORE_CTX_set_flags(store_context, X509_V_FLAG_PARTIAL_CHAIN)
+        valid = C.X509_STORE_CTX_set_default(store_context, "ssl_client") == 1
+            and C.X509_verify_cert(store_context) == 1
     end
-    C.X509_STORE_CTX_free(check)
+    C.X509_STORE_CTX_free(store_context)
     C.ERR_clear_error()
     return valid and C.SSL_SESSION_set1_id_context(session, id, #id) == 1
 end
 
---- Has the client of a request closed its connection or its stream? lua_check_client_abort misses
--- an end that follows unread bytes, as it does with TLS.
+--- Report whether the client has closed its connection or its stream. lua_check_client_abort is not enough: it misses
+-- a close that arrives behind unread bytes, which happens with TLS.
 function _M.closed()
     if not fits.connection then
         return false
-    elseif fits.upstream and client_has_left(current()) then
+    elseif fits.upstream and client_has_left(current_connection()) then
         return true
     end
-    local socket = ffi.new("headgate_polled", current().fd, POLLRDHUP)
+    local socket = ffi.new("headgate_polled", current_connection().fd, POLLRDHUP)
     return C.headgate_poll(socket, 1, 0) == 1 and bit.band(socket.found, POLLRDHUP) ~= 0
 end
 
---- End the connection of a request without an answer. Of HTTP/2, nginx would reset only the
--- stream, which some clients answer by trying again without end.
+--- Close the client's connection without a response. With HTTP/2, status 444 would reset only the stream, and some clients
+-- then retry forever, so we also shut down the socket.
 function _M.hang_up()
     if fits.connection and ngx.var.server_protocol == "HTTP/2.0" then
-        C.shutdown(current().fd, SHUT_RDWR)
+        C.shutdown(current_connection().fd, SHUT_RDWR)
     end
     return ngx.exit(444)
 end

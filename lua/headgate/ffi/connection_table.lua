@@ -1,4 +1,4 @@
---- Reads a worker's table of connections: how many are in use, for what, and by whom.
+--- Reads an nginx worker's connection table, so that overload protection knows which Services and clients use the connections.
 --
 -- A request is assigned to an account, which is a number that stands for a Service. The number is
 -- stored in the log structure of the request's connection. nginx shares that structure with every
@@ -32,12 +32,12 @@ return function(shape, trusted)
     local cycle = cast("headgate_cycle *", cast(BYTES, C.ngx_cycle) + shape.cycle_shift)
     local slot_count = tonumber(cycle.connection_n)
     local limit = shape.capacity
-    -- A client IP with more slow connections than this is the first to lose them.
+    -- A client IP with more slow connections than this has them closed first when the worker is overloaded.
     local slow_per_client = limit / 16
 
     local _M = { limit = limit, slots = slot_count }
 
-    --- The connections in use, without those of idle clients, which nginx itself closes on demand.
+    --- Count the connections in use. Idle keep-alive clients do not count, because nginx closes them when it needs their slots.
     function _M.busy()
         local available = tonumber(cycle.free_connection_n + cycle.reusable_connections_n)
         return slot_count - available
@@ -58,12 +58,12 @@ return function(shape, trusted)
     end
 
     --- @return the connection in a slot of the table
-    -- @return its later fields
-    local function at(slot)
+    -- @return the second part of its fields (headgate_socket), whose offset depends on the nginx build
+    local function connection_at(slot)
         local start = cast(BYTES, cycle.connections) + slot * shape.connection_bytes
         return cast(CONNECTION, start), cast(SOCKET, start + shape.socket_offset)
     end
-    _M.at = at
+    _M.at = connection_at
 
     --- @treturn string 4 or 16 bytes, or none if the text is not an IP address
     local function parse_address(text)
@@ -75,11 +75,11 @@ return function(shape, trusted)
     end
 
     local function in_network(address, network, bits)
-        local whole = math.floor(bits / 8)
-        if #address ~= #network or address:sub(1, whole) ~= network:sub(1, whole) then
+        local whole_bytes = math.floor(bits / 8)
+        if #address ~= #network or address:sub(1, whole_bytes) ~= network:sub(1, whole_bytes) then
             return false
         end
-        local difference = bit.bxor(address:byte(whole + 1) or 0, network:byte(whole + 1) or 0)
+        local difference = bit.bxor(address:byte(whole_bytes + 1) or 0, network:byte(whole_bytes + 1) or 0)
         return bit.rshift(difference, 8 - bits % 8) == 0
     end
 
@@ -119,7 +119,7 @@ return function(shape, trusted)
     --   "idle stream" a control stream of an idle HTTP/3 client
     --   "client"      from any other client
     local function kind_of(slot)
-        local c, socket = at(slot)
+        local c, socket = connection_at(slot)
         if c.fd == -1 or band(socket.flags, REUSABLE) ~= 0 then
             return nil
         elseif c.io.listening == nil then
@@ -142,8 +142,10 @@ return function(shape, trusted)
     end
     _M.kind_of = kind_of
 
+    -- Count the connection in a slot towards its Service. log.account holds the negated account number, so a value
+    -- of 0 or more means that the connection has no account.
     local function add_to_account(accounts, slot)
-        local log = at(slot).log
+        local log = connection_at(slot).log
         if log.account >= 0 then
             return
         end
@@ -153,7 +155,7 @@ return function(shape, trusted)
             account = { total = 0, waiting = 0, clients = {} }
             accounts[number] = account
         end
-        -- For HTTP/2, this is the stand-in connection of the request's stream.
+        -- For HTTP/2, this is the fake connection that nginx creates for the request's stream.
         local client = cast(CONNECTION, log.context.connection)
         local ip = ip_of(client)
         account.total = account.total + 1
@@ -163,7 +165,7 @@ return function(shape, trusted)
         end
     end
 
-    --- Sort the slots of one client IP that no backend is working for.
+    --- Add the slow connections of one client IP to the census. A connection is slow if it waits for the client and uses no backend.
     local function add_slow_client(census, ip, slots)
         local excessive = #slots > slow_per_client and not _M.is_trusted(ip)
         if excessive then
@@ -180,7 +182,7 @@ return function(shape, trusted)
         end
     end
 
-    --- Go through the whole table. This is too slow to do for each request.
+    --- Count and classify all connections of the worker. This is too slow to do for each request.
     -- @treturn table with these fields:
     --   accounts      by number: total connections, those that are waiting for a response, and
     --                 clients, which is the total by client IP
@@ -199,7 +201,7 @@ return function(shape, trusted)
         for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
             if kind == "backend" then
-                has_backend[tonumber(at(slot).log.connection)] = true
+                has_backend[tonumber(connection_at(slot).log.connection)] = true
                 add_to_account(census.accounts, slot)
             elseif kind == "client" then
                 add_to_account(census.accounts, slot)
@@ -213,7 +215,7 @@ return function(shape, trusted)
         end
         local by_ip = {}
         for _, slot in ipairs(maybe_slow) do
-            local c = at(slot)
+            local c = connection_at(slot)
             if has_backend[tonumber(c.log.connection)] then
                 add_to_account(census.accounts, slot)
             else

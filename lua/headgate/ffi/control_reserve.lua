@@ -1,10 +1,10 @@
---- Keeps the control socket responding in a worker that has no free file descriptor. nginx stops
--- accepting on all sockets then, and the VIP process would mistake that for a hung proxy.
+--- Keeps the control socket responding in an nginx worker that has run out of file descriptors. In that state nginx stops
+-- accepting on all sockets. The headgate-vip process, which probes the control socket, would conclude that the proxy hangs.
 --
--- The worker holds a few spare descriptors, and frees one for each control connection. When only
--- the last is left, it closes control connections unread, which their clients understand as "full".
+-- The worker holds a few spare descriptors, and frees one for each control connection. When only one spare is left, the worker
+-- accepts each control connection and closes it unread. The control clients interpret that as "the worker is full".
 --
--- This function is copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
+-- This function is copied to a separate Lua state (see reclaim.lua), so it can use neither upvalues nor ngx.
 return function()
     local bit = require "bit"
     local ffi = require "ffi"
@@ -44,7 +44,7 @@ return function()
     end
 
     --- Start the reserve if a listening connection is the control socket.
-    -- @treturn boolean whether it is
+    -- @treturn boolean true if the listener is the control socket
     function _M.adopt(listener)
         local address = ffi.new("struct { uint16_t family; char path[110]; }")
         local length = ffi.new("uint32_t[1]", ffi.sizeof(address) - 1)

@@ -45,9 +45,9 @@ end
 
 --- Count the open descriptors with poll, which is much faster than listing /proc/self/fd. It still
 -- takes about a millisecond for a thousand sockets.
--- @tparam function|nil yield lets others run between two polls
--- @treturn number|nil how many are open
--- @treturn number how many may be
+-- @tparam function|nil yield is called between two polls, so that the worker can serve requests
+-- @treturn number|nil the number of open descriptors; nil if they cannot be counted
+-- @treturn number the limit of open descriptors
 function _M.count(yield)
     local size = table_size() or 0
     if size == 0 then
@@ -123,11 +123,11 @@ function _M.divert(fd)
         _M.close(file)
         return nil
     end
-    C.headgate_fd_control(pipe, F_SETPIPE_SZ, PIPE_BYTES) -- if this is refused, less fits
+    C.headgate_fd_control(pipe, F_SETPIPE_SZ, PIPE_BYTES) -- on failure, the pipe keeps its smaller default size
     return pipe, file
 end
 
---- Is fd still a file of divert()? nginx closes it when it reopens its logs.
+--- Report whether fd still refers to the in-memory file that divert() created. nginx closes that file when it reopens its logs.
 function _M.is_diverted(fd)
     return C.headgate_fd_control(fd, F_GET_SEALS, 0) == 0
 end

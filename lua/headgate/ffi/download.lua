@@ -1,5 +1,7 @@
---- Watches an answer that nginx is reading from a peer, from outside its request. nginx has no
--- limit for what it writes into the response cache. The group "upstream" must fit (layout.lua).
+--- Measures, and can abort, a response that nginx is downloading from a backend. This works from outside the request.
+-- It is needed because nginx does not limit the size of a response that it writes into the cache.
+--
+-- Use this module only if layout.fits.upstream is true, which means that our C declarations match the running nginx.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 
@@ -18,37 +20,38 @@ int headgate_reconnect(int fd, const void *address, uint32_t length) __asm__("co
 ]])
 
 local REQUEST = ffi.typeof("headgate_request *")
--- Of Linux; tcpi_bytes_received is a word of struct tcp_info.
+-- Linux constants. BYTES_RECEIVED is the index of tcpi_bytes_received when struct tcp_info is read as 64-bit words.
 local IPPROTO_TCP, TCP_INFO, BYTES_RECEIVED = 6, 11, 16
-local info, length = new_array("uint64_t[?]", BYTES_RECEIVED + 1), ffi.new("uint32_t[1]")
+local tcp_info, length = new_array("uint64_t[?]", BYTES_RECEIVED + 1), ffi.new("uint32_t[1]")
 local NO_ADDRESS = ffi.new("char[16]")
 
-local function received(peer)
-    length[0] = ffi.sizeof(info)
+-- Return the total bytes that the kernel has received on the backend connection, or nil if nginx has released the connection.
+local function received_bytes(peer)
+    length[0] = ffi.sizeof(tcp_info)
     return peer.connection ~= nil
-        and C.headgate_socket_option(peer.connection.fd, IPPROTO_TCP, TCP_INFO, info, length) == 0
-        and tonumber(info[BYTES_RECEIVED]) or nil
+        and C.headgate_socket_option(peer.connection.fd, IPPROTO_TCP, TCP_INFO, tcp_info, length) == 0
+        and tonumber(tcp_info[BYTES_RECEIVED]) or nil
 end
 
 --- Watch the response of a request. The result must be dropped when that request ends.
 function _M.of(request)
     local peer = ffi.cast(REQUEST, request).upstream.peer
-    return setmetatable({ peer = peer, before = received(peer) or 0 }, mt)
+    return setmetatable({ peer = peer, before = received_bytes(peer) or 0 }, mt)
 end
 
---- The same for the current request, in its header filter.
+--- Watch the response of the current request. Call this in the header filter.
 function _M.current()
     return _M.of(get_request())
 end
 
---- @treturn number|nil the bytes that have arrived since the header filter; nil after the last one
+--- @treturn number|nil the bytes that have arrived since watching began; nil once the download has ended
 function _M:bytes()
-    local all = received(self.peer)
-    return all and all - self.before
+    local total = received_bytes(self.peer)
+    return total and total - self.before
 end
 
---- Reset the connection, which must still be open. nginx would take a mere shutdown for
--- the end of an answer without a length, and store it.
+--- Reset the backend connection, which must still be open. On Linux, connect() with an all-zero address resets a TCP socket.
+-- After a mere shutdown(), nginx would consider a response without Content-Length complete, and would cache it.
 function _M:abort()
     C.headgate_reconnect(self.peer.connection.fd, NO_ADDRESS, ffi.sizeof(NO_ADDRESS))
 end

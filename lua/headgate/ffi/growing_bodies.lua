@@ -1,7 +1,6 @@
---- Watches request bodies of unknown length while nginx writes them to disk, and stops one that
--- outgrows its room. nginx has no hook for that, so a timer looks at the requests, and replaces the
--- file of such a body with /dev/full. The space is free at once, and nginx ends the request at its
--- next write, as it does on a full disk.
+--- Watches request bodies of unknown length, such as chunked uploads, while nginx writes them to disk, and stops a body that
+-- exceeds the allowed disk space. nginx has no hook for that, so a timer polls the requests and replaces the temporary file of such
+-- a body with /dev/full. This frees the space at once, and nginx ends the request at its next write, as it does on a full disk.
 local ffi = require "ffi"
 local fits = require("headgate.ffi.layout").fits
 local new_array = require "headgate.ffi.array"
@@ -20,22 +19,23 @@ int headgate_most_files(void) __asm__("getdtablesize");
 intptr_t headgate_readlink(const char *path, char *into, size_t size) __asm__("readlink");
 ]])
 
-local SECONDS = 0.1
+local POLL_SECONDS = 0.1
 local WRITE_ONLY, PATH_MAX = 1, 4096
 
---- Find the descriptor of a temporary file. Its name is a number that nginx uses once.
-local function descriptor(path)
-    local ending, link = path:match("/%d+$") .. " (deleted)", new_array("char[?]", PATH_MAX)
+--- Find the descriptor of a temporary file, which nginx has already unlinked. The name of the file is a unique number.
+local function find_descriptor(path)
+    local suffix, link = path:match("/%d+$") .. " (deleted)", new_array("char[?]", PATH_MAX)
     for fd = 0, C.headgate_most_files() - 1 do
         local n = C.headgate_readlink("/proc/self/fd/" .. fd, link, PATH_MAX)
-        if n > 0 and ffi.string(link, n):sub(-#ending) == ending then
+        if n > 0 and ffi.string(link, n):sub(-#suffix) == suffix then
             return fd
         end
     end
 end
 
---- Write-only, so that nothing but the client's bytes can ever be read from it and sent on.
-local function make_full(fd)
+--- Make every further write to fd fail. /dev/full is opened write-only, because reading it yields zeros,
+-- which nginx must never send to the backend as part of the body.
+local function redirect_to_dev_full(fd)
     local full = C.headgate_open("/dev/full", WRITE_ONLY)
     if full >= 0 then
         C.headgate_dup2(full, fd)
@@ -43,39 +43,43 @@ local function make_full(fd)
     end
 end
 
---- @tparam table o ngx; get_request: of resty.core.base; later: see shared/timers.lua
--- @treturn function function(has_room) watches the current request; has_room(bytes, complete) says
---   whether it may go on
-function _M.new(o)
-    local ngx, watched, running = o.ngx, {}, false
+--- Create the watcher of a worker.
+-- @tparam table deps
+--   ngx          the ngx API
+--   get_request  returns the current request; from resty.core.base
+--   later        later(seconds, callback) starts a timer; see shared/timers.lua
+-- @treturn function watch(has_room) starts to watch the current request. Whenever the body has grown, the watcher
+--   calls has_room(bytes, complete), and stops the upload if the result is false.
+function _M.new(deps)
+    local ngx, watched, running = deps.ngx, {}, false
 
-    local function look(body)
+    local function check_body(body)
         local r = body.request
         local bytes = tonumber(variable.of(r, "request_length"))
         if bytes == body.bytes then
             return
         end
         body.bytes = bytes
-        -- A body that is on its way to a peer is complete.
+        -- $upstream_addr is set once nginx contacts the backend, which means that the body is complete.
         local file = variable.of(r, "request_body_file")
         if file and not body.has_room(bytes, variable.of(r, "upstream_addr") ~= nil) then
-            local fd = descriptor(file)
+            local fd = find_descriptor(file)
             if fd then
-                make_full(fd)
+                redirect_to_dev_full(fd)
             end
             body.stopped = true
         end
     end
 
-    -- Sleeps instead of setting timers, which a worker may not do after a reload.
-    local function run()
+    -- This loop sleeps instead of setting new timers, because an old worker cannot set timers after a reload.
+    local function poll_bodies()
         while next(watched) do
-            ngx.sleep(SECONDS)
+            ngx.sleep(POLL_SECONDS)
             for ended, body in pairs(watched) do
                 if ended[0] ~= 0 then
                     watched[ended] = nil
                 elseif not body.stopped then
-                    look(body)
+                    check_body(body)
                 end
             end
         end
@@ -83,16 +87,17 @@ function _M.new(o)
     end
 
     return function(has_room)
-        local request = o.get_request()
+        local request = deps.get_request()
         local cleanup = fits.cleanup and fits.variable and C.ngx_http_cleanup_add(request, 0) or nil
         if cleanup == nil then
             return
         end
-        -- nginx calls time(ended) before it frees the request, however that ends.
+        -- The timer must not touch a freed request. We register C's time() as a cleanup handler, so nginx writes a non-zero
+        -- timestamp into `ended` before it frees the request, no matter how the request ends.
         local ended = ffi.new("int64_t[1]")
         watched[ended] = { request = request, has_room = has_room }
         cleanup.handler, cleanup.data = ffi.cast("void *", C.headgate_stamp), ended
-        running = running or o.later(0, run) ~= nil
+        running = running or deps.later(0, poll_bodies) ~= nil
     end
 end
 

@@ -1,5 +1,7 @@
---- Makes nginx read a connection again from its beginning, as HTTP/2. This does what
--- ngx_event_accept does, and knows the structures of nginx 1.20 to 1.24.
+--- Serves HTTP/2 without TLS (h2c) on an HTTP/1.1 port, which nginx 1.20 to 1.24 cannot do by itself.
+--
+-- nginx has already read the first bytes of the connection as HTTP/1.1. So this module creates a second nginx connection, as
+-- ngx_event_accept would, and replays those bytes to it through a socket pair. Then it gives the client's socket to the new connection.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local layout = require "headgate.ffi.layout"
@@ -37,18 +39,18 @@ int h2c_dup2(int from, int to) __asm__("dup2");
 int h2c_close(int fd) __asm__("close");
 ]]
 
--- Of Linux on amd64 and arm64.
+-- Constants of Linux on amd64 and arm64.
 local AF_UNIX, SOCK_STREAM, SOCK_NONBLOCK, EAGAIN = 1, 1, 0x800, 11
 local SOL_SOCKET, SO_SNDBUF = 1, 7
 -- With this send buffer the socket pair holds at most 12 KiB, which a new TCP socket takes at once.
 local PAIR_BUFFER = ffi.new("int[1]", 4096)
 local EARLY_OUTPUT_BYTES = 16384
--- All that accept() copies fits in, so it cannot fail there.
+-- The memory pool is large enough for everything that clone_connection() copies, so those allocations cannot fail.
 local POOL_BYTES = 1024
-local PLENTY = 2 ^ 30
+local MANY_CONNECTIONS = 2 ^ 30
 
-local supported, BEGIN = pcall(function() return ffi.cast("void *", C.h2c_begin) end)
-local counts = pcall(function() return C.h2c_active end) -- only with stub_status
+local supported, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_begin) end)
+local has_active_counter = pcall(function() return C.h2c_active end) -- only with stub_status
 
 --- Is it a plain TCP connection at its first request, in a worker that uses epoll?
 local function can_restart(c)
@@ -58,8 +60,8 @@ local function can_restart(c)
         and C.ngx_cycle.files == nil
 end
 
---- All that nginx has read, from the request line on.
-local function consumed(c)
+--- Return all bytes that nginx has read, starting at the request line. Returns nil if that line is not in the connection's buffer.
+local function consumed_bytes(c)
     local name = ffi.new("headgate_name", #"request", "request")
     local line = C.ngx_http_get_variable(get_request(), name,
         C.ngx_hash_key(name.text, name.length)).data
@@ -69,31 +71,32 @@ local function consumed(c)
     end
 end
 
---- When few are free, nginx would close idle ones here. That may run Lua, which a call by FFI must
--- not do; the next accept does it.
-local function free_connection(fd, log)
+--- Take a connection from nginx's free list. When few are free, nginx would first close idle connections. That may run Lua code,
+-- which is forbidden inside an FFI call. So we pretend that many are free, and leave the closing to nginx's next accept.
+local function allocate_connection(fd, log)
     local cycle = C.ngx_cycle
-    cycle.free_connection_n = cycle.free_connection_n + PLENTY
+    cycle.free_connection_n = cycle.free_connection_n + MANY_CONNECTIONS
     local c = C.h2c_get_connection(fd, log)
-    cycle.free_connection_n = cycle.free_connection_n - PLENTY
+    cycle.free_connection_n = cycle.free_connection_n - MANY_CONNECTIONS
     return c
 end
 
---- Lua has no atomic addition, so this borrows the one for the names of temporary files.
+--- Increment nginx's shared counter of active connections. Lua has no atomic addition, so we briefly point nginx's counter of
+-- temporary files at that counter, and call the nginx function that increments it atomically.
 local function count_as_active()
-    local own = C.h2c_counter
+    local temp_file_counter = C.h2c_counter
     C.h2c_counter = C.h2c_active
     C.h2c_count(0)
-    C.h2c_counter = own
+    C.h2c_counter = temp_file_counter
 end
 
---- Make a connection with the addresses of another. It owns fd.
-local function accept(old, fd)
+--- Create an HTTP/2 connection with the same addresses as the connection `old`. The new connection owns fd.
+local function clone_connection(old, fd)
     local pool = C.headgate_create_pool(POOL_BYTES, old.log)
     if pool == nil then
         return nil
     end
-    local c = free_connection(old.fd, old.log)
+    local c = allocate_connection(old.fd, old.log)
     if c == nil then
         C.headgate_destroy_pool(pool)
         return nil
@@ -109,20 +112,20 @@ local function accept(old, fd)
     c.sockaddr, c.socklen = copy(old.sockaddr, old.socklen), old.socklen
     local address = old.addr_text
     c.addr_text.data, c.addr_text.len = copy(address.data, address.len), address.len
-    local own, former = layout.socket(c), layout.socket(old)
-    own.number, own.start_time = former.number, former.start_time
-    own.local_sockaddr, own.local_socklen = copy(former.local_sockaddr, old.socklen), old.socklen
+    local new_socket, old_socket = layout.socket(c), layout.socket(old)
+    new_socket.number, new_socket.start_time = old_socket.number, old_socket.start_time
+    new_socket.local_sockaddr, new_socket.local_socklen = copy(old_socket.local_sockaddr, old.socklen), old.socklen
     C.h2c_no_delay(c) -- on the client's socket; nginx remembers it
     c.fd = fd
     -- The connection must be able to write from the start. If the HEADERS frame of an empty
     -- response has to wait, nginx ends the stream a second time with a DATA frame.
     C.h2c_setsockopt(fd, SOL_SOCKET, SO_SNDBUF, PAIR_BUFFER, ffi.sizeof(PAIR_BUFFER))
     c.write.flags = bor(c.write.flags, C.HEADGATE_READY)
-    if counts then
+    if has_active_counter then
         count_as_active()
     end
     C.h2c_init_connection(c)
-    c.read.handler = BEGIN
+    c.read.handler = HTTP2_INIT_HANDLER
     return c
 end
 
@@ -130,9 +133,9 @@ local early_output = new_array("char[?]", EARLY_OUTPUT_BYTES)
 
 --- Send the client what nginx has written into the socket pair so far.
 -- @treturn boolean false if nginx has closed its end, or if the client's socket has failed
-local function forward_output(far, client)
+local function forward_output(lua_end, client)
     while true do
-        local length = C.h2c_read(far, early_output, EARLY_OUTPUT_BYTES)
+        local length = C.h2c_read(lua_end, early_output, EARLY_OUTPUT_BYTES)
         if length <= 0 then
             return length < 0 and ffi.errno() == EAGAIN
         elseif C.h2c_write(client, early_output, length) ~= length then
@@ -141,41 +144,41 @@ local function forward_output(far, client)
     end
 end
 
---- Restart the connection of the current request. The caller must end that without an answer.
--- @tparam string before is read first
+--- Restart the connection of the current request as HTTP/2. The caller must then end the request without a response.
+-- @tparam string prefix bytes that the new connection reads before the replayed bytes
 -- @tparam function sleep ngx.sleep
--- @treturn string|nil what went wrong
-function _M.restart(before, sleep)
+-- @treturn string|nil an error message
+function _M.restart(prefix, sleep)
     local old = ffi.cast("headgate_request *", get_request()).connection
     if not supported or not layout.fits.h2c or not can_restart(old) then
         return "this build of nginx is not supported; install nginx 1.25.1 or newer"
     end
-    local bytes, pair = consumed(old), ffi.new("int[2]")
+    local bytes, pair = consumed_bytes(old), ffi.new("int[2]")
     if not bytes then
-        return nil -- it came behind a buffer of empty lines
+        return nil -- the client filled the first buffer with empty lines before the request line
     elseif C.h2c_socketpair(AF_UNIX, SOCK_STREAM + SOCK_NONBLOCK, 0, pair) ~= 0 then
         return "too many open files"
     end
-    local near, far = pair[0], pair[1]
-    bytes = before .. bytes
-    local new = C.h2c_write(far, bytes, #bytes) == #bytes and accept(old, near)
+    local nginx_end, lua_end = pair[0], pair[1]
+    bytes = prefix .. bytes
+    local new = C.h2c_write(lua_end, bytes, #bytes) == #bytes and clone_connection(old, nginx_end)
     if not new then
-        C.h2c_close(near)
-        C.h2c_close(far)
+        C.h2c_close(nginx_end)
+        C.h2c_close(lua_end)
         return "the worker has no room for another connection"
     end
-    while forward_output(far, old.fd) do
-        if new.read.handler ~= BEGIN then -- it has read the bytes
+    while forward_output(lua_end, old.fd) do
+        if new.read.handler ~= HTTP2_INIT_HANDLER then -- the new connection has read the replayed bytes
             C.h2c_events.del_conn(old, 0)
             C.h2c_events.del_conn(new, 0)
-            C.h2c_dup2(old.fd, near)
-            C.h2c_dup2(far, old.fd) -- however nginx closes that, the client does not notice
+            C.h2c_dup2(old.fd, nginx_end)
+            C.h2c_dup2(lua_end, old.fd) -- now nginx can close the old connection without affecting the client
             C.h2c_events.add_conn(new)
             break
         end
         sleep(0.001)
     end
-    C.h2c_close(far)
+    C.h2c_close(lua_end)
 end
 
 return _M

@@ -1,5 +1,5 @@
---- Gives ssl_client_hello_by_lua the socket of a handshake, the bytes of the ClientHello, and the
--- PROXY header.
+--- Gives the ssl_client_hello_by_lua phase access to the client's socket, the raw ClientHello and the PROXY protocol header.
+-- TLS passthrough needs them to hand a connection over to another process.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local fits = require("headgate.ffi.layout").fits
@@ -27,7 +27,7 @@ size_t SSL_client_hello_get0_ciphers(void *ssl, const unsigned char **out);
 
 local SSL_CTRL_SET_READ_AHEAD = 41
 local CLIENT_HELLO = 1
--- Sizes of its first fields (RFC 8446 sections 4 and 4.1.2).
+-- The sizes of the first fields of a ClientHello (RFC 8446 sections 4 and 4.1.2).
 local HEADER, VERSION, RANDOM = 4, 2, 32
 local MAX_ADDRESS_TEXT = 128
 
@@ -37,17 +37,18 @@ local supported = pcall(function()
         C.SSL_get_fd, C.SSL_get_SSL_CTX, C.SSL_CTX_ctrl, C.SSL_set_read_ahead
 end)
 
---- @return the SSL object of the current handshake; nil if nginx does not look as declared
+--- @return the SSL object of the current handshake; nil if our C declarations do not match the running nginx
 function _M.current()
     if not supported or not fits.connection then
         return nil
     end
-    -- The phase runs on a stand-in connection, of which only a few fields are set.
+    -- The Lua module runs this phase on a fake connection, in which only a few fields are set. Check that they look as expected.
     local c = ffi.cast("headgate_request *", get_request()).connection
     if c.fd ~= -1 or c.pool == nil or c.sockaddr ~= nil or c.proxy_protocol ~= nil
         or c.addr_text.len == 0 or c.addr_text.len > MAX_ADDRESS_TEXT then
         return nil
     end
+    -- The pointer to the TLS state comes one word later in an nginx that is built with QUIC.
     local ssl = c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1]
     return ssl ~= nil and ssl[0] or nil
 end
@@ -58,8 +59,8 @@ function _M.socket(ssl)
     return fd >= 0 and fd or nil
 end
 
---- Have later connections of this listener read nothing beyond their ClientHello: early data must
--- stay in the socket. This one reads ahead from here on, as nginx wants it.
+--- Turn off OpenSSL's read-ahead for future connections of this listener, so that early data behind their ClientHello stays
+-- in the socket. Turn it on for the current connection, because nginx expects read-ahead.
 function _M.read_hellos_alone(ssl)
     if _M.socket(ssl) then
         C.SSL_CTX_ctrl(C.SSL_get_SSL_CTX(ssl), SSL_CTRL_SET_READ_AHEAD, 0, nil)
@@ -67,7 +68,7 @@ function _M.read_hellos_alone(ssl)
     end
 end
 
---- The ClientHello as the client has sent it. OpenSSL's list of ciphers points into that message.
+--- Return the ClientHello exactly as the client sent it.
 -- @treturn string|nil
 -- @treturn string|nil error
 function _M.client_hello(ssl)
@@ -76,33 +77,36 @@ function _M.client_hello(ssl)
     end
     C.SSL_client_hello_get0_random(ssl, out)
     local random = ffi_string(out[0], RANDOM)
-    local session_id = tonumber(C.SSL_client_hello_get0_session_id(ssl, out))
+    local session_id_length = tonumber(C.SSL_client_hello_get0_session_id(ssl, out))
     if C.SSL_client_hello_isv2(ssl) ~= 0 or C.SSL_client_hello_get0_ciphers(ssl, out) == 0 then
         return nil, "the ClientHello is invalid"
     end
-    local m = out[0] - (HEADER + VERSION + RANDOM + 1 + session_id + 2)
-    if m[0] ~= CLIENT_HELLO or ffi_string(m + HEADER + VERSION, RANDOM) ~= random then
+    -- OpenSSL's cipher list points into the message, so step back over the preceding fields to find its start.
+    -- The 1 and the 2 are the length prefixes of the session ID and of the cipher list.
+    local message = out[0] - (HEADER + VERSION + RANDOM + 1 + session_id_length + 2)
+    if message[0] ~= CLIENT_HELLO or ffi_string(message + HEADER + VERSION, RANDOM) ~= random then
         return nil, "this TLS library does not keep the ClientHello"
     end
-    return ffi_string(m, HEADER + m[1] * 65536 + m[2] * 256 + m[3])
+    -- Bytes 1 to 3 of the header hold the length of the message body.
+    return ffi_string(message, HEADER + message[1] * 65536 + message[2] * 256 + message[3])
 end
 
 --- @treturn string " source destination port port" of the PROXY header, or "" without one
 function _M.proxy_addresses(ssl)
     local c = ffi.cast("headgate_connection *", C.SSL_get_ex_data(ssl, C.ngx_ssl_connection_index))
-    local p = c.proxy_protocol
-    if p == nil then
+    local proxy_header = c.proxy_protocol
+    if proxy_header == nil then
         return ""
     end
-    return string.format(" %s %s %d %d", ffi_string(p.src.data, p.src.len),
-        ffi_string(p.dst.data, p.dst.len), p.src_port, p.dst_port)
+    return string.format(" %s %s %d %d", ffi_string(proxy_header.src.data, proxy_header.src.len),
+        ffi_string(proxy_header.dst.data, proxy_header.dst.len), proxy_header.src_port, proxy_header.dst_port)
 end
 
---- Discard what OpenSSL writes from now on: the alert of the handshake that it is about to fail.
+--- Discard everything that OpenSSL writes from now on, so that the client gets no TLS alert when nginx aborts its handshake.
 function _M.mute(ssl)
-    local nowhere = C.BIO_new(C.BIO_s_null())
-    assert(nowhere ~= nil, "out of memory")
-    C.SSL_set0_wbio(ssl, nowhere)
+    local null_bio = C.BIO_new(C.BIO_s_null())
+    assert(null_bio ~= nil, "out of memory")
+    C.SSL_set0_wbio(ssl, null_bio)
 end
 
 return _M

@@ -1,76 +1,82 @@
---- Lists the headers of the current request without making Lua strings or a table of them, in a way
--- that LuaJIT compiles (see variable.lua).
+--- Reads the headers of the current request without allocating Lua strings or tables, in a way that LuaJIT can compile.
+--
+-- nginx fills a C array with one entry per header, and each entry begins with the length of the header's name. To find a header,
+-- we treat the array as a list of ints ("words") and let C's wmemchr search for that length. A Lua loop would split the JIT trace.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
 
 local cast, floor, WORDS = ffi.cast, math.floor, ffi.typeof("const int *")
-local BYTES = ffi.typeof("unsigned char *") -- a span cannot hold a pointer to const
+local BYTES = ffi.typeof("unsigned char *") -- not const, because a span (a pointer with a length) cannot hold that
 
 local _M = {}
 
 pcall(ffi.cdef, "const int *wmemchr(const void *words, int wanted, size_t count);")
 pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 
---- @tparam table o get_request: of resty.core.base; nginx: its functions, as resty.core.request
---   declares them
--- @treturn table list(raw) gives a C array of the headers, which is valid until the next call, and
---   its length; the keys are in lower case unless raw. may_have(name) is false only if the header
---   is absent. find(name) gives the first value of a header or nil, and how often it was sent
-function _M.new(o)
-    local get_request, C = o.get_request, o.nginx
-    local room, truncated = 64, ffi.new("int[1]")
-    local headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", room)
-    local words = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
+--- Create a header reader.
+-- @tparam table deps
+--   get_request  returns the current request; from resty.core.base
+--   nginx        the C functions of nginx, as resty.core.request declares them
+-- @treturn table with these functions:
+--   list(raw)       returns a C array of the headers, which is valid until the next call, and its length.
+--                   Header names are in lower case unless raw is true.
+--   may_have(name)  returns false only if the header is certainly absent
+--   find(name)      returns the first value of a header or nil, and how often the header was sent
+function _M.new(deps)
+    local get_request, C = deps.get_request, deps.nginx
+    local capacity, truncated = 64, ffi.new("int[1]")
+    local headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", capacity)
+    local words_per_header = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
 
     local function list(raw)
         local request = get_request()
-        local n = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated)
-        if n > room then
-            room = 2 * n
-            headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", room)
+        local header_count = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated)
+        if header_count > capacity then
+            capacity = 2 * header_count
+            headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", capacity)
         end
         raw = raw and 1 or 0
-        if n <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, n, raw) ~= 0 then
-            n = 0
+        if header_count <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, header_count, raw) ~= 0 then
+            header_count = 0
         end
-        return headers, n
+        return headers, header_count
     end
 
-    -- Looks for the length of the name. That costs a quarter of reading an absent $http_ variable,
-    -- and needs no loop of Lua, which would cut the trace of the phase in two.
+    -- Compares only the length of the name. That costs a quarter as much as reading an absent $http_ variable.
     local function may_have(name)
-        local all, n = list()
-        local first = cast(WORDS, all)
-        local found = C.wmemchr(first, #name, n * words)
-        if found ~= nil and (found - first) % words ~= 0 then -- the length of a value
-            found = C.wmemchr(found + 1, #name, n * words - (found + 1 - first))
+        local entries, header_count = list()
+        local first = cast(WORDS, entries)
+        local found = C.wmemchr(first, #name, header_count * words_per_header)
+        if found ~= nil and (found - first) % words_per_header ~= 0 then -- matched the length of a value, so search on
+            found = C.wmemchr(found + 1, #name, header_count * words_per_header - (found + 1 - first))
         end
         return found ~= nil
     end
 
-    --- Go on with the search at a position, in the same way.
-    local function search(name, n, from, first, count)
+    --- Search the headers from index `from` on. Returns the index of the first match and the number of matches.
+    -- The arguments `first` and `count` carry the results so far.
+    local function search(name, header_count, from, first, count)
         local start = cast(WORDS, headers)
-        local found = C.wmemchr(start + from * words, #name, (n - from) * words)
+        local found = C.wmemchr(start + from * words_per_header, #name, (header_count - from) * words_per_header)
         if found == nil then
             return first, count
         end
         local word = tonumber(found - start)
-        local i = floor(word / words)
-        if word == i * words and C.memcmp(headers[i].key.data, name, #name) == 0 then
+        local i = floor(word / words_per_header)
+        if word == i * words_per_header and C.memcmp(headers[i].key.data, name, #name) == 0 then
             first, count = first or i, count + 1
         end
-        return search(name, n, i + 1, first, count)
+        return search(name, header_count, i + 1, first, count)
     end
 
-    -- $http_ variables hide that a header was sent twice, and take "_" for "-".
-    -- make may be span.of, where a text will do in place of a string.
-    local function find(name, make)
-        local _, n = list()
-        local first, count = search(name, n, 0, nil, 0)
+    -- The $http_ variables are no substitute: they hide that a header was sent twice, and do not distinguish "_" from "-".
+    -- make_value(pointer, length) builds the result. The default is ffi.string; pass span.of to avoid creating a Lua string.
+    local function find(name, make_value)
+        local _, header_count = list()
+        local first, count = search(name, header_count, 0, nil, 0)
         local value = first and headers[first].value
-        return value and (make or ffi.string)(cast(BYTES, value.data), value.len), count
+        return value and (make_value or ffi.string)(cast(BYTES, value.data), value.len), count
     end
 
     return { list = list, may_have = may_have, find = find }

@@ -1,5 +1,5 @@
---- HMAC-SHA1 (RFC 2104) with a fixed key. ngx.hmac_sha1 has OpenSSL 3 look up the algorithm and
--- hash the key for each text, which takes 16,000 instructions, and it needs a Lua string.
+--- A fast HMAC-SHA1 (RFC 2104) for a fixed key. With ngx.hmac_sha1, OpenSSL 3 looks up the algorithm and hashes the key
+-- for every message, which takes 16,000 instructions. ngx.hmac_sha1 also needs the message as a Lua string.
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -11,45 +11,46 @@ pcall(ffi.cdef, "int SHA1_Init(void *state);")
 pcall(ffi.cdef, "int SHA1_Update(void *state, const void *text, size_t length);")
 pcall(ffi.cdef, "int SHA1_Final(unsigned char *digest, void *state);")
 
-local BLOCK, DIGEST = 64, 20
+local BLOCK_BYTES, DIGEST_BYTES = 64, 20
 -- Room for a SHA_CTX, which has 96 bytes and no pointers.
 local STATE, STATE_BYTES = ffi.typeof("uint64_t[16]"), 128
-local PROBE = ("probe"):rep(30)
+local SELF_TEST_MESSAGE = ("probe"):rep(30)
 
---- The state of SHA-1 after the padded key.
-local function keyed(crypto, key, pad)
-    local state, block = STATE(), new_array("uint8_t[?]", BLOCK)
-    for i = 1, BLOCK do
+--- Return the SHA-1 state after hashing the key XOR pad. RFC 2104 uses 0x36 as the inner pad and 0x5c as the outer pad.
+local function hash_padded_key(crypto, key, pad)
+    local state, block = STATE(), new_array("uint8_t[?]", BLOCK_BYTES)
+    for i = 1, BLOCK_BYTES do
         block[i - 1] = bit.bxor(key:byte(i) or 0, pad)
     end
     crypto.SHA1_Init(state)
-    crypto.SHA1_Update(state, block, BLOCK)
+    crypto.SHA1_Update(state, block, BLOCK_BYTES)
     return state
 end
 
-local function prepare(crypto, key)
-    local inner, outer = keyed(crypto, key, 0x36), keyed(crypto, key, 0x5c)
-    local state, digest = STATE(), new_array("unsigned char[?]", DIGEST)
+local function new_signer(crypto, key)
+    local inner, outer = hash_padded_key(crypto, key, 0x36), hash_padded_key(crypto, key, 0x5c)
+    local state, digest = STATE(), new_array("unsigned char[?]", DIGEST_BYTES)
     return function(text)
         ffi.copy(state, inner, STATE_BYTES)
         crypto.SHA1_Update(state, text, #text)
         crypto.SHA1_Final(digest, state)
         ffi.copy(state, outer, STATE_BYTES)
-        crypto.SHA1_Update(state, digest, DIGEST)
+        crypto.SHA1_Update(state, digest, DIGEST_BYTES)
         crypto.SHA1_Final(digest, state)
-        local hash = ffi.string(digest, DIGEST)
+        local hash = ffi.string(digest, DIGEST_BYTES)
         return hash
     end
 end
 
---- @tparam string key at most 64 bytes
--- @tparam function reference ngx.hmac_sha1. It is used where OpenSSL lacks the functions, which are
---   deprecated, or where they give another result
--- @tparam userdata|nil crypto the functions of OpenSSL, if they are not those of the process
--- @treturn function function(text) gives 20 bytes; text is a string or a string.buffer
+--- Create a function that signs messages with a key.
+-- @tparam string key at most 64 bytes
+-- @tparam function reference ngx.hmac_sha1. It is the fallback if OpenSSL lacks the deprecated SHA1_* functions,
+--   or if they return a different result in a self-test.
+-- @tparam userdata|nil crypto the OpenSSL library; the default is the library that is linked into the process
+-- @treturn function sign(text) returns the 20-byte HMAC of a string or a string.buffer
 function _M.new(key, reference, crypto)
-    local ok, sign = pcall(prepare, crypto or ffi.C, key)
-    if ok and select(2, pcall(sign, PROBE)) == reference(key, PROBE) then
+    local ok, sign = pcall(new_signer, crypto or ffi.C, key)
+    if ok and select(2, pcall(sign, SELF_TEST_MESSAGE)) == reference(key, SELF_TEST_MESSAGE) then
         return sign
     end
     return function(text) return reference(key, tostring(text)) end

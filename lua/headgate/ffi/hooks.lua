@@ -1,13 +1,16 @@
---- Adds to a try what no phase of nginx offers: a deadline, a check of the status before the
--- response is passed on, and the TLS settings of a new connection (docs/design/0023-backends.md).
--- The function is copied to another Lua state (native.lua), so it has no upvalues and no ngx.
+--- C callbacks that extend a "try", which is one attempt by nginx to send a request to a backend (a "peer"). They add three
+-- things that no nginx phase offers: a deadline, a check of the status before the response is forwarded, and per-request TLS
+-- settings for a new connection. See docs/design/0023-backends.md.
+--
+-- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
+-- `interface` holds the shared C declarations. `exports` points to the headgate_hooks struct that receives the callbacks.
 return function(interface, exports)
     local bit = require "bit"
     local ffi = require "ffi"
     local C, cast = ffi.C, ffi.cast
-    jit.off() -- compiled code must not call what calls back
+    jit.off() -- LuaJIT forbids compiled code to call a C function that calls back into Lua
 
-    -- interface has structures.lua; "protocol" lies in the middle of ngx_http_upstream_t.
+    -- The "protocol" struct below describes a run of fields in the middle of ngx_http_upstream_t.
     ffi.cdef(interface .. [[
     typedef headgate_request request;
     typedef headgate_event event;
@@ -49,23 +52,26 @@ return function(interface, exports)
     void ERR_clear_error(void);
     ]])
 
+    -- Constants of nginx and OpenSSL.
     local OK, ERROR, INVALID_HEADER, EARLY_HINTS, LOG_ERR = 0, -1, 40, 41, 4
     local TIMED_OUT, TIMER_SET = C.HEADGATE_TIMED_OUT, C.HEADGATE_TIMER_SET
     local VERIFY_NONE, VERIFY_PEER, SET_SERVER_NAME = 0, 1, 55
     local SUBJECT_ALT_NAME, DNS, URI, IP, NAME_MISMATCH = 85, 2, 6, 7, 62
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
-    -- Where protocol may begin, in words.
+    -- The range of word offsets in ngx_http_upstream_t at which the "protocol" struct may begin.
     local FIRST_WORD, LAST_WORD = 80, 160
     local ADDRESS, WORDS, PROTOCOL = ffi.typeof("uintptr_t"), ffi.typeof("void **"),
         ffi.typeof("protocol *")
     local EVENT_SIZE, timers = ffi.sizeof("event"), C.ngx_event_timer_rbtree
 
+    -- A watch is our state for one request: its deadline timer, the statuses to drop and its TLS settings. The key is the request's
+    -- address.
     local watches = {}
 
-    local function place(r) return tonumber(cast(ADDRESS, r)) end
-    local function text(pointer) return pointer ~= nil and ffi.string(pointer) or nil end
+    local function address_of(r) return tonumber(cast(ADDRESS, r)) end
+    local function string_or_nil(pointer) return pointer ~= nil and ffi.string(pointer) or nil end
 
-    --- An error that left a callback would end the worker.
+    --- Wrap a Lua function as a C callback. If it raises an error, which would crash the worker, log the error and return on_error.
     local function callback(signature, on_error, run)
         return cast("void *", cast(signature, function(...)
             local ok, result = pcall(run, ...)
@@ -77,15 +83,15 @@ return function(interface, exports)
         end))
     end
 
-    local function cancel(event)
+    local function cancel_timer(event)
         if bit.band(event.flags, TIMER_SET) ~= 0 then
             C.ngx_rbtree_delete(timers, event.timer)
         end
         event.flags = 0
     end
 
-    --- Do what nginx does when the peer was silent for too long, but without a further try.
-    local expire = callback("void (*)(event *)", nil, function(event)
+    --- Simulate a backend timeout when the deadline passes, and prevent a retry.
+    local on_deadline = callback("void (*)(event *)", nil, function(event)
         local peer = event.data.upstream.peer
         local c = peer.connection
         if c ~= nil then
@@ -96,9 +102,9 @@ return function(interface, exports)
         end
     end)
 
-    local forget = callback("void (*)(event *)", nil, function(event)
-        cancel(event)
-        watches[place(event.data)] = nil
+    local on_request_end = callback("void (*)(event *)", nil, function(event)
+        cancel_timer(event)
+        watches[address_of(event.data)] = nil
     end)
 
     local function new_watch(r)
@@ -106,63 +112,65 @@ return function(interface, exports)
         assert(cleanup ~= nil, "out of memory")
         local event = cast("event *", cleanup.data)
         ffi.fill(event, EVENT_SIZE)
-        event.data, event.handler, event.log, cleanup.handler = r, expire, r.connection.log, forget
-        watches[place(r)] = { event = event, codes = "" }
-        return watches[place(r)]
+        event.data, event.handler, event.log, cleanup.handler = r, on_deadline, r.connection.log, on_request_end
+        watches[address_of(r)] = { event = event, codes = "" }
+        return watches[address_of(r)]
     end
 
-    local ours = {}
+    local wrappers = {}
 
-    --- The proxy module replaces its parser after the status line, and before another try.
+    --- Replace nginx's handler `name` with our wrapper, and save the original in the watch. This must be repeated, because
+    -- nginx's proxy module replaces its header parser after the status line and before each retry.
     local function intercept(watch, name)
-        local theirs = watch.protocol[name]
-        if theirs ~= ours[name] then
-            watch[name], watch.protocol[name] = theirs, ours[name]
+        local original = watch.protocol[name]
+        if original ~= wrappers[name] then
+            watch[name], watch.protocol[name] = original, wrappers[name]
         end
     end
 
-    ours.reinit_request = callback("handler", ERROR, function(r)
-        local watch = watches[place(r)]
+    wrappers.reinit_request = callback("handler", ERROR, function(r)
+        local watch = watches[address_of(r)]
         local result = watch.reinit_request(r)
         intercept(watch, "process_header")
         return result
     end)
 
-    ours.process_header = callback("handler", ERROR, function(r)
-        local watch = watches[place(r)]
-        local result, p = watch.process_header(r), watch.protocol
+    wrappers.process_header = callback("handler", ERROR, function(r)
+        local watch = watches[address_of(r)]
+        local result, protocol = watch.process_header(r), watch.protocol
         intercept(watch, "process_header")
         if result == EARLY_HINTS then
-            p.state.status = 0 -- nginx notes only the first status of a try by itself
+            protocol.state.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
         end
-        local status = tonumber(p.state.status)
+        local status = tonumber(protocol.state.status)
         local unwanted = watch.errors and SERVER_ERRORS[status]
             or watch.codes:find(" " .. status .. " ", 1, true)
-        -- Without an address the try is over, and this is a stale answer from the cache.
+        -- If the peer has no address, the try is over and nginx is parsing a stale response from the cache.
         if result ~= OK or not unwanted or r.upstream.peer.address[0] == 0 then
             return result
         end
-        watch.dropped, p.state.header_time = status, C.ngx_current_msec - p.start_time
+        watch.dropped, protocol.state.header_time = status, C.ngx_current_msec - protocol.start_time
         return INVALID_HEADER
     end)
 
     local protocol_word
 
-    --- Its place differs between versions. It ends in the time and the state of the current try.
+    --- Find the "protocol" struct, whose offset differs between nginx versions. We recognize it by its last two fields,
+    -- which hold the start time and the state of the current try.
     local function find_protocol(r)
         local states = r.states
-        local state = place(states.first + (states.count - 1) * states.size)
+        local state = address_of(states.first + (states.count - 1) * states.size)
         for word = protocol_word or FIRST_WORD, protocol_word or LAST_WORD do
-            local p = cast(PROTOCOL, cast(WORDS, r.upstream) + word)
-            if place(p.state) == state and p.start_time <= C.ngx_current_msec
-                and p.start_time >= r.upstream.peer.start_time then
+            local protocol = cast(PROTOCOL, cast(WORDS, r.upstream) + word)
+            if address_of(protocol.state) == state and protocol.start_time <= C.ngx_current_msec
+                and protocol.start_time >= r.upstream.peer.start_time then
                 protocol_word = word
-                return p
+                return protocol
             end
         end
     end
 
-    local function see_statuses(r, watch)
+    local function intercept_statuses(r, watch)
         watch.protocol = find_protocol(r)
         if watch.protocol then
             intercept(watch, "reinit_request")
@@ -171,10 +179,11 @@ return function(interface, exports)
         return watch.protocol ~= nil
     end
 
-    --- nginx calls this between SSL_new and the handshake, to resume a session. None is resumed.
-    local prepare = callback("intptr_t (*)(peer *, void *)", ERROR, function(peer)
+    --- nginx calls the peer's set_session hook between SSL_new and the handshake. We use the hook to apply the request's
+    -- TLS settings, and do not resume a session.
+    local apply_tls_settings = callback("intptr_t (*)(peer *, void *)", ERROR, function(peer)
         local c = peer.connection
-        local watch, ssl = watches[place(c.data)], (c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1])[0]
+        local watch, ssl = watches[address_of(c.data)], (c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1])[0]
         if C.SSL_set_SSL_CTX(ssl, watch.context) == nil
             or watch.server_name and C.SSL_ctrl(ssl, SET_SERVER_NAME, 0, watch.server_name) ~= 1
         then
@@ -184,12 +193,13 @@ return function(interface, exports)
         return OK
     end)
 
-    --- A wildcard covers one label in a certificate (RFC 9525 section 6.3), any number in a policy.
-    local function same_host(shown, wanted)
+    --- Match a DNS name from the certificate against a name from the policy. A wildcard in the certificate covers one label
+    -- (RFC 9525 section 6.3). A wildcard in the policy covers any number of labels.
+    local function same_host(presented, wanted)
         if wanted:sub(1, 2) == "*." then
-            return #shown >= #wanted and shown:sub(1 - #wanted) == wanted:sub(2)
+            return #presented >= #wanted and presented:sub(1 - #wanted) == wanted:sub(2)
         end
-        return shown == wanted or shown == "*" .. (wanted:match("^[^.]+(%..+)$") or wanted)
+        return presented == wanted or presented == "*" .. (wanted:match("^[^.]+(%..+)$") or wanted)
     end
 
     local function hex(byte) return ("%02x"):format(byte:byte()) end
@@ -199,11 +209,11 @@ return function(interface, exports)
             return false
         end
         local value = name.value
-        local shown = ffi.string(C.ASN1_STRING_get0_data(value), C.ASN1_STRING_length(value))
+        local presented = ffi.string(C.ASN1_STRING_get0_data(value), C.ASN1_STRING_length(value))
         for kind, wanted in names:gmatch("(%u+):(%S+)") do
-            if kind == "URI" and name.type == URI and shown == wanted
-                or kind == "IP" and name.type == IP and shown:gsub(".", hex) == wanted
-                or kind == "DNS" and name.type == DNS and same_host(shown:lower(), wanted) then
+            if kind == "URI" and name.type == URI and presented == wanted
+                or kind == "IP" and name.type == IP and presented:gsub(".", hex) == wanted
+                or kind == "DNS" and name.type == DNS and same_host(presented:lower(), wanted) then
                 return true
             end
         end
@@ -211,42 +221,46 @@ return function(interface, exports)
     end
 
     local function has_name(certificate, names)
-        local all, found = C.X509_get_ext_d2i(certificate, SUBJECT_ALT_NAME, nil, nil), false
-        for i = 0, C.OPENSSL_sk_num(all) - 1 do
-            found = found or is_wanted(C.OPENSSL_sk_value(all, i), names)
+        local alt_names, found = C.X509_get_ext_d2i(certificate, SUBJECT_ALT_NAME, nil, nil), false
+        for i = 0, C.OPENSSL_sk_num(alt_names) - 1 do
+            found = found or is_wanted(C.OPENSSL_sk_value(alt_names, i), names)
         end
-        C.GENERAL_NAMES_free(all)
+        C.GENERAL_NAMES_free(alt_names)
         return found
     end
 
     exports = cast("headgate_hooks *", exports)
 
-    --- For SSL_CTX_set_cert_verify_callback.
+    --- Verify the backend's certificate chain and names. This is a callback for SSL_CTX_set_cert_verify_callback.
     exports.verify = callback("int (*)(void *, void *)", 0, function(check)
         local ssl = C.X509_STORE_CTX_get_ex_data(check, C.SSL_get_ex_data_X509_STORE_CTX_idx())
         local c = C.SSL_get_ex_data(ssl, C.ngx_ssl_connection_index)
-        local names, why = watches[place(c.data)].names
+        local names, reason = watches[address_of(c.data)].names
         if C.X509_verify_cert(check) ~= 1 then
-            why = text(C.X509_verify_cert_error_string(C.X509_STORE_CTX_get_error(check)))
+            reason = string_or_nil(C.X509_verify_cert_error_string(C.X509_STORE_CTX_get_error(check)))
         elseif not has_name(C.X509_STORE_CTX_get0_cert(check), names) then
             C.X509_STORE_CTX_set_error(check, NAME_MISMATCH)
-            why = "it has none of the names " .. names
+            reason = "it has none of the names " .. names
         else
             return 1
         end
-        C.ngx_log_error_core(LOG_ERR, c.log, 0, "the upstream's certificate is refused: %s", why)
+        C.ngx_log_error_core(LOG_ERR, c.log, 0, "the upstream's certificate is refused: %s", reason)
         return 0
     end)
 
-    --- For SSL_set_verify: go on with any certificate. The result stays in the session.
+    --- Accept any certificate. This is a callback for SSL_set_verify. The session still records the verification result.
     exports.tolerate = callback("int (*)(int, void *)", 0, function()
         C.ERR_clear_error()
         return 1
     end)
 
-    --- In the balancer phase: end the try after ms (0: never), drop an answer with one of the codes
-    -- (" 500 503 "), and speak TLS by the SSL_CTX to a peer with one of the names ("DNS:a URI:b").
-    -- Each pointer may be NULL. Gives false if nginx does not look as declared above.
+    --- Configure the next try. Call this in the balancer phase. The last four arguments may be NULL.
+    --   ms           the deadline in milliseconds, or 0 for none
+    --   codes        the statuses for which the response is dropped, such as " 500 503 "
+    --   context      the SSL_CTX for the connection to the backend
+    --   server_name  the name to send as SNI
+    --   names        the backend's certificate must have one of these names, such as "DNS:a URI:b"
+    -- Returns false if our C declarations do not match the running nginx.
     exports.begin_try = callback(
         "bool (*)(request *, double, const char *, void *, const char *, const char *)", false,
         function(r, ms, codes, context, server_name, names)
@@ -255,39 +269,39 @@ return function(interface, exports)
                 or r.connection.read.log ~= log then
                 return false
             end
-            local watch = watches[place(r)] or new_watch(r)
+            local watch = watches[address_of(r)] or new_watch(r)
             local event = watch.event
-            cancel(event)
+            cancel_timer(event)
             if ms > 0 then
                 event.flags, event.timer.key = TIMER_SET, C.ngx_current_msec + ms
                 C.ngx_rbtree_insert(timers, event.timer)
             end
             if context ~= nil then
-                watch.context, watch.server_name = context, text(server_name)
-                watch.names, r.upstream.peer.set_session = text(names), prepare
+                watch.context, watch.server_name = context, string_or_nil(server_name)
+                watch.names, r.upstream.peer.set_session = string_or_nil(names), apply_tls_settings
             end
-            watch.codes, watch.dropped = text(codes) or "", nil
-            return codes == nil or see_statuses(r, watch)
+            watch.codes, watch.dropped = string_or_nil(codes) or "", nil
+            return codes == nil or intercept_statuses(r, watch)
         end)
 
-    --- In the balancer phase: treat a server error as a broken connection, for which nginx sends a
-    -- stale answer from its cache. Gives false if nginx does not look as declared above.
+    --- Treat a server error as a broken connection, so that nginx serves a stale response from its cache.
+    -- Call this in the balancer phase. Returns false if our C declarations do not match the running nginx.
     exports.drop_errors = callback("bool (*)(request *)", false, function(r)
-        local watch = watches[place(r)] or new_watch(r)
+        local watch = watches[address_of(r)] or new_watch(r)
         watch.errors = true
-        return see_statuses(r, watch)
+        return intercept_statuses(r, watch)
     end)
 
     exports.lift_deadline = callback("void (*)(request *)", nil, function(r)
-        local watch = watches[place(r)]
+        local watch = watches[address_of(r)]
         if watch then
-            cancel(watch.event)
+            cancel_timer(watch.event)
         end
     end)
 
-    --- The status of the answer that was dropped, or 0. It returns to $upstream_status.
+    --- Return the status of the dropped response, or 0 if none was dropped. This also restores that status in $upstream_status.
     exports.dropped = callback("int (*)(request *)", 0, function(r)
-        local watch = watches[place(r)]
+        local watch = watches[address_of(r)]
         if not watch or not watch.dropped then
             return 0
         end

@@ -1,7 +1,7 @@
---- Checks the declarations of structures.lua against the running nginx, once when a worker starts.
--- The checks read the stand-in request of that phase, and what nginx's own functions make. They
--- change nothing that is in use. Each follows a pointer only after the fields around it were found
--- in place.
+--- Checks, once when a worker starts, that the C declarations in structures.lua match ("fit") the memory layout of the running nginx.
+--
+-- The checks inspect the fake request that the Lua module creates for the init_worker phase, and objects that they let nginx create.
+-- They change nothing that is in use. To avoid a crash, a check follows a pointer only after it has verified the neighbouring fields.
 local bit = require "bit"
 local ffi = require "ffi"
 local challenges = require "headgate.ffi.challenges"
@@ -27,20 +27,22 @@ intptr_t ngx_http_file_cache_set_header(void *request, void *buffer);
 
 local REQUEST, EVENT = ffi.typeof("headgate_request *"), ffi.typeof("headgate_event *")
 local WORDS, SOCKET = ffi.typeof("void **"), ffi.typeof("headgate_socket *")
+-- nginx marks every request with the bytes "HTTP", and initializes the index of an event to NGX_INVALID_INDEX.
 local SIGNATURE, INVALID_INDEX = 0x50545448, 0xd0d0d0d0
--- The words of a connection before headgate_socket.
+-- The offset of the headgate_socket fields within a connection, in words. It depends on how nginx was built.
 local WITHOUT_QUIC, WITH_QUIC = 20, 21
 local PROXY_HEADER = "PROXY TCP4 192.0.2.1 192.0.2.22 333 4444\r\n"
 local ENTRY, HEAD = ffi.typeof("headgate_cache_entry *"), ffi.typeof("headgate_cache_head *")
--- headgate_cache_entry begins within this many words, and has the MD5 of an empty key twice.
-local BEFORE_ENTRY = 48
+-- The headgate_cache_entry fields begin within this many words of r.cache. We recognize them by their two cache keys,
+-- which are both the MD5 of the empty string in our check.
+local MAX_ENTRY_OFFSET = 48
 local EMPTY_KEYS = ("\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"):rep(2)
 -- By how many bytes ngx_log_t may be longer than it is declared.
 local LOG_PADDINGS = { 0, 5 * ffi.sizeof(WORDS) }
 -- From this version on, nginx serves HTTP/2 beside HTTP/1.1 by itself.
 local NATIVE_H2C = 1025001
 
---- Which groups of structures are as declared. All are false until check() has run.
+--- For each group of structures, whether our declarations match nginx. All values are false until check() has run.
 _M.fits = {
     variable = false, connection = false, cleanup = false, upstream = false, cache = false,
     h2c = false, overload = false, challenges = false,
@@ -49,26 +51,28 @@ _M.fits = {
 --- For connection_table.lua; valid if fits.overload is true.
 _M.table_shape = ffi.new("headgate_table_shape")
 
-local fits, words, entry_words = _M.fits, false, false
+-- The two offsets are in words. They are false until the checks have found them.
+local fits, socket_offset, entry_offset = _M.fits, false, false
 
---- @return the later fields of a request's entry in the response cache; false if it has none
+--- @return the headgate_cache_entry fields of a request's entry in the response cache; false if it has no entry
 function _M.cache_entry(r)
-    return entry_words and r.cache ~= nil and cast(ENTRY, r.cache + entry_words)
+    return entry_offset and r.cache ~= nil and cast(ENTRY, r.cache + entry_offset)
 end
 
---- @return the later fields of a connection; false unless connections fit
+--- @return the headgate_socket fields of a connection; false unless fits.connection is true
 function _M.socket(connection)
-    return words and cast(SOCKET, cast(WORDS, connection) + words)
+    return socket_offset and cast(SOCKET, cast(WORDS, connection) + socket_offset)
 end
 
+-- Let nginx parse PROXY_HEADER, and check that the address lengths and the ports appear in the declared fields.
 local function reads_proxy_header(c)
     local from = cast("const char *", PROXY_HEADER)
     if c.proxy_protocol ~= nil or C.ngx_proxy_protocol_read(c, from, from + #PROXY_HEADER) == nil
         or c.proxy_protocol == nil then
         return false
     end
-    local p = c.proxy_protocol
-    return p.src.len == 9 and p.dst.len == 10 and p.src_port == 333 and p.dst_port == 4444
+    local parsed = c.proxy_protocol
+    return parsed.src.len == 9 and parsed.dst.len == 10 and parsed.src_port == 333 and parsed.dst_port == 4444
 end
 
 local function check_connection(r)
@@ -78,10 +82,10 @@ local function check_connection(r)
         or c.pool == nil or c.pool ~= r.pool and c.pool ~= r.states then
         return false
     end
-    for _, before in ipairs({ WITHOUT_QUIC, WITH_QUIC }) do
-        local socket = cast(SOCKET, cast(WORDS, c) + before)
+    for _, offset in ipairs({ WITHOUT_QUIC, WITH_QUIC }) do
+        local socket = cast(SOCKET, cast(WORDS, c) + offset)
         if socket.requests == 1 and socket.number == c.log.connection and reads_proxy_header(c) then
-            words = before
+            socket_offset = offset
             return true
         end
     end
@@ -103,8 +107,8 @@ local function events_fit(c)
         and timer.handler ~= nil and timer.log == C.ngx_cycle.log
 end
 
---- Have nginx make an upstream, and find the log in its peer. The later fields get their values
--- only in a real request, so hooks.lua and response_buffering.lua compare those at each use.
+--- Let nginx create an upstream structure, and check the position of the log pointer in its peer. The fields after that pointer
+-- are set only in a real request, so hooks.lua and response_buffering.lua verify them at each use.
 local function peer_fits(r)
     if r.upstream ~= nil or C.ngx_http_upstream_create(r) ~= 0 or r.upstream == nil then
         return false
@@ -118,36 +122,36 @@ local function check_upstream(r)
         and events_fit(r.connection) and peer_fits(r)
 end
 
---- Have nginx make an entry, and write the head of its file. Nothing else ever uses that entry, so
--- this check may fill it, once the fields around the times were found in place.
+--- Let nginx create a cache entry, fill it with marker values, and check that they appear in the header of the cache file.
+-- Nothing else uses this entry, so it is safe to write to it once the fields around the timestamps are verified.
 local function check_cache(r)
     if not fits.upstream or not unbuffered.find_handlers(C.ngx_cycle.conf) or r.cache ~= nil
         or C.ngx_http_file_cache_new(r) ~= 0 or r.cache == nil then
         return false
     end
     C.ngx_http_file_cache_create_key(r)
-    for before = 0, BEFORE_ENTRY do
-        local entry, file = cast(ENTRY, r.cache + before), ffi.new("uint64_t[512]")
+    for offset = 0, MAX_ENTRY_OFFSET do
+        local entry, file = cast(ENTRY, r.cache + offset), ffi.new("uint64_t[512]")
         if ffi.string(entry.key, #EMPTY_KEYS) == EMPTY_KEYS
             and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n" then
             local head = cast(HEAD, file)
-            local function written() return C.ngx_http_file_cache_set_header(r, file) == 0 end
+            local function write_header() return C.ngx_http_file_cache_set_header(r, file) == 0 end
             entry.valid_sec, entry.updating_sec, entry.error_sec, entry.date = 1, 2, 3, 4
-            if not written() or head.valid_sec ~= 1 or head.updating_sec ~= 2
+            if not write_header() or head.valid_sec ~= 1 or head.updating_sec ~= 2
                 or head.error_sec ~= 3 or head.date ~= 4 then
                 return false
             end
             entry.etag.data, entry.etag.len, entry.vary.data, entry.vary.len = "tag", 3, "name", 4
-            entry_words = written() and ffi.string(head.etag) == "tag"
-                and ffi.string(head.vary) == "name" and before
-            return entry_words ~= false
+            entry_offset = write_header() and ffi.string(head.etag) == "tag"
+                and ffi.string(head.vary) == "name" and offset
+            return entry_offset ~= false
         end
     end
     return false
 end
 
 --- Find the table of connections in nginx's cycle.
--- @return the cycle, shifted so that its later fields are in place; nil if they were not found
+-- @return the cycle, shifted so that the fields after its log line up with our declaration; nil if the table was not found
 -- @treturn number the slot of the connection c
 local function find_table(c)
     for _, padding in ipairs(LOG_PADDINGS) do
@@ -164,7 +168,7 @@ end
 
 local function check_h2c(r)
     local cycle = C.ngx_cycle
-    if not fits.variable or words ~= WITHOUT_QUIC or not events_fit(r.connection)
+    if not fits.variable or socket_offset ~= WITHOUT_QUIC or not events_fit(r.connection)
         or cycle.log ~= cycle.new_log or find_table(r.connection) ~= cycle then
         return false
     end
@@ -179,8 +183,8 @@ local function check_h2c(r)
     return as_declared
 end
 
---- Find the stand-in connection in the worker's table, which gives the size of an entry. Then have
--- nginx mark it as reusable for a moment, which shows the flag and the counter for that.
+--- Measure the connection table. The position of the fake connection in the table gives the size of a slot. Then nginx
+-- briefly marks the connection as reusable, which reveals the "reusable" flag and verifies the counter of reusable connections.
 local function check_overload(r)
     if not fits.upstream then
         return false
@@ -200,14 +204,15 @@ local function check_overload(r)
 
     local connection_bytes = (cast("char *", c) - cycle.connections) / slot
     _M.table_shape.connection_bytes = connection_bytes
-    _M.table_shape.socket_offset = words * ffi.sizeof(WORDS)
+    _M.table_shape.socket_offset = socket_offset * ffi.sizeof(WORDS)
     _M.table_shape.reusable_flag = flag
-    -- The Lua module marks its stand-in connections as broken.
+    -- The Lua module marks its fake connections as broken.
     local has_error_flag = band(flags_before, C.HEADGATE_SOCKET_ERROR) ~= 0
     return counted and has_error_flag and flag ~= 0 and connection_bytes % ffi.sizeof(WORDS) == 0
 end
 
--- Later groups build on earlier ones.
+-- The checks run in this order, because later groups depend on earlier groups. `without` tells the user the consequence of
+-- a failed check. `before` limits a check to nginx versions below that number.
 local GROUPS = {
     {
         name = "variable", check = variable.fits,
@@ -243,9 +248,9 @@ local GROUPS = {
 }
 
 --- Run all checks.
--- @param request of the phase init_worker, in which a timer has been set
+-- @param request the fake request of the init_worker phase; the caller must already have started a timer
 -- @tparam number version of nginx, as in ngx.config
--- @treturn table for each group that does not fit, by its name, what that means
+-- @treturn table maps the name of each mismatched group to a message for the user
 function _M.check(request, version)
     local r, mismatches = cast(REQUEST, request), {}
     for _, group in ipairs(GROUPS) do
