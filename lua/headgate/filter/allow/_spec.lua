@@ -1,56 +1,61 @@
 local allow = require "headgate.filter.allow.handler"
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
-local function status(list, method)
-    local seen = run({ allow = { list = list } }, { var = { request_method = method } })
-    return seen.backend and 200 or seen.status
+-- Run a request with the given HTTP method through the allow filter, and return its status. 200 means that it reached the backend.
+local function response_status(policies, method)
+    local result = run_filter({ allow = { list = policies } }, { var = { request_method = method } })
+    return result.backend and 200 or result.status
 end
 
+-- Build the configuration of the policy "a/p" (namespace/name). Each argument is one allow rule.
 local function policy(...)
     return { policy = "a/p", rules = { ... } }
 end
 
 describe("allow", function()
-    it("needs one rule of each policy, in all of its fields", function()
-        local function list()
+    it("requires a request to match all fields of one rule in every policy", function()
+        local function policies()
             return {
                 policy({ methods = { "GET" } }, { methods = { "PUT", "POST" } }),
                 policy({ methods = { "GET", "PUT", "DELETE" }, clients = { all = true } }),
             }
         end
         for method, want in pairs({ GET = 200, HEAD = 200, PUT = 200, POST = 403, DELETE = 403 }) do
-            assert.equal(want, status(list(), method), method)
+            assert.equal(want, response_status(policies(), method), method)
         end
     end)
 
-    it("takes a method that the backend may replace for none", function()
+    it("does not match a method rule if the request has a method override", function()
+        -- The override is sent in a header or in the query. The inner table maps the expected status to the rule.
         for _, name in ipairs({ "http_x_http_method_override", "args" }) do
             for want, rule in pairs({
                 [403] = { methods = { "POST" } }, [200] = { clients = { all = true } },
             }) do
-                local seen = run({ allow = { list = { policy(rule) } } },
+                local result = run_filter({ allow = { list = { policy(rule) } } },
                     { var = { request_method = "POST", [name] = "_method=DELETE" } })
-                assert.equal(want, seen.backend and 200 or seen.status, name)
+                assert.equal(want, result.backend and 200 or result.status, name)
             end
         end
     end)
 
-    it("admits nobody by claims where there are none", function()
-        assert.equal(403, status({ policy({ claims = { { "sub", "ann" } } }) }))
+    it("rejects an unauthenticated client if the rule requires claims", function()
+        assert.equal(403, response_status({ policy({ claims = { { "sub", "ann" } } }) }))
     end)
 
-    it("closes while a list of clients is missing, unless another rule admits", function()
-        assert.equal(503, status({ policy({ clients = { addresses = "missing" } }) }))
+    it("fails closed while an IP list is missing, unless another rule matches", function()
+        assert.equal(503, response_status({ policy({ clients = { addresses = "missing" } }) }))
         assert.equal(200,
-            status({ policy({ clients = { addresses = "missing" } }, { methods = { "GET" } }) }))
+            response_status({ policy({ clients = { addresses = "missing" } }, { methods = { "GET" } }) }))
     end)
 
-    it("is another check for the claims of another policy", function()
-        local function text(above)
-            local list = { { policy = above, heirs = { "a/p" } } }
+    it("has a different fingerprint if the claims come from a different policy", function()
+        -- The router compares the results of allow.checks to tell whether two routes enforce the same checks. `heirs` lists the
+        -- policies that use the claims of auth_policy.
+        local function fingerprint(auth_policy)
+            local policies = { { policy = auth_policy, heirs = { "a/p" } } }
             return allow.checks({ list = { policy() } },
-                { steps = { authenticate = { list = list } } }, function() return "" end)
+                { steps = { authenticate = { list = policies } } }, function() return "" end)
         end
-        assert.are_not.equal(text("a/one"), text("a/other"))
+        assert.are_not.equal(fingerprint("a/one"), fingerprint("a/other"))
     end)
 end)

@@ -1,23 +1,25 @@
---- Explains to the administrator why the rules of a policy do not admit a request. The text names
--- rules and claims, but never the value of a claim.
+--- Builds the log message that tells the administrator why a request matched none of a policy's `allow` rules. The message names rules
+-- and identity claims, but never the value of a claim. In this file, `entry` is one policy's configuration, and `r` is the request.
 local claims = require "headgate.pdk.claims"
 local overrides_method = require("headgate.pdk.exceptions").overrides_method
 
 local _M = {}
 
-local MOST_RULES = 5
+local MAX_REPORTED_RULES = 5
 
-local function unmet_claim(rule, sent)
-    if not sent then
+-- Describe the first claim condition that the client fails. A condition is a list: the claim's name, then its allowed values.
+local function claim_mismatch(rule, client_claims)
+    if not client_claims then
         return "the client is not authenticated"
     end
     for _, condition in ipairs(rule.claims) do
-        -- The route already knows these claims, so the matcher records them in a table of its own.
-        if not claims.matcher({ condition }, {})(sent) then
+        -- The matcher registers the claims that it reads in its second argument, normally the route. The route already lists these
+        -- claims, so pass a throwaway table.
+        if not claims.matcher({ condition }, {})(client_claims) then
             local name = condition[1]
-            if claims.find(sent, name) == nil then
+            if claims.find(client_claims, name) == nil then
                 return "the claim " .. name .. " is missing"
-            elseif name == "email" and not claims.verified(sent) then
+            elseif name == "email" and not claims.verified(client_claims) then
                 return "the provider has not verified the claim email (see trustEmail)"
             end
             return "the claim " .. name .. " has no listed value"
@@ -25,8 +27,8 @@ local function unmet_claim(rule, sent)
     end
 end
 
---- @treturn string|nil the first field of a rule that the request does not meet
-local function unmet(entry, rule, r)
+--- @treturn string|nil why the request does not match the rule; nil if it matches
+local function rule_mismatch(entry, rule, r)
     if rule.allowed and not rule.allowed[r.get("request_method")] then
         return "the method is not listed"
     elseif rule.allowed and overrides_method(r) then
@@ -38,19 +40,20 @@ local function unmet(entry, rule, r)
     elseif not listed then
         return "the client IP is not listed"
     end
-    return rule.claims and unmet_claim(rule, r:claims_of(entry))
+    return rule.claims and claim_mismatch(rule, r:claims_of(entry))
 end
 
---- @treturn string such as "rule 1: the claim groups is missing; rule 2: the method is not listed"
+--- Describe why each rule of a policy rejects the request.
+-- @treturn string such as "rule 1: the claim groups is missing; rule 2: the method is not listed"
 function _M.of(entry, r)
-    local texts = {}
-    for i = 1, math.min(#entry.rules, MOST_RULES) do
-        texts[i] = "rule " .. i .. ": " .. (unmet(entry, entry.rules[i], r) or "not met")
+    local reasons = {}
+    for i = 1, math.min(#entry.rules, MAX_REPORTED_RULES) do
+        reasons[i] = "rule " .. i .. ": " .. (rule_mismatch(entry, entry.rules[i], r) or "not met")
     end
-    if #entry.rules > MOST_RULES then
-        texts[#texts + 1] = "no later rule is met"
+    if #entry.rules > MAX_REPORTED_RULES then
+        reasons[#reasons + 1] = "no later rule is met"
     end
-    return table.concat(texts, "; ")
+    return table.concat(reasons, "; ")
 end
 
 return _M

@@ -3,37 +3,42 @@ require "spec.support.openssl"
 local authenticate = require "headgate.filter.authenticate.handler"
 local consumers = require "headgate.filter.authenticate.apikey.consumers"
 local crypto = require "headgate.pdk.crypto"
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
---- A page of consumers, each of which has the key "key-NAME".
-local function page(names)
-    local records, text = {}, ""
+--- Build a page (one shard of the API key table) in which each consumer has the key "key-NAME". A record is the SHA-256 of the key,
+-- followed by the big-endian offset of the consumer's name in a space-separated list.
+local function build_page(names)
+    local records, name_list = {}, ""
     for i, name in ipairs(names) do
-        local offset = ffi.string(ffi.new("int32_t[1]", bit.bswap(#text)), 4)
-        records[i], text = crypto.digest("sha256", "key-" .. name) .. offset, text .. name .. " "
+        local offset = ffi.string(ffi.new("int32_t[1]", bit.bswap(#name_list)), 4)
+        records[i], name_list = crypto.digest("sha256", "key-" .. name) .. offset, name_list .. name .. " "
     end
     table.sort(records)
     _G.ngx = { decode_base64 = function(bytes) return bytes end }
-    return consumers.build({ digests = table.concat(records), names = text })
+    return consumers.build({ digests = table.concat(records), names = name_list })
 end
 
-local function api_key(from, pages)
-    return { apikey = { from = from, issuer = "a/" .. pages, pages = { pages } } }
+-- Configure a method that reads an API key from a header and looks it up in the named page.
+local function api_key(header, page_name)
+    return { apikey = { from = header, issuer = "a/" .. page_name, pages = { page_name } } }
 end
 
-local function ask(list, sent)
-    local seen = run({
-        authenticate = { list = list },
+-- Send a request through the given policies. The page "staff" holds ann, and "guests" holds bob. The policy "a/heir" sets X-User to
+-- the user of whichever policy lists it under `heirs`. The first result is the headers that the backend received, or the status if the
+-- request was rejected.
+local function send_request(policies, headers)
+    local result = run_filter({
+        authenticate = { list = policies },
         forward = { list = { { policy = "a/heir", headers = { { "X-User", "sub" } } } } },
-    }, { sent = sent, objects = { staff = page({ "ann" }), guests = page({ "bob" }) } })
-    return seen.backend and seen.sent or seen.status, seen
+    }, { sent = headers, objects = { staff = build_page({ "ann" }), guests = build_page({ "bob" }) } })
+    return result.backend and result.sent or result.status, result
 end
 
 describe("consumers", function()
     it("are found in pages of any size", function()
         local names = {}
         for n = 0, 40 do
-            local built = page(names)
+            local built = build_page(names)
             for i = 1, n + 1 do
                 assert.equal(names[i], consumers.find(built, crypto.digest("sha256", "key-c" .. i)))
             end
@@ -43,7 +48,7 @@ describe("consumers", function()
 end)
 
 describe("a digest", function()
-    it("is not taken for one that begins alike", function()
+    it("does not match another digest with the same prefix", function()
         local function digest(last) return ("a"):rep(31) .. last end
         _G.ngx = { decode_base64 = function(bytes) return bytes end }
         local built = consumers.build({
@@ -55,49 +60,49 @@ describe("a digest", function()
 end)
 
 describe("authenticate", function()
-    local function either()
+    local function policy_with_two_methods()
         return { { policy = "a/p", heirs = { "a/heir" }, methods = {
             api_key("X-Key", "staff"), api_key("Authorization", "guests"),
         } } }
     end
 
-    it("needs one method of a policy, and removes the key", function()
+    it("accepts any one method of a policy, and hides the key from the backend", function()
         assert.same({ ["x-user"] = "ann", authorization = "Bearer other" },
-            (ask(either(), { ["x-key"] = "key-ann", authorization = "Bearer other" })))
+            (send_request(policy_with_two_methods(), { ["x-key"] = "key-ann", authorization = "Bearer other" })))
         assert.same({ ["x-user"] = "bob" },
-            (ask(either(), { ["x-key"] = "key-bob", authorization = "bearer  key-bob" })))
-        local status, seen = ask(either(), { ["x-key"] = "key-bob" })
-        assert.same({ 401, {} }, { status, seen.sent })
+            (send_request(policy_with_two_methods(), { ["x-key"] = "key-bob", authorization = "bearer  key-bob" })))
+        local status, result = send_request(policy_with_two_methods(), { ["x-key"] = "key-bob" })
+        assert.same({ 401, {} }, { status, result.sent })
     end)
 
     it("needs all policies, unless one exempts the request", function()
-        local function both(except)
+        local function two_policies(except)
             return {
                 { policy = "a/outer", methods = { api_key("X-Guest", "guests") } },
                 { policy = "a/p", heirs = { "a/heir" }, except = except,
                     methods = { api_key("X-Key", "staff") } },
             }
         end
-        assert.equal(401, (ask(both(), { ["x-key"] = "key-ann" })))
-        assert.equal(401, (ask(both(), { ["x-guest"] = "key-bob" })))
+        assert.equal(401, (send_request(two_policies(), { ["x-key"] = "key-ann" })))
+        assert.equal(401, (send_request(two_policies(), { ["x-guest"] = "key-bob" })))
         assert.same({ ["x-user"] = "ann" },
-            (ask(both(), { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" })))
-        -- The claims of the outer policy do not stand in for those of the exempt one.
-        assert.same({}, (ask(both({ { path = "/a" } }), { ["x-guest"] = "key-bob" })))
+            (send_request(two_policies(), { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" })))
+        -- The request is exempt from a/p, so X-User stays unset. It must not fall back to the user of a/outer.
+        assert.same({}, (send_request(two_policies({ { path = "/a" } }), { ["x-guest"] = "key-bob" })))
     end)
 
-    it("closes without its consumers, and for a method that it does not know", function()
-        assert.equal(503, (ask({ { policy = "a/p", methods = {
+    it("fails closed if the consumers are missing or the method is unknown", function()
+        assert.equal(503, (send_request({ { policy = "a/p", methods = {
             api_key("X-Key", "missing"), api_key("X-Key", "staff"),
         } } }, { ["x-key"] = "key-bob" })))
         assert.error_matches(function()
-            ask({ { policy = "a/p", methods = { { later = {} } } } }, {})
+            send_request({ { policy = "a/p", methods = { { later = {} } } } }, {})
         end, "unknown method")
     end)
 
-    it("counts each policy as a check", function()
-        local list = { { policy = "a/p" }, { policy = "a/q" } }
+    it("returns one fingerprint for each policy", function()
+        local policies = { { policy = "a/p" }, { policy = "a/q" } }
         assert.same({ "a/p", "a/q" },
-            { authenticate.checks({ list = list }, {}, function(e) return e.policy end) })
+            { authenticate.checks({ list = policies }, {}, function(e) return e.policy end) })
     end)
 end)

@@ -1,5 +1,13 @@
---- Finds out who sends a request (authenticate.Filter). Each policy must admit it, and one of a
--- policy's methods suffices. docs/internals/pdk.md describes the hooks of a method.
+--- The authentication filter. It enforces the `authenticate` block of EdgePolicies (authenticate.Filter in Go). A request must pass
+-- every policy of its route, and passes a policy if one of the policy's methods accepts it.
+--
+-- Names in this file:
+--   entry          the configuration of one policy; conf.list holds all entries of a route
+--   authenticator  one configured method of an entry, such as an API key check; see new_authenticator
+--   claims         the client's identity as JWT-style claims, such as iss (issuer) and sub (subject)
+--   r              the request
+--
+-- docs/internals/pdk.md describes the hooks of a filter and of a method.
 local auth_reason = require "headgate.pdk.auth_reason"
 local text_of = require("headgate.pdk.claims").text
 local user = require "headgate.pdk.user"
@@ -18,17 +26,17 @@ local METHODS = {
 }
 local NONE, WEAK_KEYS = {}, { __mode = "k" }
 
---- Each policy is a check of its own.
+--- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks.
 function _M.checks(conf, _, describe)
-    local texts = {}
+    local fingerprints = {}
     for i, entry in ipairs(conf.list) do
-        texts[i] = describe(entry)
+        fingerprints[i] = describe(entry)
     end
-    return unpack(texts)
+    return unpack(fingerprints)
 end
 
---- Append the logins of a route to a list.
-local function add_logins(list, conf)
+--- Append the configurations of a route's OIDC login methods to a list.
+local function append_oidc_configs(list, conf)
     for _, entry in ipairs(conf.list) do
         for _, method in ipairs(entry.methods) do
             list[#list + 1] = method.oidc
@@ -37,119 +45,121 @@ local function add_logins(list, conf)
     return list
 end
 
---- A login needs its callback on the host, whichever paths the route has.
+--- Return the paths that this filter serves itself. An OIDC login needs its callback path on the host, even if the route does not cover
+-- that path.
 function _M.paths(conf)
-    return add_logins({}, conf)[1] and METHODS.oidc.paths
+    return append_oidc_configs({}, conf)[1] and METHODS.oidc.paths
 end
 
---- Add a function to a chain that ends at the first true result. LuaJIT compiles short loops badly.
-local function chain(before, step)
-    if not before then
+--- Combine two functions into one that stops at the first true result. This replaces a loop, because LuaJIT compiles short loops badly.
+local function chain(previous, step)
+    if not previous then
         return step
     end
-    return function(r) return before(r) or step(r) end
+    return function(r) return previous(r) or step(r) end
 end
 
---- Lengths keep a name from posing as several.
--- @treturn string|nil nil if the claims name nobody
-local function name_of(way, claims)
+--- Build a string that identifies the client by policy, method, issuer and subject. Issuer and subject are prefixed with their lengths,
+-- so that a crafted subject cannot produce the key of another client.
+-- @treturn string|nil nil if the claims have no subject
+local function identity_key(authenticator, claims)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
-    local name = sub ~= "" and way.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub or nil
-    if way.names then
-        way.names[claims] = name
+    local name = sub ~= "" and authenticator.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub or nil
+    if authenticator.names then
+        authenticator.names[claims] = name
     end
     return name
 end
 
---- Put the user into the access log. With several policies, the nearest one names the user.
-local function log_user(way, claims, r)
-    local name = way.users and way.users[claims]
+--- Put the user name into the access log. With several policies, the most specific policy's user is logged.
+local function log_user(authenticator, claims, r)
+    local name = authenticator.users and authenticator.users[claims]
     if not name then
         name = user.name(claims)
-        if way.users then
-            way.users[claims] = name
+        if authenticator.users then
+            authenticator.users[claims] = name
         end
     end
     if name then
-        way.verdicts.admitted(r, name)
+        authenticator.verdicts.admitted(r, name)
     end
 end
 
---- Note who the client is for one policy. The request has room for these fields, so no table is
--- made for them.
-local function admit(entry, way, claims, r)
-    local name = way.names and way.names[claims] or name_of(way, claims)
+--- Store the identity that one policy has established. It goes directly into the request table, which has spare slots, to avoid an
+-- allocation. A client without a subject gets a unique identity that no other request shares.
+local function record_identity(entry, authenticator, claims, r)
+    local name = authenticator.names and authenticator.names[claims] or identity_key(authenticator, claims)
     if not name then
-        r.unnamed, name = true, way.label .. "\0" .. way.unique()
+        r.unnamed, name = true, authenticator.label .. "\0" .. authenticator.unique()
     end
     r[entry.policy] = claims
     r.claims = claims
     r.identity = r.identity and r.identity .. name or name
-    if way.verdicts.has_access_log then
-        log_user(way, claims, r)
+    if authenticator.verdicts.has_access_log then
+        log_user(authenticator, claims, r)
     end
 end
 
---- Add a text, or a list of them, unless the list has it.
-local function add_new(list, more)
-    for _, text in ipairs(type(more) == "table" and more or { more }) do
+--- Append a string, or a list of strings, and skip duplicates. The list also serves as the set of its own values.
+local function append_unique(list, values)
+    for _, text in ipairs(type(values) == "table" and values or { values }) do
         list[#list + 1] = not list[text] and text or nil
         list[text] = true
     end
 end
 
-local function failed_otherwise(failures, way)
+local function other_method_failed(failures, authenticator)
     for other in pairs(failures) do
-        if other ~= way then
+        if other ~= authenticator then
             return true
         end
     end
 end
 
 --- Name what the methods of a policy accept, such as "a login or an API key".
-local function titles_of(entry)
+local function describe_methods(entry)
     local titles = {}
-    for _, way in ipairs(entry.ways) do
-        add_new(titles, way.title)
+    for _, authenticator in ipairs(entry.ways) do
+        append_unique(titles, authenticator.title)
     end
     return concat(titles, " or ")
 end
 
---- @treturn string the reason of a refusal, as a label of a metric
--- @treturn string the same for a person
-local function reason_of(entry, failures, status)
+--- @treturn string the reason for the rejection, as a metric label
+-- @treturn string a human-readable description of the reason
+local function rejection_reason(entry, failures, status)
     if status >= 500 then
         return "unavailable", "the credentials cannot be checked now"
     end
-    for _, way in ipairs(entry.ways) do
-        local failure = failures[way]
+    for _, authenticator in ipairs(entry.ways) do
+        local failure = failures[authenticator]
         if failure then
             local why = type(failure) == "table" and failure.why
             return "invalid-credentials",
-                way.title .. " was rejected" .. (why and ": " .. why or "")
+                authenticator.title .. " was rejected" .. (why and ": " .. why or "")
         end
     end
-    return "no-credentials", "the client needs " .. titles_of(entry)
+    return "no-credentials", "the client needs " .. describe_methods(entry)
 end
 
---- Answer a request that no method of a policy admits. A client that has sent wrong credentials is
--- told so, and is not sent to a login page.
-local function refuse(entry, failures, r)
+--- Respond to a request that no method of a policy accepts. The response has the highest status that any method asks for. A client that
+-- sent wrong credentials gets an error, and is not redirected to a login page.
+local function reject(entry, failures, r)
     local status, challenges, retry_after = 0, NONE, nil
-    for _, way in ipairs(entry.ways) do
-        local own, challenge, wait = way.hooks.refuse(way.conf, r, failures[way])
-        if own > status then
-            status, challenges, retry_after = own, {}, wait
+    for _, authenticator in ipairs(entry.ways) do
+        local method_status, challenge, wait = authenticator.hooks.refuse(authenticator.conf, r, failures[authenticator])
+        if method_status > status then
+            status, challenges, retry_after = method_status, {}, wait
         end
-        if own == status then
-            add_new(challenges, challenge)
+        if method_status == status then
+            append_unique(challenges, challenge)
         end
     end
-    local reason, detail = reason_of(entry, failures, status)
+    local reason, detail = rejection_reason(entry, failures, status)
     entry.ways[1].verdicts.refused(r, entry.policy, "authenticate", reason, detail)
-    for _, way in ipairs(entry.ways) do
-        if way.hooks.sign_in and not failed_otherwise(failures, way)
-            and way.hooks.sign_in(way.conf, r, failures[way]) then
+    for _, authenticator in ipairs(entry.ways) do
+        if authenticator.hooks.sign_in and not other_method_failed(failures, authenticator)
+            and authenticator.hooks.sign_in(authenticator.conf, r, failures[authenticator]) then
             return true
         end
     end
@@ -159,76 +169,80 @@ local function refuse(entry, failures, r)
     return r:answer(status, auth_reason(status), retry_after)
 end
 
---- Try a method, and then those behind it.
--- @treturn boolean|nil true if the request was answered
-local function try(entry, way, failures, r)
-    local claims, failure = way.hooks.identify(way.conf, r)
+--- Try an authenticator and then its successors, until one accepts the request. `failures` maps authenticators to their errors.
+-- @treturn boolean|nil true if a response was sent
+local function try_methods(entry, authenticator, failures, r)
+    local claims, failure = authenticator.hooks.identify(authenticator.conf, r)
     if claims == true then
         return true
     elseif claims then
-        return admit(entry, way, claims, r)
+        return record_identity(entry, authenticator, claims, r)
     elseif failure then
         failures = failures or {}
-        failures[way] = failure
+        failures[authenticator] = failure
     end
-    if way.next then
-        return try(entry, way.next, failures, r)
+    if authenticator.next then
+        return try_methods(entry, authenticator.next, failures, r)
     end
-    return refuse(entry, failures or NONE, r)
+    return reject(entry, failures or NONE, r)
 end
 
+-- Describe the required credentials in the output of `headgate explain`.
 local function explain(conf, r)
     for _, entry in ipairs(conf.list) do
         if not r:exempt(entry) then
-            r:note("EdgePolicy " .. entry.policy .. ": the client needs " .. titles_of(entry)
+            r:note("EdgePolicy " .. entry.policy .. ": the client needs " .. describe_methods(entry)
                 .. "; explain does not check credentials")
-            for _, way in ipairs(entry.ways) do
-                if way.hooks.explain then
-                    r:note("EdgePolicy " .. entry.policy .. ": " .. way.hooks.explain(way.conf))
+            for _, authenticator in ipairs(entry.ways) do
+                if authenticator.hooks.explain then
+                    r:note("EdgePolicy " .. entry.policy .. ": " .. authenticator.hooks.explain(authenticator.conf))
                 end
             end
         end
     end
 end
 
---- Add the optional hooks of a method to the chains of the route.
-local function join(conf, way)
-    local hooks, own = way.hooks, way.conf
-    conf.early = conf.early and hooks.early and hooks.early(own) or false
+--- Merge a method's optional hooks into the route's configuration. `early` selects a fast path in which the router runs the filter
+-- itself; it stays true only if every method supports that.
+local function add_optional_hooks(conf, authenticator)
+    local hooks, method_conf = authenticator.hooks, authenticator.conf
+    conf.early = conf.early and hooks.early and hooks.early(method_conf) or false
     if hooks.header then
-        conf.header = chain(conf.header, function(r) hooks.header(own, r) end)
+        conf.header = chain(conf.header, function(r) hooks.header(method_conf, r) end)
     end
 end
 
---- Let a method show its own page if allow refuses a client that the method has admitted.
-local function offer_forbidden_page(route, entry, way)
+--- Let a method show its own 403 page if the allow filter rejects a client that the method has authenticated.
+local function offer_forbidden_page(route, entry, authenticator)
     route.show_forbidden = chain(route.show_forbidden, function(r)
         local claims = r[entry.policy]
-        return claims and way.names[claims] and way.hooks.forbidden(way.conf, r, claims)
+        return claims and authenticator.names[claims] and authenticator.hooks.forbidden(authenticator.conf, r, claims)
     end)
 end
 
 function _M.new(pdk)
     local methods, hooks = {}, {}
-    local users = setmetatable({}, WEAK_KEYS) -- the names for the access log, by claims
+    local users = setmetatable({}, WEAK_KEYS) -- caches the user name for each claims table
     for name, module in pairs(METHODS) do
         methods[name] = module.new(pdk)
     end
 
-    local function unique()
+    local function unique_id()
         return pdk.now() .. " " .. pdk.random() .. " " .. pdk.random()
     end
 
-    --- A method of a later release raises an error, which closes the route.
-    local function new_way(pushed, route, entry, owner)
-        local name, own = next(pushed)
+    --- Build an authenticator from the daemon's { method name = settings }. An unknown method, for example from a newer release, raises
+    -- an error, so the route fails closed.
+    local function new_authenticator(pushed, route, entry, owner)
+        local name, method_conf = next(pushed)
         local method = methods[name] or error("unknown method of authentication", 0)
         if method.build then
-            method.build(own, route, entry, owner)
+            method.build(method_conf, route, entry, owner)
         end
         return {
-            hooks = method, conf = own, title = METHODS[name].title, unique = unique,
+            hooks = method, conf = method_conf, title = METHODS[name].title, unique = unique_id,
             label = entry.policy .. " " .. name .. " ",
+            -- A method with `remembers` reuses its claims tables, so identity keys and user names can be cached by table.
             names = method.remembers and setmetatable({}, WEAK_KEYS),
             users = method.remembers and users,
             verdicts = pdk.verdicts,
@@ -239,35 +253,37 @@ function _M.new(pdk)
         local conf = { list = pushed.list, early = true }
         route.claims_from = route.claims_from or {}
         for _, entry in ipairs(conf.list) do
-            local ways = {}
+            local authenticators = {}
             for i, method in ipairs(entry.methods) do
-                ways[i] = new_way(method, route, entry, owner)
+                authenticators[i] = new_authenticator(method, route, entry, owner)
                 if i > 1 then
-                    ways[i - 1].next = ways[i]
+                    authenticators[i - 1].next = authenticators[i]
                 end
-                join(conf, ways[i])
-                if ways[i].hooks.forbidden then
-                    offer_forbidden_page(route, entry, ways[i])
+                add_optional_hooks(conf, authenticators[i])
+                if authenticators[i].hooks.forbidden then
+                    offer_forbidden_page(route, entry, authenticators[i])
                 end
             end
-            entry.ways, route.claims_from[entry.policy] = ways, entry.policy
+            entry.ways, route.claims_from[entry.policy] = authenticators, entry.policy
+            -- Heirs are policies without an `authenticate` block that use this policy's claims.
             for _, heir in ipairs(entry.heirs or NONE) do
                 route.claims_from[heir] = entry.policy
             end
-            local first = assert(ways[1])
+            local first = assert(authenticators[1])
             conf.check = chain(conf.check, function(r)
-                return not r:exempt(entry) and try(entry, first, nil, r)
+                return not r:exempt(entry) and try_methods(entry, first, nil, r)
             end)
         end
         return conf
     end
 
+    -- Handle a request for one of the OIDC paths, such as the login callback.
     function hooks.serve(r)
-        local logins = {}
+        local oidc_configs = {}
         for _, route in ipairs(r:routes_with_paths("authenticate")) do
-            add_logins(logins, route.steps.authenticate)
+            append_oidc_configs(oidc_configs, route.steps.authenticate)
         end
-        return logins[1] and methods.oidc.serve(logins, r)
+        return oidc_configs[1] and methods.oidc.serve(oidc_configs, r)
     end
 
     function hooks.early(conf)

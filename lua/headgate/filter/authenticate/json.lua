@@ -1,4 +1,4 @@
---- Reads JSON that comes from a client or a provider.
+--- Parses untrusted JSON from a client or an identity provider.
 local cjson = require("cjson.safe").new()
 
 local _M = {}
@@ -6,7 +6,8 @@ local _M = {}
 cjson.decode_invalid_numbers(false)
 cjson.decode_max_depth(32)
 
---- cjson.null is true in Lua, so a null would pass for a value. Lists close their gaps.
+--- Remove all nulls recursively, and compact the arrays that contained them. cjson.null is truthy in Lua, so callers would otherwise
+-- mistake a null for a value.
 local function remove_nulls(object)
     local length, kept = #object, 0
     for key, value in pairs(object) do
@@ -27,9 +28,9 @@ local function remove_nulls(object)
     return object
 end
 
---- @treturn table|nil the object without its nulls; nil if the text is anything else
+--- @treturn table|nil the parsed object without its nulls; nil if the text is not a JSON object
 function _M.object(text)
-    -- cjson takes a zero byte for the end of the text.
+    -- Reject NUL bytes, because cjson would stop there and ignore the rest of the text.
     local object = text:find("^%s*{") and not text:find("\0", 1, true) and cjson.decode(text)
     return object and remove_nulls(object) or nil
 end

@@ -1,5 +1,5 @@
---- An identity provider as the daemon pushes it (provider.Provider): verifies its tokens, and calls
--- its endpoints.
+--- Verifies the JWTs of an identity provider, and calls the provider's HTTP endpoints. The headgate daemon pushes each provider's
+-- issuer, keys and endpoints to nginx (provider.Provider in Go). `r` is the client's request.
 local http = require "headgate.pdk.http"
 local keys = require "headgate.filter.authenticate.keys"
 local rate = require "headgate.pdk.rate"
@@ -9,16 +9,18 @@ local unmapped = require("headgate.pdk.text").unmapped
 
 local _M = { UNKNOWN_KEY = "the key of the token is unknown" }
 
--- A bad signature takes up to 1.3 ms, and is never cached. So an address may send 10 a second.
-local FAILURES = rate.bucket(10, 1, 50)
+-- Rejecting a bad signature takes up to 1.3 ms, and the result is never cached. So each client IP may send only 10 bad signatures per
+-- second, with a burst of 50.
+local FAILURE_LIMIT = rate.bucket(10, 1, 50)
 
-local function build(pushed)
+local function parse_provider(pushed)
     pushed.usable = keys.pushed(pushed.keys)
     return pushed
 end
 
---- @return the arguments of pdk.call, or nil and an error
-local function prepare(endpoint, r, asked)
+--- Build an HTTP request for an endpoint of a provider. self.call describes the options.
+-- @return the upstream and the request for pdk.call, or nil and an error
+local function build_request(endpoint, r, options)
     if not endpoint then
         return nil, "the provider has no such endpoint that may be used"
     end
@@ -27,46 +29,48 @@ local function prepare(endpoint, r, asked)
         return nil, endpoint.host .. " has no address that may be used"
     end
     local headers = { accept = "application/json", ["user-agent"] = "headgate" }
-    for name, value in pairs(asked.headers or {}) do
+    for name, value in pairs(options.headers or {}) do
         headers[name] = value
     end
     headers.host = endpoint.host
     if endpoint.internal then -- many providers build their issuer from Host and this header
         headers["x-forwarded-proto"] = "https"
     end
-    local request = http.request(endpoint.to, asked.method, endpoint.target, headers)
-    -- A kept connection may have been closed, and a code or a refresh token is good only once.
-    request.body, request.keepalive = asked.body, nil
-    request.timeout = asked.timeout or request.timeout
-    r:permit(request, "own_request")
+    local request = http.request(endpoint.to, options.method, endpoint.target, headers)
+    -- Use a new connection. A pooled connection may have been closed, and the request cannot be retried, because an authorization code
+    -- or a refresh token is valid only once.
+    request.body, request.keepalive = options.body, nil
+    request.timeout = options.timeout or request.timeout
+    r:permit(request, "own_request") -- pdk.call sends only requests with a declared purpose
     return upstream, request
 end
 
---- @treturn table get, verify and call
+--- @tparam table pdk the services that the proxy offers to filters (plugin development kit)
+-- @treturn table an object with the functions get, verify and call
 function _M.new(pdk)
-    local ngx, pushed = ngx, pdk.setting(build)
-    local newest = rotation.new({
+    local ngx, providers = ngx, pdk.setting(parse_provider)
+    local key_cache = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
-        prepare = prepare, later = pdk.later,
+        prepare = build_request, later = pdk.later,
     })
     local self = {}
 
-    --- @treturn table|nil nil if it was not pushed
+    --- @treturn table|nil the named provider; nil if the daemon has not pushed it
     function self.get(name, r)
-        return (pushed:get(name, r.stamp))
+        return (providers:get(name, r.stamp))
     end
 
-    --- Count a failure of a client.
-    -- @treturn boolean it was within the limit
-    local function count(store, client)
-        return rate.take(store, client, FAILURES, pdk.now())
+    --- Count one failed verification against a client's rate limit.
+    -- @treturn boolean whether the client is still within the limit
+    local function count_failure(store, client)
+        return rate.take(store, client, FAILURE_LIMIT, pdk.now())
     end
 
-    --- @treturn boolean one of the keys has signed the token
-    -- @treturn number how many were tried
-    local function signed(parsed, list)
+    --- @treturn boolean whether one of the keys has signed the token
+    -- @treturn number how many matching keys failed to verify it
+    local function verify_with_keys(parsed, key_list)
         local tried = 0
-        for _, key in ipairs(list) do
+        for _, key in ipairs(key_list) do
             if keys.fits(key, parsed.header) then
                 if keys.verify(key, parsed.header.alg, parsed.signed, parsed.signature) then
                     return true, tried
@@ -77,71 +81,74 @@ function _M.new(pdk)
         return false, tried
     end
 
-    --- @return nothing if the signature is good, else why not and a status
+    --- @return nothing if the signature is valid; otherwise the reason and an HTTP status
     local function check_signature(provider, parsed, r, store)
-        -- A client with IPv6 has a whole /64.
+        -- Use only the first 8 bytes of the IP, because an IPv6 client controls a whole /64.
         local client = "jwt " .. store.namespace .. " " .. provider.keysID
             .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
-        if not count(store, client) then
+        if not count_failure(store, client) then
             return "too many invalid tokens came from this address", 429
         end
-        rate.give_back(store, client, FAILURES)
-        local list = newest.current(provider, r)
-        local valid, tried = signed(parsed, list)
+        -- That call only tested the limit, so undo it. Real failures are counted below.
+        rate.give_back(store, client, FAILURE_LIMIT)
+        local key_list = key_cache.current(provider, r)
+        local valid, tried = verify_with_keys(parsed, key_list)
         if valid then
             return
         end
         for _ = 1, tried do
-            count(store, client)
+            count_failure(store, client)
         end
+        -- The provider may have rotated its keys, so fetch them and try again.
         if tried == 0 or not parsed.header.kid then
-            local renewed = newest.renewed(provider, r)
-            if renewed ~= list and signed(parsed, renewed) then
+            local renewed = key_cache.renewed(provider, r)
+            if renewed ~= key_list and verify_with_keys(parsed, renewed) then
                 return
             elseif not renewed[1] then
                 return "the keys of the issuer are not known yet", 503
             elseif tried == 0 then
-                count(store, client)
+                count_failure(store, client)
                 return _M.UNKNOWN_KEY, 401
             end
         end
         return "the signature of the token is invalid", 401
     end
 
-    --- Verify a token. It may yield. The claims come first, because they cost much less.
-    -- @tparam table|nil audiences a list, of which the token must name one
-    -- @tparam table conf failures: the store that counts invalid tokens; optional: the set of
-    --   claims that the token may lack, or nil
-    -- @return the claims; or nil, a fixed text that says why not, and a status: 401, 429 or 503
+    --- Verify a token. This function may yield. It checks the claims before the signature, because that is much cheaper.
+    -- @tparam table|nil audiences the token must name one audience of this list
+    -- @tparam table conf
+    --   failures: the store that counts invalid tokens
+    --   optional: the set of claims that the token may lack, or nil
+    -- @return the claims; or nil, a constant error message, and a status: 401, 429 or 503
     function self.verify(provider, text, audiences, r, conf)
-        local parsed, why = token.parse(text)
-        why = why
+        local parsed, reason = token.parse(text)
+        reason = reason
             or token.refusal(parsed.claims, provider.issuer, audiences, ngx.now(), conf.optional)
-        if why then
-            return nil, why, 401
+        if reason then
+            return nil, reason, 401
         end
         local status
-        why, status = check_signature(provider, parsed, r, conf.failures)
-        if why then
-            return nil, why, status
+        reason, status = check_signature(provider, parsed, r, conf.failures)
+        if reason then
+            return nil, reason, status
         end
         return parsed.claims
     end
 
-    --- Send a request to an endpoint of a provider. It yields.
-    -- @tparam table asked method; optionally body, timeout (seconds), headers (by lower name)
-    -- @return the answer with status, headers and body; or nil and an error
-    function self.call(endpoint, r, asked)
-        local upstream, request = prepare(endpoint, r, asked)
+    --- Send a request to an endpoint of a provider. This function yields.
+    -- @tparam table options method, and optionally body, timeout (in seconds) and headers (with lower-case names)
+    -- @return the response with status, headers and body; or nil and an error
+    function self.call(endpoint, r, options)
+        local upstream, request = build_request(endpoint, r, options)
         if not upstream then
             return nil, request
         end
-        local answer, err = pdk.call(upstream, request)
+        local response, err = pdk.call(upstream, request)
         r:refresh()
-        if answer and not answer.body and answer.status ~= 204 then
+        if response and not response.body and response.status ~= 204 then
             return nil, "the answer is incomplete, or larger than 256 KiB"
         end
-        return answer, err
+        return response, err
     end
 
     return self

@@ -1,88 +1,95 @@
---- Keeps the keys of a provider current between two pushes, and without the daemon. One worker
--- fetches them and leaves them in a shared dict for the others. They replace the pushed keys until
--- the daemon pushes different ones.
+--- Follows an identity provider's key rotation from inside nginx. Normally the headgate daemon pushes the signing keys (JWKS), but they
+-- can change between two pushes or while the daemon is down. One worker then fetches the keys and stores them in a shared dict for the
+-- other workers. The fetched keys replace the pushed keys until the daemon pushes different ones.
 local json = require "headgate.filter.authenticate.json"
 local keys = require "headgate.filter.authenticate.keys"
 
 local _M = {}
 
--- In seconds: the least time between two fetches, how long one may take, and the age at which keys
--- are fetched although no token asks for it.
-local PAUSE, TIMEOUT, STALE, POLL = 10, 5, 600, 0.02
+-- All in seconds. Keys older than MAX_AGE are refetched even if no token has an unknown key. A request that waits for a fetch checks
+-- for its end every POLL_INTERVAL.
+local MIN_FETCH_INTERVAL, TIMEOUT, MAX_AGE, POLL_INTERVAL = 10, 5, 600, 0.02
 local REQUEST = { method = "GET", timeout = TIMEOUT }
 
-local function read(body)
+local function parse_jwks(body)
     local set = body and json.object(body)
     local list = set and keys.published(set.keys)
     return list and list[1] and list or nil
 end
 
---- @tparam table o ngx, dict, now, call, later: of the PDK; prepare(endpoint, r, request): gives
---   the arguments of call, or nil and an error
--- @treturn table current(provider, r) and renewed(provider, r)
-function _M.new(o)
-    local ngx, dict, now = o.ngx, o.dict, o.now
+--- @tparam table deps
+--   ngx: the nginx API
+--   dict: a shared dict
+--   now(): returns monotonic seconds
+--   call(upstream, request): sends an HTTP request
+--   later(seconds, f, ...): runs f in a timer
+--   prepare(endpoint, r, request): returns the arguments for call, or nil and an error
+-- @treturn table the functions current(provider, r) and renewed(provider, r), where r is the client's request
+function _M.new(deps)
+    local ngx, dict, now = deps.ngx, deps.dict, deps.now
 
+    -- The timer callback. `exiting` is true if the worker is shutting down.
     local function fetch(exiting, provider, upstream, request)
-        local answer, err
+        local response, err
         if not exiting then
-            answer, err = o.call(upstream, request)
+            response, err = deps.call(upstream, request)
         end
-        if answer and answer.status == 200 and read(answer.body) then
-            dict:set("keys " .. provider.keysID, answer.body)
+        if response and response.status == 200 and parse_jwks(response.body) then
+            dict:set("keys " .. provider.keysID, response.body)
             dict:set("keys at " .. provider.keysID, now())
         elseif not exiting then
             ngx.log(ngx.WARN, "the keys of ", provider.issuer, " were not fetched: ",
-                err or answer.status == 200 and "none is usable" or "status " .. answer.status)
+                err or response.status == 200 and "none is usable" or "status " .. response.status)
         end
         dict:delete("keys running " .. provider.keysID)
     end
 
-    --- The fetch runs in a timer, so it does not end with the request that asked for it.
-    local function begin(provider, r)
-        local running = "keys running " .. provider.keysID
-        local upstream, request = o.prepare(provider.jwks, r, REQUEST)
-        if upstream and dict:add("keys asked " .. provider.keysID, true, PAUSE) then
-            dict:set(running, true, TIMEOUT)
-            if not o.later(0, fetch, provider, upstream, request) then
-                dict:delete(running)
+    --- Start a fetch, unless some worker has started one recently. It runs in a timer, so it continues if the client's request ends.
+    local function start_fetch(provider, r)
+        local running_key = "keys running " .. provider.keysID
+        local upstream, request = deps.prepare(provider.jwks, r, REQUEST)
+        if upstream and dict:add("keys asked " .. provider.keysID, true, MIN_FETCH_INTERVAL) then
+            dict:set(running_key, true, TIMEOUT)
+            if not deps.later(0, fetch, provider, upstream, request) then
+                dict:delete(running_key)
             end
         end
     end
 
-    local function adopt(provider)
-        local at = dict:get("keys at " .. provider.keysID)
-        local list = at and at ~= provider.fetched and read(dict:get("keys " .. provider.keysID))
+    -- Update this worker's keys (provider.usable) if the shared dict has the result of a newer fetch.
+    local function load_shared_keys(provider)
+        local fetched_at = dict:get("keys at " .. provider.keysID)
+        local list = fetched_at and fetched_at ~= provider.fetched and parse_jwks(dict:get("keys " .. provider.keysID))
         if list then
-            provider.usable, provider.fetched = list, at
+            provider.usable, provider.fetched = list, fetched_at
         end
     end
 
     local self = {}
 
-    --- The newest keys that this host knows. It never waits.
+    --- Return the newest keys that this host knows, without waiting. A dry run by `headgate explain` (r.explaining) fetches nothing.
     function self.current(provider, r)
         if provider.jwks then
-            adopt(provider)
+            load_shared_keys(provider)
             provider.first_used = provider.first_used or now()
-            if now() - (provider.fetched or provider.first_used) > STALE and not r.explaining then
-                begin(provider, r)
+            if now() - (provider.fetched or provider.first_used) > MAX_AGE and not r.explaining then
+                start_fetch(provider, r)
             end
         end
         return provider.usable
     end
 
-    --- Fetch the keys, unless that was tried a moment ago, and wait for a fetch that is running.
+    --- Refetch the keys, unless that was tried recently, wait for any running fetch, and return the keys.
     function self.renewed(provider, r)
         if provider.jwks and not r.explaining then
-            begin(provider, r)
-            local running, deadline = "keys running " .. provider.keysID, now() + TIMEOUT
-            -- The first pause lets a worker that has just won the fetch say that it runs.
+            start_fetch(provider, r)
+            local running_key, deadline = "keys running " .. provider.keysID, now() + TIMEOUT
+            -- Sleep before the first check: another worker may have started the fetch but not yet set running_key.
             repeat
-                ngx.sleep(POLL)
-            until not dict:get(running) or now() >= deadline
+                ngx.sleep(POLL_INTERVAL)
+            until not dict:get(running_key) or now() >= deadline
             r:refresh()
-            adopt(provider)
+            load_shared_keys(provider)
         end
         return provider.usable
     end

@@ -1,5 +1,5 @@
---- Reads a JSON Web Token (RFC 7519) and judges its claims. Each reason for a refusal is a fixed
--- text, so it may stand in a header or a log.
+--- Parses a JSON Web Token (RFC 7519) and validates its claims. Error messages are constants that contain nothing from the token, so
+-- they are safe in a header or a log.
 local base64url = require "headgate.filter.authenticate.base64url"
 local json = require "headgate.filter.authenticate.json"
 local keys = require "headgate.filter.authenticate.keys"
@@ -11,23 +11,23 @@ local MAX_BYTES = 32 * 1024
 local LEEWAY = 60
 local MALFORMED = "the token is not a signed JWT"
 
-local function object_of(part)
+local function decode_segment(part)
     local text = base64url.decode(part)
     return text and json.object(text)
 end
 
---- Nothing of the result is verified. Keys and URLs in the header (jwk, jku, x5c) are never read.
+--- Split and decode a token without verifying it. Keys and URLs in the header (jwk, jku, x5c) are never read.
 -- @treturn[1] table header, claims, signed (the text that the signature covers) and signature
--- @return[2] nil and why
+-- @return[2] nil and an error message
 function _M.parse(text)
     if type(text) ~= "string" or #text > MAX_BYTES then
         return nil, MALFORMED
     end
-    local first = text:find(".", 1, true)
-    local second = first and text:find(".", first + 1, true)
-    local signature = second and base64url.decode(text:sub(second + 1))
-    local header = signature and object_of(text:sub(1, first - 1))
-    local claims = header and object_of(text:sub(first + 1, second - 1))
+    local first_dot = text:find(".", 1, true)
+    local second_dot = first_dot and text:find(".", first_dot + 1, true)
+    local signature = second_dot and base64url.decode(text:sub(second_dot + 1))
+    local header = signature and decode_segment(text:sub(1, first_dot - 1))
+    local claims = header and decode_segment(text:sub(first_dot + 1, second_dot - 1))
     if not claims or header.kid ~= nil and type(header.kid) ~= "string" then
         return nil, MALFORMED
     elseif not keys.knows(header.alg) then
@@ -35,14 +35,14 @@ function _M.parse(text)
     elseif header.crit ~= nil then
         return nil, "the token has a critical header"
     end
-    local signed = text:sub(1, second - 1)
+    local signed = text:sub(1, second_dot - 1)
     return { header = header, claims = claims, signed = signed, signature = signature }
 end
 
-local function is_for(aud, audiences)
-    for _, named in ipairs(type(aud) == "table" and aud or { aud }) do
+local function has_audience(aud, audiences)
+    for _, audience in ipairs(type(aud) == "table" and aud or { aud }) do
         for _, wanted in ipairs(audiences) do
-            if named == wanted then
+            if audience == wanted then
                 return true
             end
         end
@@ -50,7 +50,7 @@ local function is_for(aud, audiences)
     return false
 end
 
---- cjson reads 1e999 as infinity.
+--- Report whether a value is a finite number. cjson parses 1e999 as infinity.
 local function is_time(value)
     return type(value) == "number" and math.abs(value) < math.huge
 end
@@ -59,17 +59,18 @@ _M.OTHER_ISSUER = "the token is from another issuer"
 
 local NONE = {}
 
---- @tparam table|nil audiences nil admits any
+--- Validate the claims of a token, and return the reason to reject it.
+-- @tparam table|nil audiences the accepted audiences; nil accepts any
 -- @tparam number now seconds since 1970
--- @tparam table|nil optional the set of those claims among aud, exp and sub that may be missing.
+-- @tparam table|nil optional the set of claims that may be missing, out of aud, exp and sub.
 --   An optional sub may also be empty, or a number
--- @treturn string|nil why the claims are refused
+-- @treturn string|nil an error message; nil if the claims are valid
 function _M.refusal(claims, issuer, audiences, now, optional)
     optional = optional or NONE
     local aud, exp, sub = claims.aud, claims.exp, claims.sub
     if claims.iss ~= issuer then
         return _M.OTHER_ISSUER
-    elseif audiences and not is_for(aud, audiences) and not (optional.aud and aud == nil) then
+    elseif audiences and not has_audience(aud, audiences) and not (optional.aud and aud == nil) then
         return "the token is for another audience"
     elseif not is_time(exp) and not (optional.exp and exp == nil) then
         return "the token has no expiry"

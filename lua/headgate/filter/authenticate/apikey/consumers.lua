@@ -1,34 +1,41 @@
---- Finds the consumer of a key in apikey.Consumers. They stay two strings, because tables of
--- 100,000 would hold up each worker after each change, and its garbage collector ever after.
+--- Looks up the consumer (the named owner) of an API key. The keys arrive in shards called pages (apikey.Consumers in Go). A page
+-- consists of two strings:
+--
+--   digests  sorted records of 36 bytes: the SHA-256 of a key, then a big-endian offset into names
+--   names    the consumers' names, each followed by a space
+--
+-- The strings are searched in place. A Lua table with 100,000 keys would stall every worker after each change, and would slow down
+-- every garbage collection.
 local ffi = require "ffi"
 
 local new_array = require "headgate.pdk.array"
 
 local byte, cast, find, floor, sub = string.byte, ffi.cast, string.find, math.floor, string.sub
-local C, WORDS = ffi.C, ffi.typeof("const int *")
+local C, WORD_POINTER = ffi.C, ffi.typeof("const int *")
 
 local _M = {}
 
 pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 pcall(ffi.cdef, "const int *wmemchr(const void *words, int wanted, size_t count);")
 
-local DIGEST, RECORD, RECORD_WORDS = 32, 36, 9
+local DIGEST_BYTES, RECORD_BYTES, RECORD_WORDS = 32, 36, 9
 
-local function bucket_of(text, at, buckets)
-    local a, b = byte(text, at, at + 1)
+-- Map the first two bytes of the digest at `position` to a bucket, from 0 to buckets - 1.
+local function bucket_of(text, position, buckets)
+    local a, b = byte(text, position, position + 1)
     return (floor((a * 256 + b) * buckets / 65536))
 end
 
---- The build function of pdk.setting. It divides the sorted records into buckets by their first
--- bytes, and notes where each begins.
+--- Index a page that the daemon has pushed. The sorted records are divided into buckets by their first bytes, and starts[b] is the
+-- index of the first record in bucket b.
 function _M.build(decoded)
     local records = assert(ngx.decode_base64(decoded.digests))
-    local count = floor(#records / RECORD)
+    local count = floor(#records / RECORD_BYTES)
     local buckets = count + 1
     local starts = new_array("int[?]", buckets + 1)
     for i = 0, count - 1 do
-        local after = bucket_of(records, i * RECORD + 1, buckets) + 1
-        starts[after] = starts[after] + 1
+        local next_bucket = bucket_of(records, i * RECORD_BYTES + 1, buckets) + 1
+        starts[next_bucket] = starts[next_bucket] + 1
     end
     for i = 1, buckets do
         starts[i] = starts[i] + starts[i - 1]
@@ -36,31 +43,32 @@ function _M.build(decoded)
     return { records = records, names = decoded.names, buckets = buckets, starts = starts }
 end
 
---- Find a digest by its first word. A loop of Lua would cut the trace of the phase in two.
--- @treturn number|nil the position of its record
+--- Find a digest among the records with the indexes from..to-1. wmemchr scans for its first 32-bit word, because a Lua loop would split
+-- LuaJIT's compiled trace of the request.
+-- @treturn number|nil the index of the record
 local function search(words, digest, from, to)
-    local found = C.wmemchr(words + from * RECORD_WORDS, cast(WORDS, digest)[0],
+    local found = C.wmemchr(words + from * RECORD_WORDS, cast(WORD_POINTER, digest)[0],
         (to - from) * RECORD_WORDS)
     if found == nil then
         return nil
     end
     local i = floor(tonumber(found - words) / RECORD_WORDS)
-    if C.memcmp(words + i * RECORD_WORDS, digest, DIGEST) == 0 then
+    if C.memcmp(words + i * RECORD_WORDS, digest, DIGEST_BYTES) == 0 then
         return i
     end
     return search(words, digest, i + 1, to)
 end
 
---- The time of the search depends on the digest, which reveals nothing about a key.
--- @tparam string digest the SHA-256 of a key
--- @treturn string|nil
+--- Look up a key. The search is not constant-time, but its duration depends only on the digest, which reveals nothing about a key.
+-- @tparam string digest the SHA-256 of the key
+-- @treturn string|nil the consumer's name
 function _M.find(page, digest)
     local bucket, starts = bucket_of(digest, 1, page.buckets), page.starts
-    local i = search(cast(WORDS, page.records), digest, starts[bucket], starts[bucket + 1])
+    local i = search(cast(WORD_POINTER, page.records), digest, starts[bucket], starts[bucket + 1])
     if not i then
         return nil
     end
-    local a, b, c, d = byte(page.records, i * RECORD + DIGEST + 1, (i + 1) * RECORD)
+    local a, b, c, d = byte(page.records, i * RECORD_BYTES + DIGEST_BYTES + 1, (i + 1) * RECORD_BYTES)
     local start = ((a * 256 + b) * 256 + c) * 256 + d + 1
     return (sub(page.names, start, find(page.names, " ", start, true) - 1))
 end

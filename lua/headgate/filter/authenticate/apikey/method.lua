@@ -1,4 +1,5 @@
---- Admits the consumers of a Secret by their API keys (apikey.Conf).
+--- The API key authentication method (apikey.Conf in Go). The keys come from a Kubernetes Secret, and each belongs to a named consumer.
+-- The consumer becomes the `sub` claim of the request `r`. docs/internals/pdk.md describes the hooks.
 local clone = require "table.clone"
 local consumers = require "headgate.filter.authenticate.apikey.consumers"
 local credentials = require "headgate.pdk.credentials"
@@ -6,14 +7,15 @@ local crypto = require "headgate.pdk.crypto"
 
 local _M = { title = "an API key" }
 
-local MAX_KNOWN = 4096
+local MAX_CACHED = 4096
 local NO_KEY, BEARER, SPACE = "", "bearer ", string.byte(" ")
 
--- The Secrets of a route share the digest of the request that was last seen.
+-- The most recent digest is cached, so a route with several Secrets hashes a request's key only once.
 local last_request, last_header, last_value, last_digest
 
---- @treturn string|false NO_KEY if none was sent; false if the header was sent twice
-local function digest_of(conf, r)
+--- Hash the API key in the request header that conf.key names.
+-- @treturn string|false the SHA-256; NO_KEY if no key was sent; false if the header was sent twice
+local function key_digest(conf, r)
     local value, count = credentials.read(r, conf.key)
     if r ~= last_request or conf.key ~= last_header or value ~= last_value then
         local key = value
@@ -32,32 +34,33 @@ end
 function _M.new(pdk)
     local pages = pdk.setting(consumers.build)
     local hooks = { early = function() return true end, remembers = true }
-    -- Claims by settings and digest, until the next push.
-    local known, count, stamp = {}, 0, nil
+    -- cache[conf][digest] holds the claims of a valid key. It is valid until the daemon pushes new configuration, which changes r.stamp.
+    local cache, count, cache_stamp = {}, 0, nil
 
+    -- Find and cache the claims for a digest, or return nil and a status. The keys are sharded into pages by the digest's first byte.
     local function look_up(conf, digest, r)
         local page = pages:get(conf.pages[digest:byte() % #conf.pages + 1], r.stamp)
         local name = page and consumers.find(page, digest)
         if not name then
             return nil, page and 401 or 503
         end
-        if count == MAX_KNOWN or r.stamp ~= stamp then
-            known, count, stamp = {}, 0, r.stamp
+        if count == MAX_CACHED or r.stamp ~= cache_stamp then
+            cache, count, cache_stamp = {}, 0, r.stamp
         end
         local claims = clone(conf.template)
-        claims.sub, known[conf] = name, known[conf] or {}
-        known[conf][digest], count = claims, count + 1
+        claims.sub, cache[conf] = name, cache[conf] or {}
+        cache[conf][digest], count = claims, count + 1
         return claims
     end
 
     local function find_consumer(conf, r)
-        local digest = digest_of(conf, r)
+        local digest = key_digest(conf, r)
         if digest == NO_KEY then
             return nil
         elseif not digest then
             return nil, 401
         end
-        local claims = r.stamp == stamp and known[conf] and known[conf][digest]
+        local claims = r.stamp == cache_stamp and cache[conf] and cache[conf][digest]
         if claims then
             return claims
         end
@@ -72,6 +75,7 @@ function _M.new(pdk)
         conf.key = conf.from:lower()
         conf.bearer = conf.key == "authorization"
         conf.challenge = conf.bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"'
+        -- Declaring the header as a credential hides it from the backend.
         credentials.declare_credential(route, conf.key, {
             id = entry.policy, owner = owner,
             -- Authorization may be meant for the backend, unless it holds one of these keys.
@@ -85,7 +89,8 @@ function _M.new(pdk)
     function hooks.identify(conf, r)
         local claims, status = find_consumer(conf, r)
         if claims then
-            credentials.withhold(r, conf.key) -- a snippet may have set the header after the entry
+            -- Hide the key again, in case an nginx configuration snippet has set the header since the request arrived.
+            credentials.withhold(r, conf.key)
         end
         return claims, status
     end

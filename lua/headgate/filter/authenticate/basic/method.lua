@@ -1,10 +1,12 @@
---- Admits the users of a Secret by their passwords (basic.Conf).
+--- The HTTP Basic authentication method (basic.Conf in Go). Users and passwords come from a Kubernetes Secret. docs/internals/pdk.md
+-- describes the hooks and the request object `r`.
 local credentials = require "headgate.pdk.credentials"
 local passwords = require "headgate.filter.basicauth.passwords"
 
 local _M = { title = "a password" }
 
---- Give the Authorization header back to a request that this method has admitted.
+--- Implement forwardPassword. The Authorization header is normally withheld from the backend; restore it if this method has
+-- authenticated the request.
 local function restore_password(conf, policy, r)
     local claims = r[policy]
     local header = claims and claims.iss == conf.issuer and credentials.withheld(r, "authorization")
@@ -14,18 +16,20 @@ local function restore_password(conf, policy, r)
 end
 
 function _M.new(pdk)
-    local check, users_of = passwords.checker(pdk)
+    local check_password, users_of = passwords.checker(pdk)
+    -- `early` allows the router's fast path, which cannot add request headers.
     local hooks = { early = function(conf) return not conf.forwardPassword end }
 
     function hooks.build(conf, route, entry, owner)
         passwords.build(conf)
-        local is_own_route = entry.policy:match("^[^/]*") == route.made_by[2]
+        -- entry.policy is "namespace/name", and made_by[2] is the namespace of the route's object.
+        local same_namespace = entry.policy:match("^[^/]*") == route.made_by[2]
 
-        -- Authorization may be meant for the backend: if it names a user that the policy does not
-        -- know, or if the policy's own namespace has exempted the path.
+        -- Report whether the Authorization header belongs to this policy and must be withheld. The header is left for the backend if
+        -- the policy does not know the user, or if the route is in the policy's namespace and the path is exempt.
         local function recognizes(r)
             local user = r.get("remote_user")
-            if not user or is_own_route and r:exempt(entry) then
+            if not user or same_namespace and r:exempt(entry) then
                 return false
             end
             local users = users_of(conf, r)
@@ -47,9 +51,10 @@ function _M.new(pdk)
         if header:sub(1, #"basic "):lower() ~= "basic " then
             return nil
         end
-        local status, _, user = check(conf, r)
+        local status, _, user = check_password(conf, r)
         if status == 200 then
-            credentials.withhold(r, "authorization") -- a snippet may have set it after the entry
+            -- Withhold the header again, in case an nginx configuration snippet has set it since the request arrived.
+            credentials.withhold(r, "authorization")
             return { sub = user, iss = conf.issuer }
         end
         return nil, status

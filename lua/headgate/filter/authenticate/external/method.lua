@@ -1,14 +1,15 @@
---- Lets a server decide, as auth-url does, and makes claims of the headers of its answer
--- (external.Conf).
+--- The external authentication method (external.Conf in Go). Like the auth-url annotation, it asks an authentication server about each
+-- request, and it turns the server's response headers into identity claims. docs/internals/pdk.md describes the hooks and the request
+-- object `r`.
 local auth_reason = require "headgate.pdk.auth_reason"
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
-local relayed = require("headgate.filter.forwardauth.ext_authz").relayed
+local relayed_headers = require("headgate.filter.forwardauth.ext_authz").relayed
 
 local _M = { title = "the consent of an authentication server" }
 
-local function split(text)
+local function split_commas(text)
     local list = {}
     for element in text:gmatch("[^,]+") do
         list[#list + 1] = element:match("%S.*%S") or element:match("%S")
@@ -16,12 +17,13 @@ local function split(text)
     return list
 end
 
---- @tparam table values of the headers, in the order of conf.claims
+--- Build the claims. An email address counts as verified, unless the policy reads email_verified from the server.
+-- @tparam table values the values of the response headers, in the order of conf.claims
 local function claims_of(conf, values)
     local claims = { iss = conf.issuer }
     for i, name in ipairs(conf.claims) do
         if values[i] ~= "" then
-            claims[name] = name == "groups" and split(values[i]) or values[i]
+            claims[name] = name == "groups" and split_commas(values[i]) or values[i]
         end
     end
     if not conf.asks_verified then
@@ -30,7 +32,7 @@ local function claims_of(conf, values)
     return claims
 end
 
-local AMBIGUOUS = { status = 400 }
+local AMBIGUOUS_PATH = { status = 400 }
 
 function _M.new(pdk)
     local ngx, server = ngx, auth_url.new(pdk)
@@ -44,11 +46,14 @@ function _M.new(pdk)
         end
     end
 
+    -- Ask the server, and save the result in r.external for the other hooks. Return the claims; or nil and whether the check failed. A
+    -- 401 is no failure: it means that the client has not signed in.
     function hooks.identify(conf, r)
         r:pin_host()
-        -- Such a server expects a resolved path, and may exempt all that begins with /public/.
+        -- `relays` means that the server's rejections are passed on to the client. Such a server expects a normalized path, and might
+        -- allow /public/../admin by its prefix. So reject paths with dot segments.
         local result = conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri"))
-            and AMBIGUOUS or credentials.with_disclosed(r, conf.policy, server.check, conf.server)
+            and AMBIGUOUS_PATH or credentials.with_disclosed(r, conf.policy, server.check, conf.server)
         r.external = r.external or {}
         r.external[conf] = result
         if result.status == 200 then
@@ -57,22 +62,25 @@ function _M.new(pdk)
         return nil, result.status ~= 401
     end
 
+    -- Redirect the client to the sign-in page, or pass on the server's rejection.
     function hooks.sign_in(conf, r, failed)
         if conf.server.signIn and not failed then
             return r:redirect(conf.server.fill_sign_in(r), 302)
         end
         local result = r.external[conf]
         if result.refusal then
-            result.edits = relayed(result.refusal)
+            result.edits = relayed_headers(result.refusal)
             return r:respond(result.status, auth_reason(result.status), result.refusal.body or "")
         end
     end
 
     function hooks.refuse(conf, r)
         local result = r.external[conf]
-        return math.max(result.status, 400), result.challenges -- a redirect needs its Location
+        -- This hook cannot set a Location header, so a redirect from the server becomes a 400.
+        return math.max(result.status, 400), result.challenges
     end
 
+    -- Copy headers from the server's response to the client's: the headers of a rejection, or else the cookies.
     function hooks.header(conf, r)
         local result = r.external and r.external[conf]
         if result and result.edits then

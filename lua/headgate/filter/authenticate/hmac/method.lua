@@ -1,4 +1,5 @@
---- Admits webhooks whose body is signed with HMAC-SHA256 (hmac.Conf).
+--- The authentication method for webhooks whose body is signed with HMAC-SHA256 (hmac.Conf in Go). A "style" is a sender's signature
+-- format, such as GitHub's or Stripe's. docs/internals/pdk.md describes the hooks and the request object `r`.
 local body = require "headgate.pdk.body"
 local crypto = require "headgate.pdk.crypto"
 local styles = require "headgate.filter.authenticate.hmac.styles"
@@ -8,26 +9,28 @@ local _M = { title = "a signature of the body" }
 -- GitHub sends up to 25 MB.
 local MAX_BODY = 32 * 1024 * 1024
 
---- @treturn boolean|nil whether one of the signatures is right; or nil and a status
+--- Compute the HMAC of the body with every configured key, and compare each with every signature that was sent.
+-- @tparam table signed the parsed signature headers: signatures, and the prefix that is signed before the body
+-- @treturn boolean|nil whether a signature is valid; or nil and an HTTP status if the body cannot be read
 local function verify(conf, signed, r)
-    local sums = {}
+    local macs = {}
     for i, key in ipairs(conf.decoded) do
-        sums[i] = crypto.begin_hmac("sha256", key)
-        sums[i]:update(signed.prefix)
+        macs[i] = crypto.begin_hmac("sha256", key)
+        macs[i]:update(signed.prefix)
     end
-    local read, status = body.each(r, MAX_BODY, function(piece)
-        for _, sum in ipairs(sums) do
-            sum:update(piece)
+    local body_read, status = body.each(r, MAX_BODY, function(chunk)
+        for _, mac in ipairs(macs) do
+            mac:update(chunk)
         end
     end)
-    local right = false
-    for _, sum in ipairs(sums) do
-        local wanted = sum:final()
+    local valid = false
+    for _, mac in ipairs(macs) do
+        local expected = mac:final()
         for _, signature in ipairs(signed.signatures) do
-            right = crypto.equal(wanted, signature) or right
+            valid = crypto.equal(expected, signature) or valid
         end
     end
-    return read and right, not read and status
+    return body_read and valid, not body_read and status
 end
 
 function _M.new()
@@ -41,7 +44,8 @@ function _M.new()
         end
     end
 
-    --- The body is read only for a signature that could be right.
+    --- Return the sender's claims; nil if the request is unsigned; or nil and a status. Malformed and expired signatures are rejected
+    -- before the body is read.
     function hooks.identify(conf, r)
         local signed = conf.parse(r)
         if signed == nil then
@@ -50,8 +54,8 @@ function _M.new()
             or signed.time and math.abs(ngx.time() - signed.time) > conf.maxAge then
             return nil, 401
         end
-        local right, status = verify(conf, signed, r)
-        if right then
+        local valid, status = verify(conf, signed, r)
+        if valid then
             return { sub = conf.issuer, iss = conf.issuer }
         end
         return nil, status or 401

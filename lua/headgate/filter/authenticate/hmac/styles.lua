@@ -1,30 +1,31 @@
---- How senders of webhooks sign a request. Each style is a function of the request, which gives
--- nil if there is no signature, false if it is malformed, or else a table:
+--- Parsers for the signature headers of webhook senders. Each parser takes the request. It returns nil if there is no signature, false
+-- if the signature is malformed, or else a table:
 --
---   signatures  the candidates, as bytes
---   prefix      what is signed before the body
---   time        when it was signed, in seconds since 1970; nil if the style has no time
+--   signatures  the signatures that were sent, as raw bytes
+--   prefix      the text that the sender puts before the body when it signs
+--   time        the signing time in seconds since 1970; nil if the format has no timestamp
 local credentials = require "headgate.pdk.credentials"
 
 local _M = {}
 
--- A sender that rotates its secret signs with each.
+-- While a sender rotates its secret, it sends one signature for each secret.
 local MAX_SIGNATURES = 8
 
 local function from_hex(digits)
     return (digits:gsub("..", function(pair) return string.char(tonumber(pair, 16)) end))
 end
 
-local function only(r, name)
+-- Return the value of a header; nil if it is missing; false if it was sent more than once.
+local function single_header(r, name)
     local value, count = credentials.read(r, name)
     return value and count == 1 and value
 end
 
-local function seconds(digits)
+local function parse_time(digits)
     return digits and #digits <= 12 and digits:find("^%d+$") and tonumber(digits)
 end
 
-local function collect(text, pattern, decode)
+local function find_signatures(text, pattern, decode)
     local signatures = {}
     for encoded in text:gmatch(pattern) do
         signatures[#signatures + 1] = #signatures < MAX_SIGNATURES and decode(encoded) or nil
@@ -34,41 +35,42 @@ end
 
 --- X-Hub-Signature-256: sha256=HEX
 function _M.github(r)
-    local header = only(r, "x-hub-signature-256")
+    local header = single_header(r, "x-hub-signature-256")
     local digits = header and #header == #"sha256=" + 64 and header:match("^sha256=(%x+)$")
     if not digits then
-        return header and false
+        return header and false -- nil if the header is missing, false if it is malformed
     end
     return { signatures = { from_hex(digits) }, prefix = "" }
 end
 
 --- Stripe-Signature: t=TIME,v1=HEX,v1=HEX
 function _M.stripe(r)
-    local header = only(r, "stripe-signature")
+    local header = single_header(r, "stripe-signature")
     if not header then
         return header
     end
     header = "," .. header
     local time = header:match(",t=([^,]*)")
-    local signatures = collect(header, ",v1=(" .. ("%x"):rep(64) .. ")", from_hex)
-    return seconds(time) and { signatures = signatures, prefix = time .. ".", time = seconds(time) }
+    local signatures = find_signatures(header, ",v1=(" .. ("%x"):rep(64) .. ")", from_hex)
+    return parse_time(time) and { signatures = signatures, prefix = time .. ".", time = parse_time(time) }
         or false
 end
 
---- Webhook-Signature: v1,BASE64 v1,BASE64, with Webhook-Id and Webhook-Timestamp. A dot in the ID
--- would let the beginning of the body pose as the time.
+--- Webhook-Signature: v1,BASE64 v1,BASE64, together with Webhook-Id and Webhook-Timestamp.
+-- The signed text is "ID.TIME.BODY". An ID with a dot is rejected, because it would let an attacker move the boundaries and present
+-- the beginning of the body as the timestamp.
 _M["standard-webhooks"] = function(r)
-    local header = only(r, "webhook-signature")
+    local header = single_header(r, "webhook-signature")
     if not header then
         return header
     end
-    local id, time = only(r, "webhook-id"), only(r, "webhook-timestamp")
-    if not id or id:find(".", 1, true) or not seconds(time) then
+    local id, time = single_header(r, "webhook-id"), single_header(r, "webhook-timestamp")
+    if not id or id:find(".", 1, true) or not parse_time(time) then
         return false
     end
     return {
-        signatures = collect(" " .. header, " v1,(%S+)", ngx.decode_base64),
-        prefix = id .. "." .. time .. ".", time = seconds(time),
+        signatures = find_signatures(" " .. header, " v1,(%S+)", ngx.decode_base64),
+        prefix = id .. "." .. time .. ".", time = parse_time(time),
     }
 end
 

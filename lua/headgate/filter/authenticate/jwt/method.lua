@@ -1,4 +1,5 @@
---- Admits requests with a signed JSON Web Token (jwt.Conf), and answers others as RFC 6750 says.
+--- The JSON Web Token authentication method (jwt.Conf in Go). Error responses follow RFC 6750. docs/internals/pdk.md describes the
+-- hooks and the request object `r`.
 local credentials = require "headgate.pdk.credentials"
 local crypto = require "headgate.pdk.crypto"
 local in_place = require("headgate.pdk.text").in_place
@@ -8,20 +9,21 @@ local OTHER_ISSUER = require("headgate.filter.authenticate.token").OTHER_ISSUER
 
 local _M = { title = "a JSON Web Token" }
 
--- A worker remembers a token for so long, which bounds how long it outlives a key that a worker has
--- found to be withdrawn. The memory holds about 4,000 tokens of 800 bytes.
-local REMEMBERED_SECONDS, MEMORY_BYTES = 60, 8 * 1024 * 1024
--- The end of the signature finds a token in that memory. Then all of it is compared.
-local TAIL = -24
--- The key of an entry names the version of the keys, so other pushes need not end it.
-local ANY_PUSH = 0
+-- Each worker caches verified tokens. The TTL limits how long a token is still accepted after the worker has learned that its signing
+-- key was withdrawn. The cache holds about 4,000 tokens of 800 bytes.
+local CACHE_TTL, CACHE_BYTES = 60, 8 * 1024 * 1024
+-- The cache key uses only the last 24 characters of the token. On a hit, the whole token is compared.
+local SUFFIX_START = -24
+-- The cache normally drops its entries when the configuration version changes. Passing a constant version turns that off. This is safe
+-- because the cache key already includes the version of the signing keys.
+local FIXED_VERSION = 0
 local CHALLENGE = 'Bearer realm="headgate"'
 local RETRY_AFTER = { [429] = 1, [503] = 5 }
 local SENT_TWICE = { status = 401, why = "the request has more than one token" }
 
 --- @treturn string|nil the value of the first cookie of this name
 -- @treturn number how many there are
-local function cookie(header, name)
+local function find_cookie(header, name)
     local first, count = nil, 0
     for pair in (header or ""):gmatch("[^; \t][^;]*") do
         if pair:sub(1, #name + 1) == name .. "=" then
@@ -31,24 +33,25 @@ local function cookie(header, name)
     return first, count
 end
 
---- @return what holds the token, as a text (span.lua), and how often it was sent
-local function sent(conf, r)
-    if conf.bearer then -- nginx refuses a second one
+--- @return the value of the header or cookie with the token, and how often it was sent. To avoid a copy, a long value may be a
+-- string-like view of nginx's memory (span.lua).
+local function read_token(conf, r)
+    if conf.bearer then -- nginx itself rejects a second Authorization header
         return r.get("http_authorization", in_place), 1
     elseif conf.cookie then
-        return cookie(r.get("http_cookie"), conf.cookie)
+        return find_cookie(r.get("http_cookie"), conf.cookie)
     end
     return r:header(conf.header)
 end
 
 function _M.new(pdk)
     local ngx, providers = ngx, provider.new(pdk)
-    local verified = memory.new(pdk.now, MEMORY_BYTES)
+    local cache = memory.new(pdk.now, CACHE_BYTES)
     local hooks = { early = function() return true end, remembers = true }
 
     function hooks.build(conf, route, entry)
         conf.failures = pdk.store("rates", entry.policy)
-        if conf.header then -- the backend gets the token, so the cache must know of it
+        if conf.header then -- The backend receives the token, so tell the response cache that this header is a credential.
             route.credentials = route.credentials or {}
             route.credentials[conf.header] = true
         end
@@ -58,6 +61,7 @@ function _M.new(pdk)
         for _, claim in ipairs(optional) do
             conf.optional[claim] = true
         end
+        -- Hash all settings that affect verification. The hash is the first part of each cache key.
         local parts = {
             conf.provider, conf.header or "", table.concat(optional),
             conf.trustEmail and "trustEmail" or "", unpack(conf.audiences or {}),
@@ -68,7 +72,9 @@ function _M.new(pdk)
         conf.version = crypto.digest("sha256", table.concat(parts))
     end
 
-    local function verify(conf, text, key, r)
+    -- Verify a token that is not cached, and cache it if it is valid. Return the claims; nil if Authorization has another scheme than
+    -- Bearer; or nil and a failure with `status` and `why`.
+    local function verify(conf, text, cache_key, r)
         local _, scheme_end = text:find("^[Bb][Ee][Aa][Rr][Ee][Rr] +")
         if conf.bearer and not scheme_end then
             return nil
@@ -83,18 +89,19 @@ function _M.new(pdk)
             if conf.trustEmail then
                 claims.email_verified = true
             end
-            local ends = claims.exp or math.huge
-            verified:set(key, ANY_PUSH, { text = text, claims = claims, ends = ends },
-                REMEMBERED_SECONDS, 2 * #text)
+            local expires = claims.exp or math.huge
+            cache:set(cache_key, FIXED_VERSION, { text = text, claims = claims, ends = expires },
+                CACHE_TTL, 2 * #text)
             return claims
         end
+        -- A policy may have several JWT methods. Record whether any of them has a more specific error than a wrong issuer.
         r.jwt_is_known = r.jwt_is_known or why ~= OTHER_ISSUER
         return nil, { status = status, why = why }
     end
 
     function hooks.identify(conf, r)
-        local text, count = sent(conf, r)
-        if not text and conf.header then -- another check may use the same header
+        local text, count = read_token(conf, r)
+        if not text and conf.header then -- another check may have removed and saved the header
             text, count = credentials.withheld(r, conf.header)
         end
         if count > 1 then
@@ -102,14 +109,15 @@ function _M.new(pdk)
         elseif not text or #text == 0 then
             return nil
         end
-        local key = conf.version .. text:sub(TAIL)
-        local known = verified:get(key, ANY_PUSH)
-        if known and text == known.text and ngx.now() < known.ends then
-            return known.claims
+        local cache_key = conf.version .. text:sub(SUFFIX_START)
+        local cached = cache:get(cache_key, FIXED_VERSION)
+        if cached and text == cached.text and ngx.now() < cached.ends then
+            return cached.claims
         end
-        return verify(conf, tostring(text), key, r)
+        return verify(conf, tostring(text), cache_key, r)
     end
 
+    -- Return the status, the WWW-Authenticate challenge and the Retry-After value for a rejected request.
     function hooks.refuse(_, r, failure)
         if not failure then
             return 401, CHALLENGE
