@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Family is a family of metrics that the proxy reports (GET /v1/metrics): headgate/telemetry/families.lua is their list.
+// Family describes one Prometheus metric family that the proxy reports at GET /v1/metrics.
 type Family struct {
 	Name   string
 	Kind   string // "counter", "gauge" or "histogram"
@@ -14,11 +14,12 @@ type Family struct {
 }
 
 var (
+	// familyEntry matches one entry of families.lua: { "name", "kind", "labels", "help" .. "more help" }.
 	familyEntry = regexp.MustCompile(`\{ "([^"]+)", "([^"]+)",\s+"([^"]*)",\s+((?:"[^"]*"(?:\s*\.\.\s*)?)+) \}`)
 	familyPiece = regexp.MustCompile(`"([^"]*)"`)
 )
 
-// Families reads the list of the proxy's metrics.
+// Families returns the proxy's metric families. It parses them from the embedded file headgate/telemetry/families.lua.
 func Families() []Family {
 	source, err := files.ReadFile("headgate/telemetry/families.lua")
 	if err != nil {

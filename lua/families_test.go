@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+// Families parses Lua source with a regular expression. This test checks that it finds every entry,
+// and that it joins help texts that are split with Lua's ".." operator.
 func TestFamilies(t *testing.T) {
 	source, err := os.ReadFile("headgate/telemetry/families.lua")
 	if err != nil {
@@ -13,7 +15,7 @@ func TestFamilies(t *testing.T) {
 	}
 	all := Families()
 	if want := strings.Count(string(source), `{ "headgate_proxy_`); len(all) != want || want < 10 {
-		t.Errorf("%d families are read, %d are written", len(all), want)
+		t.Errorf("parsed %d metric families, but families.lua defines %d", len(all), want)
 	}
 	for _, f := range all {
 		if f.Help == "" || strings.Contains(f.Help, "..") || !strings.HasSuffix(f.Help, ".") {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// required lists the modules of headgate that a file names, as paths below headgate/.
+// required returns the headgate modules that a Lua file refers to. For example, "headgate.pdk.rate" becomes {"pdk", "rate"}.
 func required(f file) [][]string {
 	var all [][]string
 	for _, m := range regexp.MustCompile(`"headgate\.([\w.]+)"`).FindAllSubmatch(f.content, -1) {
@@ -18,7 +18,7 @@ func required(f file) [][]string {
 	return all
 }
 
-// TestTheDirections: a module requires only modules of its own folder and of those behind it in this list.
+// The Lua folders form layers. A module may require only modules of its own folder, or of folders that come later in the list.
 func TestTheDirections(t *testing.T) {
 	order := []string{
 		"load.lua", "init", "control", "listener", "route", "overload", "filter", "pdk", "upstream", "group",
@@ -37,13 +37,14 @@ func TestTheDirections(t *testing.T) {
 	}
 }
 
-// TestAFilterIsOneFolder: a filter uses only its own folder and the PDK, has a spec, and is listed in order.lua.
+// A filter is one request-processing feature, such as CORS. It may use only its own folder and the plugin development kit (PDK).
+// It must also have unit tests in _spec.lua, and be listed in order.lua.
 func TestAFilterIsOneFolder(t *testing.T) {
 	order, err := files.ReadFile("headgate/filter/order.lua")
 	if err != nil {
 		t.Fatal(err)
 	}
-	// These methods of policies do what annotations do, with the same code.
+	// Exceptions: these authentication methods of policies reuse the filter that implements the equivalent Ingress annotation.
 	borrows := map[string]string{"authenticate/basic": "basicauth", "authenticate/external": "forwardauth"}
 	private := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
 	for _, f := range list() {

@@ -1,6 +1,6 @@
-// Package lua holds the Lua files that run in the proxy and writes them to disk. They are part of
-// the binary, so that daemon and data plane always fit; each build has a folder of its own, so that
-// a running proxy keeps the files that it was started with.
+// Package lua embeds the Lua files that run inside nginx (the proxy), and writes them to disk.
+// Embedding keeps the daemon and the Lua code at the same version. Each build is written to its own folder,
+// so an upgrade does not change the files of a running proxy.
 package lua
 
 import (
@@ -18,7 +18,7 @@ import (
 //go:embed headgate
 var files embed.FS
 
-// Build names the Lua files by their content (16 hex digits).
+// Build returns the build ID: a hash of the names and contents of all Lua files, as 16 hex digits.
 func Build() string {
 	hash := sha256.New()
 	for _, f := range list() {
@@ -28,12 +28,12 @@ func Build() string {
 	return hex.EncodeToString(hash.Sum(nil)[:8])
 }
 
-// Dir is the folder below dir that holds the files of this build: lua_package_path names it.
+// Dir returns <dir>/<build>, the folder that nginx's lua_package_path points to.
 func Dir(dir string) string { return filepath.Join(dir, Build()) }
 
-// Write puts the files into <dir>/<build>/headgate/…, readable for everybody. The folder appears
-// under its name only when it is complete. One that is there already is left alone when it holds the
-// same files, and replaced when it does not. Folders of other builds are not touched.
+// Write writes the Lua files to <dir>/<build>/headgate/ and makes them world-readable. It fills a temporary folder and then
+// renames it, so nginx never sees an incomplete folder. An existing folder is replaced only if a file is missing or differs.
+// The folders of other builds are not touched.
 func Write(dir string) error {
 	target := Dir(dir)
 	if same(target) {
@@ -72,8 +72,7 @@ func fill(temp string) error {
 	return nil
 }
 
-// replace moves temp to target. Something else of that name is moved away first: a folder cannot be
-// renamed over one that is not empty.
+// replace renames the folder temp to target. If target exists, it is moved aside first, because renaming over a non-empty folder fails.
 func replace(temp, target string) error {
 	err := os.Rename(temp, target)
 	if !errors.Is(err, fs.ErrExist) {

@@ -20,10 +20,10 @@ func TestWrite(t *testing.T) {
 			t.Fatalf("%s: %v", step, err)
 		}
 		if !same(Dir(dir)) {
-			t.Fatalf("%s: other files were written", step)
+			t.Fatalf("%s: the files on disk differ from the embedded files", step)
 		}
 	}
-	// A file that was damaged, and one that does not belong there, are put right.
+	// Write restores a file that was modified or deleted.
 	for _, damage := range []func(string) error{
 		func(p string) error { return os.WriteFile(p, []byte("x"), 0o600) },
 		os.Remove,
@@ -35,6 +35,7 @@ func TestWrite(t *testing.T) {
 			t.Fatalf("after damage: %v", err)
 		}
 	}
+	// No temporary folder is left behind.
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 1 || entries[0].Name() != Build() {
 		t.Errorf("%v %v", entries, err)
@@ -70,8 +71,8 @@ func TestBuild(t *testing.T) {
 	}
 }
 
-// TestEveryFileCompiles: nginx -t does not even parse Lua, so a syntax error would only show when a
-// reload fails.
+// "nginx -t" does not parse Lua, so without this test a syntax error would only show up as a failed reload.
+// The test also rejects assignments to globals, which appear as GSET in the bytecode listing.
 func TestEveryFileCompiles(t *testing.T) {
 	luajit, err := exec.LookPath("luajit")
 	needs.OrSkip(t, err)
@@ -90,8 +91,8 @@ func TestEveryFileCompiles(t *testing.T) {
 	}
 }
 
-// TestOnlyOneFolderKnowsStructures: outside ffi/, no file names a declaration of nginx's structures, or declares one beside
-// nginx's functions.
+// Only headgate/ffi may depend on the memory layout of nginx's C structs. Other files must neither use the struct
+// declarations, nor declare a struct in an ffi.cdef block that mentions an ngx_ symbol.
 func TestOnlyOneFolderKnowsStructures(t *testing.T) {
 	named := regexp.MustCompile(`ffi\.structures|\bheadgate_(request|connection|socket|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
 	declarations := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`)

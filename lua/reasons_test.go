@@ -7,14 +7,17 @@ import (
 	"testing"
 )
 
-// TestErrorsNameAKnownReason finds what telemetry/reason.lua would reject only when a request takes that path, or would not see at all.
+// Every error response of the proxy must carry a reason code from telemetry/reason_list.lua. At run time, an unknown reason is
+// only detected when a request reaches that code, and a missing reason is never detected. So this test scans the Lua source for both.
 func TestErrorsNameAKnownReason(t *testing.T) {
 	known, err := files.ReadFile("headgate/telemetry/reason_list.lua")
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Matches calls that pass a reason, such as r:fail("some-reason"), and captures the quoted reason.
 	named := regexp.MustCompile(`(?:(?:answer|:respond|lack_backend)\([^,()]+, |reasons\.exit\(ngx, [^,]+, |` +
 		`(?::fail|:set_reason|:lack_backend|reject)\(|reasons\.set\(ngx, )("[^"]*")`)
+	// Matches calls that pass only a status, such as ngx.exit(503), and captures the status.
 	unnamed := regexp.MustCompile(`\b(?:answer|ngx\.exit)\(([^,()]+)\)`)
 	successes := []string{"200", "NO_CONTENT", "ngx.HTTP_OK", "ngx.OK"}
 	// These files serve no clients, record the reason in a separate statement, or leave it to telemetry/failures.lua.
@@ -23,6 +26,7 @@ func TestErrorsNameAKnownReason(t *testing.T) {
 		filter/clientcertificate/handler.lua`)
 	for _, f := range list() {
 		for _, match := range named.FindAllStringSubmatch(string(f.content), -1) {
+			// "{}" is a JSON body of the control API, not a reason.
 			if match[1] != `"{}"` && !strings.Contains(string(known), "["+match[1]+"]") {
 				t.Errorf("%s: %s is not in gateway/failure/reasons.go", f.name, match[1])
 			}

@@ -1,6 +1,6 @@
---- The entry point of init_by_lua, and the only module that nginx.conf names. It prepares the
--- shared dicts and loads every module in the master, so that a worker that starts later runs the
--- same code. It sets the global `headgate`, whose functions are the phases (init/worker.lua).
+--- The entry point of init_by_lua, and the only module that nginx.conf requires. It prepares the shared dicts and loads
+-- every module in the master process, so that a worker that starts later runs the same code.
+-- It sets the global `headgate`, which has one handler for each nginx phase (init/worker.lua).
 local cjson = require "cjson.safe"
 
 local boot = require "headgate.init.boot"
@@ -18,37 +18,41 @@ local function new_id()
     return (random.bytes(12):gsub(".", function(c) return string.format("%02x", c:byte()) end))
 end
 
-return function(o)
-    if o.schema ~= schema.NUMBER then
-        error("nginx.conf is of schema " .. o.schema .. ", the Lua files of " .. schema.NUMBER)
+-- @tparam table settings the values that the daemon wrote into nginx.conf; init/config.lua describes them
+return function(settings)
+    if settings.schema ~= schema.NUMBER then
+        error("nginx.conf is of schema " .. settings.schema .. ", the Lua files of " .. schema.NUMBER)
     end
-    for name, value in pairs(o) do
+    for name, value in pairs(settings) do
         config[name] = value
     end
-    config.reserved = o.reserved and { host = o.reserved[1], namespace = o.reserved[2] }
-    config.calls_socket = o.retry_socket and o.retry_socket:gsub("[^/]+$", "calls.sock")
-    config.countries = o.state_log and o.state_log:gsub("[^/]+$", "countries")
-    -- bodies/ is the folder of the state directory that the proxy's unit may write to.
-    config.quota_folder = o.state_log and o.state_log:gsub("[^/]+$", "bodies/quotas")
+    config.reserved = settings.reserved and { host = settings.reserved[1], namespace = settings.reserved[2] }
+    -- These paths are derived from a configured path by replacing its file name.
+    config.calls_socket = settings.retry_socket and settings.retry_socket:gsub("[^/]+$", "calls.sock")
+    config.countries = settings.state_log and settings.state_log:gsub("[^/]+$", "countries")
+    -- The quota files go under bodies/, because the proxy's systemd unit may write to that part of the state directory.
+    config.quota_folder = settings.state_log and settings.state_log:gsub("[^/]+$", "bodies/quotas")
+    -- Convert these lists to sets, for fast lookups.
     local sets = { "profiles", "streaming", "own_headers", "streamed_copies", "wide_copies" }
     for _, set in ipairs(sets) do
         config[set] = {}
-        for _, name in ipairs(o[set] or {}) do
+        for _, name in ipairs(settings[set] or {}) do
             config[set][name] = true
         end
     end
+    -- Each entry has the form "hostname=CA" and names the CA for the host's client certificates.
     config.authorities = {}
-    for _, pair in ipairs(o.authorities or {}) do
+    for _, pair in ipairs(settings.authorities or {}) do
         local host, authority = pair:match("^(.*)=(.*)$")
         config.authorities[host] = authority
     end
     assert(boot.start({
         dict = ngx.shared.headgate_state, meta = ngx.shared.headgate_meta,
-        state_log = o.state_log, open = io.open, crc32 = ngx.crc32_long,
+        state_log = settings.state_log, open = io.open, crc32 = ngx.crc32_long,
         new_id = new_id, encode = cjson.encode,
     }))
     metrics.prepare(ngx.shared.headgate_metrics)
-    if o.tracing then
+    if settings.tracing then
         outbox.prepare(ngx.shared.headgate_traces)
     end
     if ngx.shared.headgate_group then
@@ -56,8 +60,8 @@ return function(o)
     end
     config.load = load_number.number(ngx.shared.headgate_meta)
     compiler.configure()
-    -- LuaJIT compiles the read of a global, but not the require that each phase would begin with
-    -- (require alone was 2 % of a request).
+    -- A global is faster than calling require in each phase: LuaJIT can compile the read of a global, but not require,
+    -- which took 2% of a request's time.
     _G.headgate = require "headgate.init.worker"
     loaded_files.record(ngx.crc32_long)
 end

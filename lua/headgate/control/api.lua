@@ -1,5 +1,5 @@
---- The control API (docs/internals/interfaces.md), on a unix socket. Keys and certificates pass
--- through it; nothing of a body is ever logged or sent back.
+--- The HTTP API through which the daemon configures and inspects nginx (docs/internals/interfaces.md). It listens on a Unix socket.
+-- Request bodies contain private keys and certificates, so they are never logged or echoed.
 local acme = require "headgate.listener.acme"
 local echo = require "headgate.control.echo"
 local group = require "headgate.control.group"
@@ -16,22 +16,34 @@ local whole_number = require "headgate.control.whole_number"
 local _M = {}
 
 local REGEXES_PER_YIELD = 100
-local LONGEST_VERDICT = 500
-local LONGEST_STALLS = 60000 -- ms
+local MAX_PLUGIN_ERROR_BYTES = 500
+local MAX_STALL_MEASUREMENT_MS = 60000
 
---- Make the content handler.
--- @tparam table o ngx, dict, meta, config, encode, decode, upstreams, peers, state, master_pid,
---   now: monotonic seconds,
---   nginx_version; exposition: dict, dicts, get (see exposition.lua), connections: function() gives
---   its counted; retired: function() true when
---   this worker must not answer any more; siblings: function() gives function(pid), which says
---   whether there is such a worker; traffic, traces: see outbox.lua; group: see group.lua, or nil;
---   resources: function() gives the report of resources.lua; yield;
---   cluster_activity: see upstream/clusters/activity.lua
+--- Create the content handler of the API.
+-- @tparam table deps
+--   ngx: the nginx API
+--   dict: the shared dict with the configuration that the daemon has pushed
+--   meta: the shared dict with metadata, such as the current revision
+--   config: the settings from nginx.conf
+--   encode, decode: the JSON codec
+--   state: this worker's view of the pushed configuration
+--   upstreams, peers: this worker's upstreams, and the runtime state of their endpoints
+--   master_pid: returns the PID of nginx's master process
+--   nginx_version: the version to report
+--   now: returns monotonic seconds
+--   exposition: the sources of the metrics: dict, dicts, get and connections (telemetry/exposition.lua)
+--   retired: returns true if this worker must no longer serve the API
+--   siblings: returns a function(pid) that reports whether a worker is alive
+--   traffic, failures, traces: queues that the daemon drains (telemetry/outbox.lua)
+--   group: the state that is replicated between edge hosts (group.lua), or nil
+--   resources: returns the resource usage report (resources.lua)
+--   cluster_activity: reports the activity of each cluster (upstream/clusters/activity.lua)
+--   yield: lets other requests run
 -- @treturn function
-function _M.new(o)
-    local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
+function _M.new(deps)
+    local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
 
+    -- Send a JSON response. The value is a table, or text that is already JSON.
     local function answer(status, value)
         local body = type(value) == "table" and encode(value) or value
         ngx.status = status
@@ -40,6 +52,7 @@ function _M.new(o)
         ngx.print(body)
     end
 
+    -- Send an error response, which includes the current revision.
     local function refuse(status, reason, fields)
         fields = fields or {}
         fields.error = reason
@@ -47,6 +60,7 @@ function _M.new(o)
         return answer(status, fields)
     end
 
+    -- Return the request body, or nil if it was too large for nginx's memory buffer.
     local function read_body()
         ngx.req.read_body()
         local body = ngx.req.get_body_data()
@@ -56,8 +70,9 @@ function _M.new(o)
         return body or ""
     end
 
+    -- Validate a list of regular expressions. The response has a compile error or null for each of them.
     local function post_regex()
-        local patterns = o.decode(read_body() or "")
+        local patterns = deps.decode(read_body() or "")
         if type(patterns) ~= "table" then
             return refuse(400, "record", { message = "send a JSON list of patterns" })
         end
@@ -66,38 +81,38 @@ function _M.new(o)
             if type(pattern) ~= "string" then
                 return refuse(400, "record", { message = "send a JSON list of patterns" })
             end
-            -- Without "o": what is only checked must not fill the cache of compiled regexes.
+            -- Omit the "o" flag, so that validation does not fill the cache of compiled regexes.
             local _, _, err = ngx.re.find("", pattern, "aij")
             errors[i] = err and encode(err) or "null"
             if i % REGEXES_PER_YIELD == 0 then
-                o.yield()
+                deps.yield()
             end
         end
         return answer(200, json.list(errors))
     end
 
-    --- Load a plugin on trial, and forget it.
+    --- Validate a plugin by loading it, without installing it. The "verdict" in the response is the error, or "" if there is none.
     local function post_plugin()
-        local plugin = o.decode(read_body() or "")
+        local plugin = deps.decode(read_body() or "")
         if type(plugin) ~= "table" or type(plugin.name) ~= "string"
             or type(plugin.source) ~= "string" or type(plugin.hooks) ~= "table" then
             return refuse(400, "record", { message = "send name, source and hooks as JSON" })
         end
         local _, err = plugin_code.load(plugin)
-        return answer(200, { verdict = err and err:sub(1, LONGEST_VERDICT):gsub("%c", " ") or "" })
+        return answer(200, { verdict = err and err:sub(1, MAX_PLUGIN_ERROR_BYTES):gsub("%c", " ") or "" })
     end
 
-    --- Watch this worker for some milliseconds (stall.lua).
+    --- Measure the stalls of this worker's event loop for ?ms=N milliseconds.
     local function get_stalls()
         local ms = whole_number(ngx.req.get_uri_args().ms)
-        if not ms or ms < 1 or ms > LONGEST_STALLS then
+        if not ms or ms < 1 or ms > MAX_STALL_MEASUREMENT_MS then
             return refuse(400, "record", {
-                message = "write ?ms=N with N from 1 to " .. LONGEST_STALLS,
+                message = "write ?ms=N with N from 1 to " .. MAX_STALL_MEASUREMENT_MS,
             })
         end
-        local seen = stall.measure(ms, ngx.sleep, stall.CLOCKS)
-        seen.pid = ngx.worker.pid()
-        return answer(200, seen)
+        local stalls = stall.measure(ms, ngx.sleep, stall.CLOCKS)
+        stalls.pid = ngx.worker.pid()
+        return answer(200, stalls)
     end
 
     local function get_cluster()
@@ -105,33 +120,33 @@ function _M.new(o)
         if type(name) ~= "string" then
             return refuse(400, "record", { message = "write ?name=CLUSTER" })
         end
-        return answer(200, o.cluster_activity:report(name))
+        return answer(200, deps.cluster_activity:report(name))
     end
 
     local reply = { answer = answer, refuse = refuse, body = read_body }
-    local get_state, get_keys = state.new(o, reply)
-    local get_peers, get_metrics = upstreams.new(o, reply)
+    local get_state, get_keys = state.new(deps, reply)
+    local get_peers, get_metrics = upstreams.new(deps, reply)
     local handlers = {
-        ["GET /v1/state"] = get_state, ["PUT /v1/state"] = push.new(o, reply),
-        ["GET /v1/keys"] = get_keys, ["GET /v1/echo"] = echo.new(o),
+        ["GET /v1/state"] = get_state, ["PUT /v1/state"] = push.new(deps, reply),
+        ["GET /v1/keys"] = get_keys, ["GET /v1/echo"] = echo.new(deps),
         ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
         ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
-        ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(o, reply),
-        ["GET /v1/resources"] = function() return answer(200, o.resources()) end,
+        ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(deps, reply),
+        ["GET /v1/resources"] = function() return answer(200, deps.resources()) end,
         ["GET /v1/files"] = function() return answer(200, loaded_files.report()) end,
         ["GET /v1/cluster"] = get_cluster,
-        ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
-        ["POST /v1/failures"] = outbox.handler(ngx, o.failures),
-        ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
+        ["POST /v1/traffic"] = outbox.handler(ngx, deps.traffic),
+        ["POST /v1/failures"] = outbox.handler(ngx, deps.failures),
+        ["POST /v1/traces"] = outbox.handler(ngx, deps.traces),
     }
-    if o.group then
-        handlers["POST /v1/group"] = outbox.handler(ngx, o.group.dict)
-        handlers["PUT /v1/group"], handlers["GET /v1/group"] = group.new(o, reply)
+    if deps.group then
+        handlers["POST /v1/group"] = outbox.handler(ngx, deps.group.dict)
+        handlers["PUT /v1/group"], handlers["GET /v1/group"] = group.new(deps, reply)
     end
 
     return function()
         -- During a reload, old workers accept connections for a moment, and may hold an old dict.
-        if o.retired() or dict:get("boot") ~= meta:get("boot") then
+        if deps.retired() or dict:get("boot") ~= meta:get("boot") then
             return refuse(503, "exiting", { message = "an old worker answered; ask again" })
         end
         local handler = handlers[ngx.req.get_method() .. " " .. ngx.var.uri]

@@ -1,5 +1,8 @@
---- Applies records to the shared dicts, for pushes and for the state log. They must come in this
--- order: bodies, pointers, the commit, deletes, drops.
+--- Applies configuration updates to nginx's shared dicts. The updates come from the daemon (a "push") or from the state log on disk.
+--
+-- The state dict is content-addressed. A "body" is a serialized object, stored under "body/<hash>". A "pointer" maps a name,
+-- such as "host/shop.example.com", to the hash of a body. The records of an update must come in this order:
+-- new bodies, pointers, the commit of the revision number, deletes (of pointers), and drops (of bodies).
 local checksum = require "headgate.control.checksum"
 local dict_bytes = require "headgate.shared.dict_bytes"
 local preload_list = require "headgate.listener.preload_list"
@@ -19,22 +22,26 @@ _M.KINDS = KINDS
 local HASH = "^" .. ("%x"):rep(32) .. "$"
 local DIGITS = "^%d+$"
 
---- Start applying.
--- @tparam table o dict: state, meta: the small dict, revision: the number to commit (nil: whatever
---   the commit says), committed: true when the commit came in an earlier part; crc32: function;
---   on_replace: nil, or function(pointer, old_hash, new_hash), called before an object changes
+--- Create an applier for one update.
+-- @tparam table deps
+--   dict: the state dict
+--   meta: the shared dict with metadata, such as the current revision
+--   revision: the revision that the commit record must contain, or nil to accept any
+--   committed: true if an earlier part of the same push contained the commit
+--   crc32: the checksum function
+--   on_replace: optional function(pointer, old_hash, new_hash), called before an object changes
 -- @treturn table
-function _M.new(o)
+function _M.new(deps)
     return setmetatable({
-        dict = o.dict,
-        meta = o.meta,
-        revision = o.revision,
-        committed = o.committed or false,
-        crc32 = o.crc32,
-        on_replace = o.on_replace,
-        change = 0, -- of the checksum
-        added = {},
-        pointed = false,
+        dict = deps.dict,
+        meta = deps.meta,
+        revision = deps.revision,
+        committed = deps.committed or false,
+        crc32 = deps.crc32,
+        on_replace = deps.on_replace,
+        change = 0, -- the amount to add to the dict's checksum
+        added = {}, -- the hashes of the bodies that this applier has stored
+        pointed = false, -- true once a pointer has been set
     }, mt)
 end
 
@@ -43,21 +50,21 @@ local function is_pointer(key)
     return slash ~= nil and KINDS[key:sub(1, slash - 1)] == true
 end
 
---- Count an entry that comes (1) or goes (-1) for the checksum.
--- @tparam string pointer "" for a body
--- @tparam string|nil hash nil: there is no such entry
-local function count(self, sign, pointer, hash)
+--- Update the checksum for an entry that is added (sign 1) or removed (sign -1).
+-- @tparam string pointer the pointer's key, or "" for a body
+-- @tparam string|nil hash nil if the entry does not exist
+local function adjust_checksum(self, sign, pointer, hash)
     if hash then
         self.change = self.change + sign * self.crc32(pointer .. hash)
     end
 end
 
 local function drop_body(self, hash)
-    count(self, -1, "", self.dict:ttl("body/" .. hash) and hash)
+    adjust_checksum(self, -1, "", self.dict:ttl("body/" .. hash) and hash)
     self.dict:delete("body/" .. hash)
 end
 
---- Run work, which changes the dict, and keep the checksum.
+--- Call work(self, records), which changes the dict, and then store the updated checksum.
 local function with_checksum(self, work, records)
     local sum = checksum.take(self.dict, self.meta)
     self.change = 0
@@ -83,7 +90,7 @@ operations[record.BODY] = function(self, key, value)
     local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data(value), #value)
     if ok then
         self.added[#self.added + 1] = key
-        count(self, 1, "", key)
+        adjust_checksum(self, 1, "", key)
         return true
     end
     if err == "exists" then
@@ -104,13 +111,13 @@ operations[record.POINTER] = function(self, key, value)
     if self.on_replace and previous and previous ~= value then
         self.on_replace(key, previous, value)
     end
-    count(self, -1, key, previous)
+    adjust_checksum(self, -1, key, previous)
     local ok, err = self.dict:safe_set(key, value)
     if not ok then
-        count(self, 1, key, self.dict:get(key))
+        adjust_checksum(self, 1, key, self.dict:get(key))
         return nil, "memory", err
     end
-    count(self, 1, key, value)
+    adjust_checksum(self, 1, key, value)
     preload_list.add(self.meta, key)
     self.pointed = true
     return true
@@ -134,10 +141,10 @@ operations[record.DELETE] = function(self, key)
     if not self.committed or not is_pointer(key) then
         return nil, "record", "a delete before the commit, or of an unknown kind"
     end
-    count(self, -1, key, self.dict:get(key))
+    adjust_checksum(self, -1, key, self.dict:get(key))
     self.dict:delete(key)
     preload_list.remove(self.meta, key)
-    self.meta:incr("deletes", 1, 0) -- workers then look for what they hold and is gone (state.lua)
+    self.meta:incr("deletes", 1, 0) -- tells the workers to evict deleted objects from their caches (state.lua)
     return true
 end
 
@@ -152,24 +159,24 @@ end
 --- Apply one record.
 -- @treturn[1] boolean true
 -- @treturn[2] nil
--- @treturn[2] string kind of the failure: "record", "memory" or "schema"
--- @treturn[2] string what is wrong, for people
+-- @treturn[2] string the kind of error: "record", "memory" or "schema"
+-- @treturn[2] string the error message
 function _M:record(op, key, value)
     return operations[op](self, key, value)
 end
 
 local function apply_all(self, records)
-    local at = 1
-    while at <= #records do
-        local op, key, value, next_at = record.parse(records, at)
+    local offset = 1
+    while offset <= #records do
+        local op, key, value, next_offset = record.parse(records, offset)
         if not op then
-            return nil, "record", key
+            return nil, "record", key -- after a parse error, `key` holds the message
         end
         local ok, kind, err = self:record(op, key, value)
         if not ok then
             return nil, kind, err
         end
-        at = next_at
+        offset = next_offset
     end
     return true
 end
@@ -178,8 +185,8 @@ end
 -- @tparam string records
 -- @treturn[1] boolean true
 -- @treturn[2] nil
--- @treturn[2] string kind of the failure
--- @treturn[2] string what is wrong
+-- @treturn[2] string the kind of error
+-- @treturn[2] string the error message
 function _M:all(records)
     return with_checksum(self, apply_all, records)
 end
@@ -191,8 +198,7 @@ local function drop_added(self)
     self.added = {}
 end
 
---- Take back the bodies that were added: the push failed before it set a pointer, so nobody can
--- refer to them.
+--- Remove the bodies that a failed push has added. This is only done if the push has set no pointer, so nothing refers to them.
 function _M:undo()
     if not self.pointed and not self.committed then
         with_checksum(self, drop_added)

@@ -1,14 +1,17 @@
---- The checksum of the state dict: the sum of the CRC-32 of each pointer with its hash, and of the
--- hash of each body. A daemon whose state log has the same one need not list the keys.
+--- Stores the checksum of the configuration that nginx holds in its state dict. If the daemon computes the same checksum
+-- from its own copy, it can skip listing and comparing all keys.
 --
--- It stands in that dict, with the revision that it belongs to. A dict has none if an older release
--- has made it or pushed to it, or if a worker died while it applied records.
+-- The checksum is a sum of CRC-32 values: one for each object name together with its content hash, and one for each stored hash.
+-- It is kept in the state dict as "<revision> <sum>". It is unknown if an older release created or updated the dict,
+-- or if a worker died during an update.
+--
+-- In all functions, `dict` is the state dict and `meta` is the shared dict that holds the current revision.
 local match, tonumber = string.match, tonumber
 
 local _M = {}
 
 local KEY = "checksum"
-local WORD = 2 ^ 32
+local MODULUS = 2 ^ 32
 
 --- @treturn number|nil the checksum, if it is known
 function _M.read(dict, meta)
@@ -16,7 +19,7 @@ function _M.read(dict, meta)
     return tonumber(revision) == (meta:get("revision") or 0) and tonumber(sum) or nil
 end
 
---- Read the checksum and remove it, for the time in which the dict is changed.
+--- Return the checksum and delete it. Call this before changing the dict, so that a crash cannot leave a wrong checksum behind.
 -- @treturn number|nil
 function _M.take(dict, meta)
     local sum = _M.read(dict, meta)
@@ -24,10 +27,10 @@ function _M.take(dict, meta)
     return sum
 end
 
---- Store the checksum. If there is no room for it, it is unknown.
--- @tparam number sum any whole number; it counts modulo 2^32
+--- Store the checksum. If the dict is full, the checksum stays unknown.
+-- @tparam number sum any integer; it is stored modulo 2^32
 function _M.write(dict, meta, sum)
-    dict:safe_set(KEY, ("%.0f %.0f"):format(meta:get("revision") or 0, sum % WORD))
+    dict:safe_set(KEY, ("%.0f %.0f"):format(meta:get("revision") or 0, sum % MODULUS))
 end
 
 return _M

@@ -1,29 +1,29 @@
 --- Counts the workers that crash or are killed.
 --
--- nginx reports a crash only in its error log. But it starts a replacement with the same worker ID
--- and the same load of the configuration. So each worker marks its ID as taken, and removes the
--- mark when it shuts down in order. A worker that finds the mark of its own load follows a crash.
+-- nginx reports a crash only in its error log. But it starts a replacement with the same worker ID and the same load number
+-- (a counter that increases with each configuration reload). So each worker stores its load number under its ID, and deletes it on a
+-- clean shutdown. If a new worker finds its own load number there, its predecessor has crashed.
 local _M = {}
 
-local COUNT, LAST_TIME = "worker crashes", "last worker crash"
+local COUNT_KEY, LAST_TIME_KEY = "worker crashes", "last worker crash"
 
 --- Call this when a worker starts.
 -- @param meta the shared dict that outlives workers and reloads
 -- @tparam number worker_id see ngx.worker.id()
--- @tparam number load see init/load_number.lua
+-- @tparam number load_number see init/load_number.lua
 -- @tparam number now monotonic seconds
 -- @treturn function call it when the worker begins an orderly shutdown
-function _M.register(meta, worker_id, load, now)
-    local mark = "load of worker " .. worker_id
-    if meta:get(mark) == load then
-        meta:safe_set(LAST_TIME, now)
-        meta:safe_add(COUNT, 0)
-        meta:incr(COUNT, 1)
+function _M.register(meta, worker_id, load_number, now)
+    local marker_key = "load of worker " .. worker_id
+    if meta:get(marker_key) == load_number then
+        meta:safe_set(LAST_TIME_KEY, now)
+        meta:safe_add(COUNT_KEY, 0)
+        meta:incr(COUNT_KEY, 1)
     end
-    meta:safe_set(mark, load)
+    meta:safe_set(marker_key, load_number)
     return function()
-        if meta:get(mark) == load then -- after a reload, the mark belongs to a newer worker
-            meta:delete(mark)
+        if meta:get(marker_key) == load_number then -- after a reload, the mark belongs to a newer worker
+            meta:delete(marker_key)
         end
     end
 end
@@ -31,11 +31,11 @@ end
 --- @treturn number|nil the crashes since nginx started, or nil if there were none
 -- @treturn number|nil the milliseconds since the last one
 function _M.read(meta, now)
-    local count = meta:get(COUNT)
+    local count = meta:get(COUNT_KEY)
     if not count then
         return nil
     end
-    return count, math.max(0, math.floor((now - (meta:get(LAST_TIME) or 0)) * 1000))
+    return count, math.max(0, math.floor((now - (meta:get(LAST_TIME_KEY) or 0)) * 1000))
 end
 
 return _M

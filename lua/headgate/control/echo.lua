@@ -1,6 +1,6 @@
---- GET /v1/echo: the worker keeps the connection, and sends back each byte. The VIP process learns
--- from that, at a fraction of the cost of GET /v1/state, that the proxy still serves. Whenever the
--- state might say otherwise, the worker closes the connection instead.
+--- GET /v1/echo is a cheap liveness probe: the worker keeps the connection open and echoes each byte.
+-- The process that manages the virtual IPs uses it instead of polling the much more expensive GET /v1/state.
+-- The worker closes the connection as soon as it might be unable to serve traffic.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -9,8 +9,8 @@ local _M = {}
 
 pcall(ffi.cdef, "int dup(int fd); int close(int fd);")
 
-local ACCEPTED = "HTTP/1.1 101 Echo\r\n\r\n"
--- A client that has stopped asking must not keep a worker from ending.
+local UPGRADE_RESPONSE = "HTTP/1.1 101 Echo\r\n\r\n"
+-- The idle timeout, which keeps a silent client from delaying the shutdown of a worker.
 local IDLE_MS = 1000
 local STDERR = 2
 
@@ -20,11 +20,16 @@ local function can_accept()
     return fd >= 0 and C.close(fd) == 0
 end
 
---- Make the handler. A reload retires this worker; one that fails may still reset the revision.
--- @tparam table o as of control/api.lua
+--- Create the handler. It checks the revision before each echo, because a failed reload can reset the revision to 0
+-- (no configuration) without replacing this worker.
+-- @tparam table deps
+--   ngx: the nginx API
+--   config: the settings from nginx.conf
+--   meta: the shared dict that holds the current revision
+--   retired: returns true once a reload has replaced this worker
 -- @treturn function
-function _M.new(o)
-    local ngx, retired = o.ngx, o.retired
+function _M.new(deps)
+    local ngx, retired = deps.ngx, deps.retired
 
     return function()
         local socket = ngx.req.socket(true)
@@ -32,9 +37,9 @@ function _M.new(o)
             return ngx.exit(400)
         end
         socket:settimeout(IDLE_MS)
-        local answer = o.config.listeners ~= 0 and ACCEPTED
-        while answer and (o.meta:get("revision") or 0) > 0 and not retired() and can_accept() do
-            answer = socket:send(answer) and socket:receive(1)
+        local next_output = deps.config.listeners ~= 0 and UPGRADE_RESPONSE
+        while next_output and (deps.meta:get("revision") or 0) > 0 and not retired() and can_accept() do
+            next_output = socket:send(next_output) and socket:receive(1)
         end
         return ngx.exit(ngx.OK)
     end

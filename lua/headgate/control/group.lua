@@ -1,5 +1,6 @@
---- The calls by which the daemon brings the records of other hosts, and reads those that another
--- host has missed (docs/internals/interfaces.md).
+--- Replicates state between the edge hosts of a high-availability group: rate limits, quotas, TLS ticket keys, logins and
+-- session affinity. With PUT /v1/group, the daemon delivers records from other hosts. With GET /v1/group, it reads this host's
+-- records for a host that has missed them. See docs/internals/interfaces.md.
 local buffer = require "string.buffer"
 local client_address = require "headgate.upstream.affinity.client_address"
 local logout = require "headgate.filter.authenticate.oidc.logout"
@@ -10,42 +11,51 @@ local whole_number = require "headgate.control.whole_number"
 
 local _M = {}
 
--- A count of a quota takes a dozen system calls.
+-- Yield often, because merging one quota record takes about a dozen system calls.
 local RECORDS_PER_YIELD = 100
 local PAGE_BYTES = 28 * 1024
 
---- Make the handlers of PUT and GET /v1/group.
--- @tparam table o ngx, now, yield; group: see group/sender.lua; stores: see shared/store.lua
--- @tparam table reply see api.lua
-function _M.new(o, reply)
-    local ngx, dict, quotas = o.ngx, o.group.dict, o.group.quotas
+--- Create the handlers of PUT and GET /v1/group.
+-- @tparam table deps
+--   ngx: the nginx API
+--   now: returns monotonic seconds
+--   yield: lets other requests run
+--   group: the replication dict and the optional quota counters (group/sender.lua)
+--   stores: key-value stores in which each namespace has its own share (shared/store.lua)
+-- @tparam table reply helpers that read the request body and send JSON responses (api.lua)
+function _M.new(deps, reply)
+    local ngx, dict, quotas = deps.ngx, deps.group.dict, deps.group.quotas
     local shared = ngx.shared
 
-    local function put()
-        local hosts, file, n, failure = whole_number(ngx.req.get_uri_args().hosts) or 2, "", 0, nil
-        local own = quotas and quotas:origin()
+    local function put_records()
+        local host_count, quota_file, processed, failure = whole_number(ngx.req.get_uri_args().hosts) or 2, "", 0, nil
+        local own_origin = quotas and quotas:origin()
+        -- Each record has a text and two numbers, whose meaning depends on its kind:
+        --   RATE: text selects the store; a and b are the step and the depth of the rate limiter's bucket
+        --   QUOTA: text is the quota file ("" repeats the previous file); a is one host's count; b is the end of the period
+        --   other kinds: text is the value (for a logout, its namespace); a is the TTL in seconds
         for kind, key, text, a, b in records.each(reply.body() or "") do
             if kind == records.RATE then
-                local store = o.stores:open("rates", text)
-                rate.charge(store, key, { step = a, depth = b * 1000 }, o.now(), hosts)
+                local store = deps.stores:open("rates", text)
+                rate.charge(store, key, { step = a, depth = b * 1000 }, deps.now(), host_count)
             elseif kind == records.QUOTA and quotas then
-                file = text ~= "" and text or file
-                failure = quotas:merge(own, file, key, a, b, ngx.now()) or failure
+                quota_file = text ~= "" and text or quota_file
+                failure = quotas:merge(own_origin, quota_file, key, a, b, ngx.now()) or failure
             elseif kind == records.TICKET_KEY then
                 tickets.store(dict, text, a)
             elseif kind == records.LOGIN and text ~= "" and logout.is_key(key) then
-                o.stores:open("logouts", text):set(key, true, a)
+                deps.stores:open("logouts", text):set(key, true, a)
             elseif kind == records.LOGIN and logout.is_key(key) then -- from a host of release 0.3
-                o.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, a)
-                shared.headgate_logins:set(key, text, a) -- in case that share is used up
+                deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, a)
+                shared.headgate_logins:set(key, text, a) -- a fallback in case the store's share is full
             elseif kind == records.LOGIN then
                 shared.headgate_logins:set(key, text, a)
             elseif kind == records.BINDING then
-                client_address.bind(shared.headgate_clients, key, text, a, o.now())
+                client_address.bind(shared.headgate_clients, key, text, a, deps.now())
             end
-            n = n + 1
-            if n % RECORDS_PER_YIELD == 0 then
-                o.yield()
+            processed = processed + 1
+            if processed % RECORDS_PER_YIELD == 0 then
+                deps.yield()
             end
         end
         if failure then
@@ -54,7 +64,8 @@ function _M.new(o, reply)
         return reply.answer(200, "{}")
     end
 
-    local function get()
+    -- Send one page of records. The first line is "<origin> <next cursor>". Only the first page contains the ticket keys.
+    local function get_records()
         local args, out = ngx.req.get_uri_args(), buffer.new()
         local cursor, skip = tostring(args.cursor or ""), tostring(args.skip or "")
         for key, seconds in pairs(cursor == "" and tickets.all(dict) or {}) do
@@ -68,7 +79,7 @@ function _M.new(o, reply)
         ngx.print(body)
     end
 
-    return put, get
+    return put_records, get_records
 end
 
 return _M

@@ -3,7 +3,8 @@ local concat = table.concat
 
 local _M = {}
 
---- @tparam function|nil encode nil if the values are JSON texts already
+--- Return a JSON array of the values.
+-- @tparam function|nil encode encodes one value; nil if the values are already JSON text
 function _M.list(values, encode)
     local list = {}
     for i, value in ipairs(values) do
@@ -12,7 +13,7 @@ function _M.list(values, encode)
     return "[" .. concat(list, ",") .. "]"
 end
 
---- Add a member to an object that is not empty. Both are JSON texts.
+--- Add a member to a non-empty JSON object. For example, with('{"a":1}', "b", "[]") returns '{"a":1,"b":[]}'.
 function _M.with(object, name, value)
     return object:sub(1, -2) .. ',"' .. name .. '":' .. value .. "}"
 end

@@ -27,14 +27,14 @@ function _M.record(crc32)
     end
 end
 
---- List the files with machine code. The daemon runs as another user, and may not read this list.
+--- List the executables and shared libraries of this process. The daemon runs as another user, so it cannot read our /proc maps itself.
 -- @treturn table for each path, true if the file was deleted or replaced after nginx had loaded it
 local function binaries()
     local replaced = {}
     for name in (read("/proc/self/maps") or ""):gmatch(" r%-xp [^/\n]+(/[^\n]+)") do
-        local path, marks = name:gsub(" %(deleted%)$", "")
+        local path, deleted_suffixes = name:gsub(" %(deleted%)$", "")
         if not path:find("^/memfd:") and not path:find("^/dev/zero") then
-            replaced[path] = replaced[path] or marks > 0
+            replaced[path] = replaced[path] or deleted_suffixes > 0
         end
     end
     return replaced

@@ -1,4 +1,5 @@
---- PUT /v1/state: pushes, in one or more parts (docs/internals/interfaces.md).
+--- Handles PUT /v1/state, with which the daemon sends a configuration update (a "push"). A large push is split over several
+-- requests, called parts. Each push has a revision number. See docs/internals/interfaces.md.
 local apply = require "headgate.control.apply"
 local push_lock = require "headgate.control.push_lock"
 local schema = require "headgate.control.schema"
@@ -8,13 +9,18 @@ local match = string.match
 
 local _M = {}
 
-local REASONS = { record = 400, memory = 507, schema = 409 }
+local STATUS_BY_ERROR = { record = 400, memory = 507, schema = 409 }
 
---- Read the headers of a push.
--- @tparam function header header(name) gives its value or nil
--- @treturn[1] table schema, pusher, revision, base (number or "*"), part, parts
+--- Parse the headers of a push.
+-- @tparam function header returns the value of a named header, or nil
+-- @treturn[1] table
+--   schema: the version of the data format
+--   pusher: the ID of the sender
+--   revision: the new revision
+--   base: the revision that the push builds on, or "*" for any
+--   part, parts: the number of this part, and the total
 -- @treturn[2] nil
--- @treturn[2] string what to send instead
+-- @treturn[2] string the error message
 function _M.read_push(header)
     local part, parts = match(header("X-Headgate-Part") or "1/1", "^(%d+)/(%d+)$")
     local base = header("X-Headgate-Base")
@@ -36,16 +42,17 @@ function _M.read_push(header)
     return push
 end
 
---- @tparam table o as of control/api.lua
--- @tparam table reply answer, refuse, body
+--- Create the handler.
+-- @tparam table deps the dependencies of the control API, documented in api.lua
+-- @tparam table reply answer() sends a JSON response, refuse() sends an error, and body() reads the request body
 -- @treturn function
-function _M.new(o, reply)
-    local ngx, dict, meta = o.ngx, o.dict, o.meta
+function _M.new(deps, reply)
+    local ngx, dict, meta = deps.ngx, deps.dict, deps.meta
     local answer, refuse = reply.answer, reply.refuse
-    local lock = push_lock.new(meta, o.now)
+    local lock = push_lock.new(meta, deps.now)
 
-    --- Check a first part against what is committed.
-    local function check(push)
+    --- Check that the push is newer than the committed revision, and builds on it.
+    local function check_revision(push)
         local revision = meta:get("revision") or 0
         if push.revision <= revision then
             return nil, "stale"
@@ -57,24 +64,24 @@ function _M.new(o, reply)
     end
 
     local function apply_part(push, body)
-        local step = apply.new({
+        local applier = apply.new({
             dict = dict, meta = meta, revision = push.revision, crc32 = ngx.crc32_long,
             committed = push.part > 1 and meta:get("revision") == push.revision,
-            on_replace = o.on_replace,
+            on_replace = deps.on_replace,
         })
-        local ok, kind, err = step:all(body)
-        if step.committed then
-            o.state:refresh()
+        local ok, kind, err = applier:all(body)
+        if applier.committed then
+            deps.state:refresh()
         end
-        if ok and push.part == push.parts and not step.committed then
+        if ok and push.part == push.parts and not applier.committed then
             ok, kind, err = nil, "record", "the push has no commit"
         end
         if not ok then
-            step:undo()
+            applier:undo()
             lock:release()
-            return refuse(REASONS[kind], kind, { message = err })
+            return refuse(STATUS_BY_ERROR[kind], kind, { message = err })
         end
-        if step.committed then
+        if applier.committed then
             meta:safe_set("pusher", push.pusher)
         end
         if push.part == push.parts then
@@ -99,12 +106,12 @@ function _M.new(o, reply)
                 message = "the part is larger than the buffer; send smaller parts",
             })
         end
-        local ok, reason, who = lock:take(push)
+        local ok, reason, lock_holder = lock:take(push)
         if not ok then
-            return refuse(reason == "memory" and 507 or 409, reason, { pusher = who })
+            return refuse(reason == "memory" and 507 or 409, reason, { pusher = lock_holder })
         end
         if push.part == 1 then
-            ok, reason = check(push)
+            ok, reason = check_revision(push)
             if not ok then
                 lock:release()
                 return refuse(409, reason, { pusher = meta:get("pusher") })

@@ -1,28 +1,29 @@
---- Allows one push at a time across workers. The lock is a key in the meta dict that names the
--- pusher, the revision and the last part. It expires if no part follows in time.
+--- A lock across nginx workers that allows only one configuration update ("push") at a time. A push can consist of several
+-- requests ("parts"). The lock is a shared dict entry of the form "<sender ID> <revision> <last part> <deadline>".
+-- It expires if the next part does not arrive in time.
 local match, tonumber = string.match, tonumber
 
 local _M = {}
 local mt = { __index = _M }
 
 local KEY = "push"
-local SECONDS = 10
+local TIMEOUT_SECONDS = 10
 
---- @tparam table meta the small dict
--- @tparam function now monotonic seconds. TTLs follow the wall clock, so setting that back would
---   keep the lock of a dead pusher
+--- @tparam table meta the shared dict that holds the lock
+-- @tparam function now returns monotonic seconds. The dict's TTL is not enough, because it follows the wall clock:
+--   if the clock were set back, a dead sender would keep the lock.
 function _M.new(meta, now)
     return setmetatable({ meta = meta, now = now }, mt)
 end
 
-local function value(self, push, part)
-    return push.pusher .. " " .. push.revision .. " " .. part .. " " .. self.now() + SECONDS
+local function format_entry(self, push, part)
+    return push.pusher .. " " .. push.revision .. " " .. part .. " " .. self.now() + TIMEOUT_SECONDS
 end
 
-local function holder(self)
-    local pusher, revision, part, ends =
+local function current_holder(self)
+    local pusher, revision, part, deadline =
         match(self.meta:get(KEY) or "", "^(%S+) (%d+) (%d+) (%S+)$")
-    if pusher and self.now() < tonumber(ends) then
+    if pusher and self.now() < tonumber(deadline) then
         return pusher, tonumber(revision), tonumber(part)
     end
 end
@@ -31,12 +32,11 @@ end
 -- @tparam table push pusher, revision, part
 -- @treturn[1] boolean true
 -- @treturn[2] nil
--- @treturn[2] string "busy": somebody else pushes; "base": the parts before this one are not known;
---   "memory"
--- @treturn[2] string|nil who
+-- @treturn[2] string "busy" if another sender holds the lock, "base" if the previous part is missing, or "memory" if the dict is full
+-- @treturn[2] string|nil the ID of the sender that holds the lock
 function _M:take(push)
     if push.part == 1 then
-        local ok, err = self.meta:safe_add(KEY, value(self, push, 1), SECONDS)
+        local ok, err = self.meta:safe_add(KEY, format_entry(self, push, 1), TIMEOUT_SECONDS)
         if ok then
             return true
         end
@@ -44,7 +44,7 @@ function _M:take(push)
             return nil, "memory"
         end
     end
-    local pusher, revision, part = holder(self)
+    local pusher, revision, part = current_holder(self)
     if pusher and pusher ~= push.pusher then
         return nil, "busy", pusher
     end
@@ -52,7 +52,7 @@ function _M:take(push)
     if push.part > 1 and (revision ~= push.revision or part ~= push.part - 1) then
         return nil, "base", pusher
     end
-    if not self.meta:safe_set(KEY, value(self, push, push.part), SECONDS) then
+    if not self.meta:safe_set(KEY, format_entry(self, push, push.part), TIMEOUT_SECONDS) then
         return nil, "memory"
     end
     return true

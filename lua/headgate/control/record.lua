@@ -1,5 +1,5 @@
---- Parses records, the operations of a push, on the control socket and in the state log.
--- A record is op:u8 keyLength:u16 valueLength:u32 key value, big-endian.
+--- Parses the binary records that make up a configuration update. The control socket and the state log on disk use the same format:
+-- op:u8 keyLength:u16 valueLength:u32 key value, with big-endian numbers.
 local ffi = require "ffi"
 local span = require "headgate.ffi.span"
 
@@ -7,63 +7,63 @@ local byte, sub = string.byte, string.sub
 local BYTES = ffi.typeof("unsigned char *")
 
 local _M = {
-    BODY = "B",
-    POINTER = "P",
-    REVISION = "R",
-    DELETE = "D",
-    DROP = "X",
-    -- The key of the body record that starts each push of the state log.
+    BODY = "B", -- stores a serialized object under its hash
+    POINTER = "P", -- maps an object's name to a hash
+    REVISION = "R", -- commits the update
+    DELETE = "D", -- removes a pointer
+    DROP = "X", -- removes a body
+    -- In the state log, each update starts with a BODY record that has this key and holds the format version.
     SCHEMA_KEY = "schema",
     MAX_VALUE_BYTES = 1048576,
 }
 
 local HEADER_BYTES = 7
-local KNOWN = { B = true, P = true, R = true, D = true, X = true }
+local KNOWN_OPERATIONS = { B = true, P = true, R = true, D = true, X = true }
 
---- Read a big-endian number of 32 bits.
--- @tparam string s
--- @tparam number at position of its first byte, from 1; the four bytes must be there
+--- Read a big-endian 32-bit number.
+-- @tparam string data
+-- @tparam number offset the 1-based position of the first byte; the caller must ensure that four bytes are available
 -- @treturn number
-function _M.u32(s, at)
-    local a, b, c, d = byte(s, at, at + 3)
+function _M.u32(data, offset)
+    local a, b, c, d = byte(data, offset, offset + 3)
     return ((a * 256 + b) * 256 + c) * 256 + d
 end
 
---- Read one record.
--- @tparam string s
--- @tparam number at where it starts, from 1
--- @treturn[1] string operation, one of the constants of this module
--- @treturn[1] string key
--- @treturn[1] string value; that of an object's body is a text (span.lua) in s, because bodies
---   are so alike that their strings would collide
--- @treturn[1] number where the next record starts
+--- Parse one record.
+-- @tparam string data
+-- @tparam number offset the 1-based position of the record
+-- @treturn[1] string the operation, one of the constants of this module
+-- @treturn[1] string the key
+-- @treturn[1] string the value. An object's body is returned as a span (a pointer into data, and a length), because
+--   bodies are so similar that they would collide in LuaJIT's table of interned strings.
+-- @treturn[1] number the position of the next record
 -- @treturn[2] nil
--- @treturn[2] string what is wrong
-function _M.parse(s, at)
-    if #s - at + 1 < HEADER_BYTES then
+-- @treturn[2] string the error message
+function _M.parse(data, offset)
+    if #data - offset + 1 < HEADER_BYTES then
         return nil, "record is cut short"
     end
-    local op = sub(s, at, at)
-    if not KNOWN[op] then
+    local op = sub(data, offset, offset)
+    if not KNOWN_OPERATIONS[op] then
         return nil, "unknown operation"
     end
-    local high, low = byte(s, at + 1, at + 2)
+    local high, low = byte(data, offset + 1, offset + 2)
     local key_bytes = high * 256 + low
-    local value_bytes = _M.u32(s, at + 3)
+    local value_bytes = _M.u32(data, offset + 3)
     if value_bytes > _M.MAX_VALUE_BYTES then
         return nil, "value is too long"
     end
-    local key_at = at + HEADER_BYTES
-    local value_at = key_at + key_bytes
-    local next_at = value_at + value_bytes
-    if next_at > #s + 1 then
+    local key_offset = offset + HEADER_BYTES
+    local value_offset = key_offset + key_bytes
+    local next_offset = value_offset + value_bytes
+    if next_offset > #data + 1 then
         return nil, "record is cut short"
     end
-    local key = sub(s, key_at, value_at - 1)
+    local key = sub(data, key_offset, value_offset - 1)
     if op == _M.BODY and key ~= _M.SCHEMA_KEY then
-        return op, key, span.of(ffi.cast(BYTES, s) + (value_at - 1), value_bytes), next_at
+        return op, key, span.of(ffi.cast(BYTES, data) + (value_offset - 1), value_bytes), next_offset
     end
-    return op, key, sub(s, value_at, next_at - 1), next_at
+    return op, key, sub(data, value_offset, next_offset - 1), next_offset
 end
 
 return _M

@@ -1,23 +1,28 @@
---- What one worker reports about itself, for GET /v1/state: the revision that it uses and the
--- objects that it could not decode. Written when the worker sees a new revision and once a second.
+--- The status report that each nginx worker publishes for GET /v1/state. It contains the configuration revision that the worker
+-- uses and the objects that it could not decode. A worker writes it once a second, and whenever it sees a new revision.
+-- Objects are identified by their `pointer`, a key such as "host/shop.example.com".
 local _M = {}
 local mt = { __index = _M }
 
--- The timer renews a report each second. This is its maximum age, unless the worker is known to
--- hang. It has no TTL: setting the wall clock forward would expire all reports at once.
+-- Readers discard a report that is older than this, unless its worker is known to hang.
+-- Reports have no TTL, because setting the wall clock forward would expire all of them at once.
 _M.KEEP_SECONDS = 10
 local MAX_ERRORS = 20
--- Any client can make a request fail. One alone must not last until the alert on a degraded status.
+-- How long an error from a single request stays in the report. Any client can make a request fail,
+-- so the error must expire before the alert for a degraded status fires.
 local REQUEST_ERROR_SECONDS = 180
 
---- The worker sets pid and generation when it starts. It may also set on_leave, a function that
--- is called once when it begins to shut down, and failing_tasks (see pdk.report_tasks).
--- @tparam table o meta: dict, now: function() monotonic seconds, encode; leaving:
---   function() true once this worker takes no new connections, nil for one that always does
-function _M.new(o)
+--- Create a report. The worker sets the fields pid and generation when it starts. It may also set failing_tasks
+-- (see pdk.report_tasks) and on_leave, a function that is called once when the worker begins to shut down.
+-- @tparam table deps
+--   meta: the shared dict that stores the reports
+--   now: returns monotonic seconds
+--   encode: the JSON encoder
+--   leaving: optional; returns true once this worker accepts no new connections
+function _M.new(deps)
     return setmetatable({
-        meta = o.meta, now = o.now, encode = o.encode, leaving = o.leaving,
-        pid = 0, generation = "", revision = 0, errors = {}, ends = {},
+        meta = deps.meta, now = deps.now, encode = deps.encode, leaving = deps.leaving,
+        pid = 0, generation = "", revision = 0, errors = {}, ends = {}, -- ends holds the expiry times of temporary errors
     }, mt)
 end
 
@@ -26,7 +31,7 @@ function _M:failed(pointer, err)
     self.errors[pointer], self.ends[pointer] = err, nil
 end
 
---- Remember for a while that an object has failed one request. A lasting error stays.
+--- Record a temporary error for an object that made one request fail. It never replaces a permanent error.
 function _M:request_failed(pointer, err)
     if self.ends[pointer] or not self.errors[pointer] then
         self.errors[pointer], self.ends[pointer] = err, self.now() + REQUEST_ERROR_SECONDS

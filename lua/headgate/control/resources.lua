@@ -7,24 +7,26 @@ local _M = {}
 
 -- A failure is reported for this long.
 local RECENT_SECONDS = 60
+-- Open file descriptors are counted only on every fifth call of tick().
 local TICKS_PER_COUNT = 5
 -- The dicts that reject new entries when they are full. For the caches, being full is normal,
 -- and the daemon enlarges the dict of the pushed state by itself.
 local DICTS = { "meta", "peers", "metrics", "traffic", "traces", "group" }
 local OPEN_FILES, DROPPED_LINES = "open files/", "dropped log lines"
 
-local function connections(fullest)
-    if not fullest then
+-- Convert a worker's connection counts to the report's format. `users` maps each consumer of a resource to the amount that it uses.
+local function connection_usage(worker_usage)
+    if not worker_usage then
         return nil
     end
     local users = {}
-    for _, user in ipairs(fullest.users or {}) do
+    for _, user in ipairs(worker_usage.users or {}) do
         users[user.name] = user.used
     end
-    return { used = fullest.used, limit = fullest.limit, refused = fullest.refused, users = users }
+    return { used = worker_usage.used, limit = worker_usage.limit, refused = worker_usage.refused, users = users }
 end
 
-local function dicts(shared)
+local function dict_usage(shared)
     local usage = {}
     for _, name in ipairs(DICTS) do
         local dict = shared["headgate_" .. name]
@@ -46,11 +48,15 @@ local function store_shares(stores)
     return usage
 end
 
---- @tparam table o ngx; meta: shared dict; stores: see shared/store.lua; bodies: see
---   route/bodies.lua, or nil; connections: see overload/usage.lua
-function _M.new(o)
-    local ngx = o.ngx
-    local meta = o.meta
+--- @tparam table deps
+--   ngx: the nginx API
+--   meta: the shared dict in which workers publish their counts
+--   stores: the filters' key-value stores (shared/store.lua)
+--   bodies: tracks the disk space of buffered bodies (route/bodies.lua), or nil
+--   connections: the connection counts of the workers (overload/usage.lua)
+function _M.new(deps)
+    local ngx = deps.ngx
+    local meta = deps.meta
     local ticks = 0
     local self = {}
 
@@ -72,27 +78,30 @@ function _M.new(o)
         meta:incr(DROPPED_LINES, lines)
     end
 
-    --- A worker's descriptors belong to the users of its connections, to idle clients and to files.
+    --- Break down a worker's file descriptors by consumer. Descriptors that belong to no counted connection get their own entry
+    -- if they take at least a quarter of the limit.
     local function descriptor_users(id, usage)
-        local worker = connections(o.connections.of_worker(id))
+        local worker = connection_usage(deps.connections.of_worker(id))
         if worker and usage.used - worker.used >= usage.limit / 4 then
             worker.users["idle connections and temporary files"] = usage.used - worker.used
         end
         return worker and worker.users
     end
 
+    -- Return the usage of the worker that has the most open file descriptors.
     local function open_files()
-        local most
+        local highest
         for id = 0, ngx.worker.count() - 1 do
             local open, limit = meta:get(OPEN_FILES .. id)
-            if open and (not most or open > most.used) then
-                most = { used = open, limit = limit, refused = open >= limit }
-                most.users = descriptor_users(id, most)
+            if open and (not highest or open > highest.used) then
+                highest = { used = open, limit = limit, refused = open >= limit }
+                highest.users = descriptor_users(id, highest)
             end
         end
-        return most
+        return highest
     end
 
+    -- Return the upstream for which nginx recently ran out of source ports, or nil.
     local function upstream_without_ports()
         local at = meta:get("source port error at")
         if at and math.abs(ngx.time() - at) < RECENT_SECONDS then
@@ -105,14 +114,14 @@ function _M.new(o)
     function self.report()
         return {
             usage = {
-                connections = { ["fullest-worker"] = connections(o.connections.fullest()) },
+                connections = { ["fullest-worker"] = connection_usage(deps.connections.fullest()) },
                 ["file-descriptors"] = { ["fullest-worker"] = open_files() },
-                ["body-space"] = { bodySpace = o.bodies and o.bodies:usage() },
-                ["shared-dict"] = dicts(ngx.shared),
-                store = store_shares(o.stores),
+                ["body-space"] = { bodySpace = deps.bodies and deps.bodies:usage() },
+                ["shared-dict"] = dict_usage(ngx.shared),
+                store = store_shares(deps.stores),
             },
             noSourcePort = upstream_without_ports(),
-            diskFull = o.bodies and o.bodies:disk_is_full(),
+            diskFull = deps.bodies and deps.bodies:disk_is_full(),
             droppedLogLines = meta:get(DROPPED_LINES),
         }
     end

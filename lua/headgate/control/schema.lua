@@ -1,4 +1,4 @@
---- The number of the shape of pushed state (docs/internals/interfaces.md). Any other is refused.
+--- The format version of the configuration that the daemon sends to nginx (docs/internals/interfaces.md). Other versions are rejected.
 local _M = { NUMBER = 1 }
 
 return _M

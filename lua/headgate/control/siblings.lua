@@ -1,10 +1,12 @@
---- Finds out which worker processes still exist, because a report outlives its worker.
+--- Checks whether another nginx worker is still alive. This is needed because a worker's status report stays in shared memory after it
+-- exits.
 local match = string.match
 
 local _M = {}
 
---- Read state and parent of a process (proc(5), stat). The name in parentheses may hold anything.
-local function read(open, pid)
+--- Return the state and the parent PID of a process, from /proc/<pid>/stat. The pattern skips to the last ")",
+-- because the process name in parentheses can contain any character.
+local function read_process_stat(open, pid)
     local file = open("/proc/" .. pid .. "/stat", "r")
     if not file then
         return nil
@@ -14,18 +16,18 @@ local function read(open, pid)
     return match(text or "", "^.*%) (%u) (%d+) ")
 end
 
---- Make the test. If /proc does not show this process, every worker counts as alive.
+--- Create the liveness check. If /proc does not show this process, every worker is assumed to be alive.
 -- @tparam function open io.open
--- @treturn function(pid) true unless that is not a living child of our own parent; and a second
---   true if that is certain
+-- @treturn function(pid) returns whether pid is a live child of our master process (not a zombie "Z" or dead "X").
+--   Its second result is true if the first comes from /proc and is not just assumed.
 function _M.new(open)
-    local _, parent = read(open, "self")
+    local _, master_pid = read_process_stat(open, "self")
     return function(pid)
-        if not parent then
+        if not master_pid then
             return true
         end
-        local state, its_parent = read(open, pid)
-        return its_parent == parent and state ~= "Z" and state ~= "X", true
+        local state, parent_pid = read_process_stat(open, pid)
+        return parent_pid == master_pid and state ~= "Z" and state ~= "X", true
     end
 end
 

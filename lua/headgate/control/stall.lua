@@ -1,5 +1,5 @@
---- Measures how long this worker stays away from its event loop. A stall delays all its clients at
--- once, but latencies that are measured from outside show it only by chance.
+--- Measures how long this worker's event loop is blocked. Such a stall delays all clients of the worker at once,
+-- but latency measurements from outside only catch it by chance.
 local ffi = require "ffi"
 
 local max = math.max
@@ -12,10 +12,10 @@ int clock_gettime(int clock, headgate_timespec *time);
 ]]
 
 local MONOTONIC, PROCESS_CPU = 1, 2
-local STEP = 0.001
+local SLEEP_SECONDS = 0.001
 
 --- Make a clock that reads milliseconds.
-local function clock(id)
+local function new_clock(id)
     local time = ffi.new("headgate_timespec")
     return function()
         ffi.C.clock_gettime(id, time)
@@ -23,32 +23,31 @@ local function clock(id)
     end
 end
 
---- The clocks of the operating system; specs hand in their own.
-_M.CLOCKS = { wall = clock(MONOTONIC), cpu = clock(PROCESS_CPU) }
+--- The operating system's clocks. Tests pass fake clocks instead.
+_M.CLOCKS = { wall = new_clock(MONOTONIC), cpu = new_clock(PROCESS_CPU) }
 
---- Sleep for a millisecond repeatedly, and record how late each sleep ends and how much CPU time
--- the worker used meanwhile. A late turn without CPU time means that another process had the core.
--- @tparam number duration milliseconds
--- @tparam function sleep as ngx.sleep
--- @tparam table clocks wall, cpu: functions that give milliseconds
--- @treturn table maxLateMs, maxCpuMs: of one turn; turns; over20: those that computed for more
---   than 20 ms
+--- Sleep for one millisecond repeatedly. For each iteration ("turn"), measure how late the sleep ends and how much CPU time the
+-- worker used meanwhile. A late wake-up without CPU time means that another process was using the core.
+-- @tparam number duration how long to measure, in milliseconds
+-- @tparam function sleep ngx.sleep
+-- @tparam table clocks the functions wall and cpu, which return milliseconds
+-- @treturn table maxLateMs and maxCpuMs (the worst values), turns, and over20 (the number of turns with over 20 ms of CPU time)
 function _M.measure(duration, sleep, clocks)
-    local seen = { maxLateMs = 0, maxCpuMs = 0, turns = 0, over20 = 0 }
+    local result = { maxLateMs = 0, maxCpuMs = 0, turns = 0, over20 = 0 }
     local start = clocks.wall()
     local wall, cpu = start, clocks.cpu()
     while wall - start < duration do
-        sleep(STEP)
+        sleep(SLEEP_SECONDS)
         local wall_now, cpu_now = clocks.wall(), clocks.cpu()
-        seen.turns = seen.turns + 1
-        seen.maxLateMs = max(seen.maxLateMs, wall_now - wall - STEP * 1000)
-        seen.maxCpuMs = max(seen.maxCpuMs, cpu_now - cpu)
+        result.turns = result.turns + 1
+        result.maxLateMs = max(result.maxLateMs, wall_now - wall - SLEEP_SECONDS * 1000)
+        result.maxCpuMs = max(result.maxCpuMs, cpu_now - cpu)
         if cpu_now - cpu > 20 then
-            seen.over20 = seen.over20 + 1
+            result.over20 = result.over20 + 1
         end
         wall, cpu = wall_now, cpu_now
     end
-    return seen
+    return result
 end
 
 return _M

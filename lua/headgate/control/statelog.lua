@@ -1,7 +1,9 @@
---- Loads the state log into empty dicts, when nginx starts.
--- A file is "HGSTATE1" and batches: "HGB1" flags:u32 revision:u64 length:u32 crc:u32 payload.
--- Pushes whose last batch (flags 1) is whole count; reading stops at the first byte that does not
--- fit.
+--- Loads the state log into the empty shared dicts when nginx starts. The state log is the file in which the daemon
+-- records its configuration updates ("pushes"), so that nginx can start without the daemon.
+--
+-- The file starts with "HGSTATE1". Batches follow, each of the form "HGB1" flags:u32 revision:u64 length:u32 crc:u32 payload.
+-- A push consists of one or more batches, and its last batch has flag 1. Only complete pushes are applied.
+-- Reading stops at the first damaged batch.
 local apply = require "headgate.control.apply"
 local record = require "headgate.control.record"
 local schema = require "headgate.control.schema"
@@ -12,12 +14,12 @@ local u32 = record.u32
 local _M = { MAGIC = "HGSTATE1", BATCH_MAGIC = "HGB1" }
 
 local HEADER_BYTES = 24
-local LAST = 1
+local LAST_BATCH_FLAG = 1
 -- One record of 1 MiB, its header and the longest key.
 local MAX_PAYLOAD_BYTES = 1048576 + 7 + 65535
 
 --- Read one batch.
--- @treturn[1] table payload and last
+-- @treturn[1] table the fields payload and last (true if the batch completes a push)
 -- @treturn[2] nil at the end of the file
 -- @treturn[2] string why reading stopped within a batch; nil at a clean end
 local function read_batch(file, crc32)
@@ -39,7 +41,7 @@ local function read_batch(file, crc32)
     if crc32(sub(header, 5, 20) .. payload) ~= u32(header, 21) then
         return nil, "a checksum is wrong"
     end
-    return { payload = payload, last = u32(header, 5) % 2 == LAST }
+    return { payload = payload, last = u32(header, 5) % 2 == LAST_BATCH_FLAG }
 end
 
 local function starts_with_schema(payload)
@@ -58,21 +60,22 @@ local function apply_push(dicts, batches)
     if not ok then
         return nil, err
     end
-    local step = apply.new({ dict = dicts.dict, meta = dicts.meta, crc32 = dicts.crc32 })
+    local applier = apply.new({ dict = dicts.dict, meta = dicts.meta, crc32 = dicts.crc32 })
     for _, payload in ipairs(batches) do
-        local applied, kind, why = step:all(payload)
+        local applied, kind, message = applier:all(payload)
         if not applied then
-            step:undo()
-            return nil, kind == "memory" and "no memory" or why
+            applier:undo()
+            return nil, kind == "memory" and "no memory" or message
         end
     end
-    if not step.committed then
+    if not applier.committed then
         return nil, "a push has no commit"
     end
     return true
 end
 
-local function read_all(file, dicts, crc32)
+-- Apply all complete pushes. Return their number, and an error if reading stopped early.
+local function replay_pushes(file, dicts, crc32)
     local pushes, batches = 0, {}
     while true do
         local batch, err = read_batch(file, crc32)
@@ -84,9 +87,9 @@ local function read_all(file, dicts, crc32)
         end
         batches[#batches + 1] = batch.payload
         if batch.last then
-            local ok, why = apply_push(dicts, batches)
+            local ok, message = apply_push(dicts, batches)
             if not ok then
-                return pushes, why
+                return pushes, message
             end
             pushes, batches = pushes + 1, {}
         end
@@ -94,29 +97,33 @@ local function read_all(file, dicts, crc32)
 end
 
 --- Load a state log.
--- @tparam table o path: string or nil, dict and meta: the dicts, open: io.open, crc32: function
+-- @tparam table deps
+--   path: the path of the log, or nil
+--   dict, meta: the shared dicts for the configuration and for its metadata
+--   open: io.open
+--   crc32: the checksum function
 -- @treturn table from ("log" or "empty"), revision, error (string or nil)
-function _M.load(o)
-    if not o.path then
+function _M.load(deps)
+    if not deps.path then
         return { from = "empty", revision = 0 }
     end
-    local file, open_err, code = o.open(o.path, "rb")
+    local file, open_err, code = deps.open(deps.path, "rb")
     if not file then
-        -- 2 is ENOENT: the first start.
+        -- A missing file (errno 2, ENOENT) is normal at the first start.
         return { from = "empty", revision = 0, error = code ~= 2 and open_err or nil }
     end
     local pushes, err = 0, "not a state log"
     if file:read(#_M.MAGIC) == _M.MAGIC then
-        pushes, err = read_all(file, o, o.crc32)
+        pushes, err = replay_pushes(file, deps, deps.crc32)
     end
     file:close()
     if pushes == 0 then
-        -- A first push may have failed half-way: an empty state is better than a part of one.
-        o.dict:flush_all()
-        o.dict:flush_expired()
+        -- The first push may have failed halfway. An empty state is better than a partial state.
+        deps.dict:flush_all()
+        deps.dict:flush_expired()
         return { from = "empty", revision = 0, error = err }
     end
-    return { from = "log", revision = o.meta:get("revision"), error = err }
+    return { from = "log", revision = deps.meta:get("revision"), error = err }
 end
 
 return _M

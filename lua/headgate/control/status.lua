@@ -1,4 +1,5 @@
---- GET /v1/state and /v1/keys: what the proxy holds, and which revision its workers use.
+--- Two endpoints of the proxy's control API. GET /v1/state returns the status of nginx, including the configuration revision
+-- that each worker uses. GET /v1/keys lists the stored configuration objects.
 local KINDS = require("headgate.control.apply").KINDS
 local checksum = require "headgate.control.checksum"
 local crashes = require "headgate.control.crashes"
@@ -10,60 +11,64 @@ local concat, match, sub = table.concat, string.match, string.sub
 
 local _M = {}
 
-local KEYS_A_WRITE = 1000
+local KEYS_PER_WRITE = 1000
 
---- @tparam table o as of control/api.lua
--- @tparam table reply answer
--- @treturn function of GET /v1/state
--- @treturn function of GET /v1/keys
-function _M.new(o, reply)
-    local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
+--- Create the handlers.
+-- @tparam table deps the dependencies of the control API, documented in api.lua
+-- @tparam table reply its function answer(status, body) sends a JSON response
+-- @treturn function the handler of GET /v1/state
+-- @treturn function the handler of GET /v1/keys
+function _M.new(deps, reply)
+    local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
     local answer = reply.answer
 
-    --- A worker that hangs stays in the list, with the age of its last report.
-    local function is_listed(w, now, there)
-        local alive, certain = there(w.pid)
-        return alive and (certain and not w.leaving or now - w.at <= report.KEEP_SECONDS)
+    --- Decide whether to list a worker. A worker that certainly exists and is not shutting down is listed even if its report is old,
+    -- so that the daemon can see that it hangs.
+    local function is_listed(worker, now, is_alive)
+        local alive, certain = is_alive(worker.pid)
+        return alive and (certain and not worker.leaving or now - worker.at <= report.KEEP_SECONDS)
     end
 
-    local function workers()
-        local list, now, there = {}, o.now(), o.siblings()
+    -- Return the workers' reports, which are stored under "w/<pid>", as a JSON array. Delete obsolete reports.
+    local function encode_workers()
+        local list, now, is_alive = {}, deps.now(), deps.siblings()
         for _, key in ipairs(meta:get_keys(0)) do
-            local w = sub(key, 1, 2) == "w/" and o.decode(meta:get(key) or "")
-            if w and is_listed(w, now, there) then
-                list[#list + 1] = w
-            elseif w then
+            local worker = sub(key, 1, 2) == "w/" and deps.decode(meta:get(key) or "")
+            if worker and is_listed(worker, now, is_alive) then
+                list[#list + 1] = worker
+            elseif worker then
                 meta:delete(key)
             end
         end
         table.sort(list, function(a, b) return a.pid < b.pid end)
-        for i, w in ipairs(list) do
-            local head = encode({
-                pid = w.pid, generation = w.generation, revision = w.revision,
-                seenMs = math.max(0, math.floor((now - w.at) * 1000)), leaving = w.leaving,
-                failingTasks = w.failing_tasks,
+        for i, worker in ipairs(list) do
+            local object = encode({
+                pid = worker.pid, generation = worker.generation, revision = worker.revision,
+                seenMs = math.max(0, math.floor((now - worker.at) * 1000)), leaving = worker.leaving,
+                failingTasks = worker.failing_tasks,
             })
-            list[i] = json.with(head, "errors", json.list(w.errors or {}, encode))
+            list[i] = json.with(object, "errors", json.list(worker.errors or {}, encode))
         end
         return json.list(list)
     end
 
     local function get_state()
-        local crash_count, last_crash_ms = crashes.read(meta, o.now())
-        local head = encode({
-            boot = meta:get("boot"), schema = schema.NUMBER, luaBuild = o.config.build,
-            generation = o.config.generation, listeners = o.config.listeners,
-            revision = o.state:refresh(), checksum = checksum.read(dict, meta),
-            nginxVersion = o.nginx_version, masterPid = o.master_pid(),
+        local crash_count, last_crash_ms = crashes.read(meta, deps.now())
+        local object = encode({
+            boot = meta:get("boot"), schema = schema.NUMBER, luaBuild = deps.config.build,
+            generation = deps.config.generation, listeners = deps.config.listeners,
+            revision = deps.state:refresh(), checksum = checksum.read(dict, meta),
+            nginxVersion = deps.nginx_version, masterPid = deps.master_pid(),
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "",
             storedChecks = true,
             workerCrashes = crash_count, lastCrashMs = last_crash_ms,
         })
-        head = json.with(head, "loaded", meta:get("loaded") or "{}")
-        return answer(200, json.with(head, "workers", workers()))
+        object = json.with(object, "loaded", meta:get("loaded") or "{}")
+        return answer(200, json.with(object, "workers", encode_workers()))
     end
 
+    -- Format a line of GET /v1/keys: "body/<hash>" for an object's content, "<kind>/<name> <hash>" for its name, and "" for other keys.
     local function key_line(key)
         local kind = match(key, "^(%l+)/")
         if kind == "body" then
@@ -76,9 +81,9 @@ function _M.new(o, reply)
     local function get_keys()
         ngx.header["Content-Type"] = "text/plain"
         local keys = dict:get_keys(0)
-        for from = 1, #keys, KEYS_A_WRITE do
+        for from = 1, #keys, KEYS_PER_WRITE do
             local lines = {}
-            for i = from, math.min(from + KEYS_A_WRITE - 1, #keys) do
+            for i = from, math.min(from + KEYS_PER_WRITE - 1, #keys) do
                 lines[#lines + 1] = key_line(keys[i])
             end
             ngx.print(concat(lines))

@@ -1,7 +1,7 @@
 --- Parses the numbers in the headers and queries of the control API.
 local find, tonumber = string.find, tonumber
 
-local MAX_DIGITS = 15 -- a Lua number counts exactly to 2^53
+local MAX_DIGITS = 15 -- Lua numbers represent integers exactly only up to 2^53
 
 --- @tparam string|nil text
 -- @treturn number|nil

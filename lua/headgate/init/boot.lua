@@ -1,50 +1,57 @@
---- Runs in the master at each start and reload. It detects a new state dict, gives it an ID and
--- fills it from the state log.
+--- Runs in nginx's master process at each start and reload. If the state dict (the shared dict with the routing configuration)
+-- is new, this module gives it a boot ID and fills it from the state log, the copy of the configuration on disk.
 local checksum = require "headgate.control.checksum"
 local statelog = require "headgate.control.statelog"
 
 local _M = {}
 
---- Make the shared dicts ready.
--- The state dict is new when nginx started, and when a reload changed its size; the small dict
--- may then still hold the revision of the old one. A mark in both shows which.
--- @tparam table o dict, meta, state_log: path or nil, open, crc32, new_id: function() string,
---   encode: JSON encoder
+--- Prepare the shared dicts.
+-- The state dict is new after a start, and after a reload that changed its size. In the second case, the meta dict may still
+-- describe the old state dict. Both dicts store the boot ID, so matching IDs mean that there is nothing to do.
+-- @tparam table deps
+--   dict: the state dict
+--   meta: the shared dict with metadata, such as the current revision
+--   state_log: the path of the state log, or nil
+--   open: io.open
+--   crc32: the checksum function
+--   new_id: returns a random ID
+--   encode: the JSON encoder
 -- @treturn[1] boolean true
 -- @treturn[2] nil
--- @treturn[2] string what is wrong
-function _M.start(o)
-    local mark = o.dict:get("boot")
-    if mark and mark == o.meta:get("boot") then
+-- @treturn[2] string the error message
+function _M.start(deps)
+    local boot_id = deps.dict:get("boot")
+    if boot_id and boot_id == deps.meta:get("boot") then
         return true
     end
-    local ok, err = o.meta:safe_set("revision", 0)
+    local ok, err = deps.meta:safe_set("revision", 0)
     if not ok then
         return nil, err
     end
-    if not mark then
-        checksum.write(o.dict, o.meta, 0)
+    if not boot_id then
+        checksum.write(deps.dict, deps.meta, 0)
     end
     local loaded = statelog.load({
-        path = o.state_log, dict = o.dict, meta = o.meta, open = o.open, crc32 = o.crc32,
+        path = deps.state_log, dict = deps.dict, meta = deps.meta, open = deps.open, crc32 = deps.crc32,
     })
-    if not mark and loaded.from == "empty" then -- the loader may have flushed the dict
-        checksum.write(o.dict, o.meta, 0)
+    if not boot_id and loaded.from == "empty" then -- the loader may have flushed the dict
+        checksum.write(deps.dict, deps.meta, 0)
     end
-    ok, err = o.meta:safe_set("loaded", o.encode({
+    ok, err = deps.meta:safe_set("loaded", deps.encode({
         from = loaded.from, revision = loaded.revision, error = loaded.error or "",
     }))
     if not ok then
         return nil, err
     end
-    mark = o.new_id()
-    o.meta:delete("pusher")
-    o.meta:delete("push")
-    ok, err = o.meta:safe_set("boot", mark)
+    boot_id = deps.new_id()
+    -- Forget the last sender and the update lock, which belonged to the old dict.
+    deps.meta:delete("pusher")
+    deps.meta:delete("push")
+    ok, err = deps.meta:safe_set("boot", boot_id)
     if not ok then
         return nil, err
     end
-    return o.dict:safe_set("boot", mark)
+    return deps.dict:safe_set("boot", boot_id)
 end
 
 return _M

@@ -1,43 +1,45 @@
---- The settings that nginx.conf passed to init_by_lua. Each load of the configuration has its own.
+--- The settings that nginx.conf passes to init_by_lua, with their defaults. load.lua fills this table at each start and reload.
+-- A "profile" is an nginx location with one combination of buffer sizes, backend protocol and TLS settings.
 local _M = {
-    schema = 0, build = "", generation = "",
-    load = 0, -- its number: see load_number.lua
-    profiles = {}, -- a set
-    streaming = {}, -- the set of those that pass bodies on as they come
-    streamed_copies = {}, wide_copies = {}, -- sets of profiles: see route/uploads.lua
+    schema = 0, build = "", generation = "", -- the versions of the data format, the Lua files and nginx.conf
+    load = 0, -- increases with each reload (load_number.lua)
+    profiles = {}, -- the set of profile names
+    streaming = {}, -- the profiles that do not buffer bodies
+    streamed_copies = {}, wide_copies = {}, -- the profiles that have variants for large uploads (route/uploads.lua)
     custom_retries = false, -- the administrator has set upstreams.nextUpstream
-    own_headers = {}, -- the set of those for which Lua must clear headers: see forwarding.lua
-    plain_steps = nil, -- the one that is the default profile with the phases of filters
-    authorities = {}, -- by host with a server of its own: see filter/clientcertificate/handler.lua
+    own_headers = {}, -- the profiles for which Lua must clear forwarding headers (forwarding.lua)
+    plain_steps = nil, -- the variant of the default profile that also runs the filters' phases
+    authorities = {}, -- the client certificate CA of each hostname that has its own server block
     gateway_ports = {}, -- "address:port" of the servers that only Gateways have
-    listeners = 0, -- how many there are
-    metrics = false, -- requests are counted
-    tracing = nil, -- see tracing.lua
-    log_phase = false, -- the end of each request is seen
-    limited = false, default_body_limit = 0, -- see route/limited.lua
-    ca_paths = "", -- see upstream/policy/system_authorities.lua
-    access_log = false, -- there is one
+    listeners = 0, -- the number of listeners
+    metrics = false, -- whether requests are counted
+    tracing = nil, -- the tracing settings (tracing.lua)
+    log_phase = false, -- whether Lua runs at the end of each request
+    limited = false, default_body_limit = 0, -- for upstreams with concurrency limits (route/limited.lua)
+    ca_paths = "", -- where to find the system's CA certificates
+    access_log = false, -- whether the access log is enabled
     hsts = false, -- hosts with TLS get Strict-Transport-Security
-    loose_paths = false, -- guardLoosePaths: see route/protection/loose.lua
-    http3 = false, -- there are listeners of QUIC
-    request_rules = false, odd_headers = false, route_variables = false, -- see global_rules.lua
+    loose_paths = false, -- the setting guardLoosePaths (route/protection/loose.lua)
+    http3 = false, -- whether there are QUIC listeners
+    -- These switches enable rules that apply to all hostnames (route/global_rules.lua).
+    request_rules = false, odd_headers = false, route_variables = false,
     max_header_bytes = 8192, -- the longest header line of a request: http.largeHeaderBufferSize
     reserved = nil, -- host and namespace of the published dashboard: see reserved.lua
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
     configured_headers = {}, -- names of the headers that the configuration sets or trusts
-    trusted_proxies = {}, -- their CIDRs
-    trusts = false, -- some proxy in front is trusted
-    trusts_headers = false, -- and may send those headers
-    body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
-    countries = nil, -- the file of http/countries.lua
-    cache_space = nil, cache_folder = nil, -- the folder only while a route has a cache
-    error_queue = nil, -- see error_log.lua
-    passthrough = nil, -- the socket of the stream process: see passthrough.lua
-    acme = false, acme_socket = nil, -- see acme.lua
-    ticket_seconds = nil, -- how long a TLS session lasts, if the group shares its tickets
-    calls_socket = nil, -- see calls.lua
-    quota_folder = nil, -- see shared/quota_files.lua
-    retry_socket = nil, -- see spare_try.lua
+    trusted_proxies = {}, -- the CIDRs of the trusted proxies
+    trusts = false, -- whether any proxy in front of headgate is trusted
+    trusts_headers = false, -- whether trusted proxies may send the forwarding headers
+    body_space = nil, body_folder = nil, body_most = nil, -- disk limits and folder for buffered bodies (bodies.lua)
+    countries = nil, -- the path of the IP-to-country database
+    cache_space = nil, cache_folder = nil, -- the response cache; the folder is set only if a route uses it
+    error_queue = nil, -- the file in which nginx queues its error messages (error_log.lua)
+    passthrough = nil, -- the socket of the process that serves TLS passthrough
+    acme = false, acme_socket = nil, -- for serving ACME challenges (acme.lua)
+    ticket_seconds = nil, -- the TLS session lifetime, if the edge hosts share their ticket keys
+    calls_socket = nil, -- the internal socket for HTTP calls made from Lua (calls.lua)
+    quota_folder = nil, -- where quota counters are stored (shared/quota_files.lua)
+    retry_socket = nil, -- the internal socket for retries (spare_try.lua)
 }
 
 return _M

@@ -1,9 +1,9 @@
---- Copies nginx's messages about requests to its error log, without query strings. nginx appends
--- the request line, the peer's address and the Referer to each of them, and has no setting to stop
--- that. So it writes them to a queue, which is a file in memory, and a timer copies them.
+--- Keeps query strings out of nginx's error log. nginx appends the request line, the upstream URL and the Referer to each message
+-- about a request, and has no setting to turn that off. So nginx logs to a queue (an in-memory file) instead,
+-- and a timer copies the messages to the real log without their query strings.
 --
--- Copied messages are punched out of the file. They take no memory, and the next reader begins
--- after them, even after a crash.
+-- After copying, the timer punches a hole into the file (see fallocate(2)). That frees the memory, and the next reader
+-- starts after the hole, even after a crash.
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -28,12 +28,12 @@ int ftruncate(int fd, int64_t length);
 --- The interval between two polls.
 _M.SECONDS = 0.5
 
--- fcntl.h, unistd.h, sys/file.h and linux/falloc.h of Linux.
+-- Constants from the Linux headers fcntl.h, unistd.h, sys/file.h and linux/falloc.h.
 local READ_WRITE, CLOSE_ON_EXEC = 2, 0x80000
-local END, DATA = 2, 3
-local LOCK_NOW = bit.bor(2, 4)
+local SEEK_END, SEEK_DATA = 2, 3
+local LOCK_EXCLUSIVE_NONBLOCKING = bit.bor(2, 4)
 local PUNCH_KEEPING_SIZE = bit.bor(1, 2)
-local CHUNK = 64 * 1024
+local CHUNK_BYTES = 64 * 1024
 local CHUNKS_PER_POLL = 160
 
 -- The fields of nginx's messages about requests, in their order (ngx_http_log_error_handler).
@@ -52,7 +52,7 @@ local function without_query(text)
     return path .. (match(rest, " HTTP/[%d.]+$") or "")
 end
 
---- A message without queries.
+--- Remove the query strings from a log message.
 -- @tparam string line
 -- @treturn string|nil nil if the message is dropped
 function _M.clean(line)
@@ -64,6 +64,7 @@ function _M.clean(line)
         return line
     end
     local parts, n, field = { sub(line, 1, to) }, 1, FIELDS[1]
+    -- Each iteration looks for the next field and cleans the value before it. The extra iteration handles the last value.
     for i = 2, #FIELDS + 1 do
         local next_from, next_to
         if i <= #FIELDS then
@@ -71,36 +72,39 @@ function _M.clean(line)
         end
         if next_from or i > #FIELDS then
             local value = sub(line, to + 1, next_from and next_from - 1 or nil)
-            local closed = not next_from and sub(value, -1) == '"'
-            value = closed and sub(value, 1, -2) or value
-            -- A host name has no quote, so a client has forged what follows one.
+            local has_closing_quote = not next_from and sub(value, -1) == '"'
+            value = has_closing_quote and sub(value, 1, -2) or value
+            -- FIELDS[4] is the host. A valid hostname contains no quote, so any text after a quote was forged by the client.
             value = field == FIELDS[4] and match(value, '^[^"?]*') or without_query(value)
             n = n + 1
-            parts[n] = value .. (next_from and FIELDS[i] or closed and '"' or "")
+            parts[n] = value .. (next_from and FIELDS[i] or has_closing_quote and '"' or "")
             field, to = FIELDS[i], next_to
         end
     end
     return concat(parts)
 end
 
---- @tparam table o path: of the queue; write: function(text, bytes that still wait); yield:
---   function() lets others run; verbatim: the lines are those of an access log, and stay unchanged
-function _M.new(o)
+--- @tparam table deps
+--   path: the path of the queue file
+--   write: function(text, backlog_bytes), writes to the real log
+--   yield: lets other requests run
+--   verbatim: true to copy lines unchanged, for an access log
+function _M.new(deps)
     return setmetatable({
-        path = o.path, write = o.write, yield = o.yield, buffer = new_array("char[?]", CHUNK),
-        size = -1, verbatim = o.verbatim,
+        path = deps.path, write = deps.write, yield = deps.yield, buffer = new_array("char[?]", CHUNK_BYTES),
+        size = -1, verbatim = deps.verbatim,
     }, mt)
 end
 
---- Copy the complete lines of a chunk.
--- @treturn number how many bytes of it are done
+--- Copy the complete lines of a chunk. A line that fills the whole chunk is copied too. Leading NUL bytes, left by a hole, are skipped.
+-- @treturn number the number of bytes consumed
 local function copy_lines(self, text, backlog)
-    local done = match(text, "^.*()\n") or #text == CHUNK and #text or 0
-    if done == 0 then
+    local consumed = match(text, "^.*()\n") or #text == CHUNK_BYTES and #text or 0
+    if consumed == 0 then
         return 0
     end
     local lines, n = {}, 0
-    for line in string.gmatch(gsub(sub(text, 1, done), "^%z+", ""), "[^\n]+") do
+    for line in string.gmatch(gsub(sub(text, 1, consumed), "^%z+", ""), "[^\n]+") do
         local clean = self.verbatim and line or _M.clean(line)
         if clean then
             n = n + 1
@@ -110,24 +114,24 @@ local function copy_lines(self, text, backlog)
     if n > 0 then
         self.write(concat(lines), backlog)
     end
-    return done
+    return consumed
 end
 
---- @treturn boolean|nil true: nothing is left
+--- Copy up to CHUNKS_PER_POLL chunks. Return true if no complete line is left in the queue.
 local function drain(self, fd)
     for _ = 1, CHUNKS_PER_POLL do
-        local at = C.lseek(fd, 0, DATA)
-        if at < 0 then
+        local offset = C.lseek(fd, 0, SEEK_DATA)
+        if offset < 0 then
             return true
         end
-        local n = tonumber(C.pread(fd, self.buffer, CHUNK, at))
+        local n = tonumber(C.pread(fd, self.buffer, CHUNK_BYTES, offset))
         local text = n > 0 and ffi.string(self.buffer, n) or ""
-        local done = copy_lines(self, text, tonumber(C.lseek(fd, 0, END) - at))
-        if done == 0 then
+        local consumed = copy_lines(self, text, tonumber(C.lseek(fd, 0, SEEK_END) - offset))
+        if consumed == 0 then
             return true
         end
-        if C.fallocate(fd, PUNCH_KEEPING_SIZE, at, done) ~= 0 then
-            -- A file system without holes: what comes in this moment is lost.
+        if C.fallocate(fd, PUNCH_KEEPING_SIZE, offset, consumed) ~= 0 then
+            -- The file system does not support holes. Truncate instead, which loses the messages that are not yet copied.
             C.ftruncate(fd, 0)
         end
         self.yield()
@@ -140,9 +144,9 @@ function _M:drain()
     if fd < 0 then
         return
     end
-    local size = tonumber(C.lseek(fd, 0, END))
+    local size = tonumber(C.lseek(fd, 0, SEEK_END))
     -- During a reload, another worker may hold the lock.
-    if size ~= self.size and C.flock(fd, LOCK_NOW) == 0 then
+    if size ~= self.size and C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0 then
         self.size = drain(self, fd) and size or -1
     end
     C.close(fd)
