@@ -13,9 +13,15 @@ import (
 	"headgate/gateway/source/gatewayapi"
 )
 
+// These tests cover path delegation: an EdgePolicy says which namespaces may serve which paths of a hostname. The namespace p belongs
+// to the platform's administrator, and a, b and pay belong to teams. In expectations, "/news closed" means that the route for /news
+// rejects all requests.
+//
+// teamPaths is the policy that most tests use. For example, it gives /blog to the namespace a, but /blog/pay to the namespace pay.
 const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, {host: '*.example', paths: {/: [a]}}]"
 
-// newDelegatedWorld has a Gateway in the namespace p that admits all routes.
+// newDelegatedWorld returns a test cluster with the EdgePolicy p/paths, and a Gateway that references the given policies and admits
+// routes from all namespaces.
 func newDelegatedWorld(t *testing.T, policies string) policyWorld {
 	w := newPolicyWorld(t)
 	const all = "allowedRoutes: {namespaces: {from: All}}"
@@ -31,6 +37,7 @@ func (w policyWorld) teamRoute(name, hosts, match string) {
 
 func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 	regex := func(pattern string) string { return "{path: {type: RegularExpression, value: '" + pattern + "'}}" }
+	// Each case is a route in the namespace a. deniedPath is the path that the problem must name, or "" if the route is allowed.
 	for _, c := range []struct{ kind, hosts, match, withheld string }{
 		{"HTTPRoute", "x.example", "{path: {value: /blog}}", ""},
 		{"HTTPRoute", "x.example", "{path: {value: /blog/payment}}", ""},
@@ -89,10 +96,12 @@ func TestDelegationFollowsItsPolicy(t *testing.T) {
 	}
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/news: [a]}}]")
 	w.serves("/blog closed", "/blog/pay", "/news")
+	// A path without a leading slash makes the policy invalid, so all routes fail closed.
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {news: [b]}}]")
 	w.serves("/blog closed", "/blog/pay closed", "/news closed")
 }
 
+// An Ingress, a server alias or a TLSRoute takes over a whole hostname, so its namespace needs the delegation of "/".
 func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w := newDelegatedWorld(t, "")
 	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "paths"}}}
@@ -107,6 +116,8 @@ func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	}
 }
 
+// A team that could respond to ACME challenges could get a certificate for the whole hostname. Its solver Ingress is therefore added
+// to the Gateway's listener only if the challenge path is delegated to it.
 func TestATeamAnswersNoChallengeOutsideItsPaths(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/token"
 	w := newDelegatedWorld(t, "paths")
@@ -129,6 +140,8 @@ func TestATeamAnswersNoChallengeOutsideItsPaths(t *testing.T) {
 	onListener(challenge, "/blog")
 }
 
+// An older Ingress normally wins a hostname against an HTTPRoute. It must not bypass delegation in this way if the Gateway is in
+// headgate's own namespace.
 func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testing.T) {
 	for _, c := range []struct {
 		name, own, host, namespace string

@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/problem"
 )
 
+// Endpoints with the address of the edge host or of an API server are removed from their upstreams, and return once the addresses are
+// allowed again. The snapshot has two upstreams with five endpoints each, in 10.0.0.x and 10.0.1.x.
 func TestRefuseAddresses(t *testing.T) {
 	s := cluster(2)
 	b := compose.New(composetest.Defaults())
@@ -29,7 +31,7 @@ func TestRefuseAddresses(t *testing.T) {
 	}
 	b.RefuseAddresses([]netip.Addr{own}, []netip.Addr{server}, nil)
 	if third := b.Build(s, composetest.Now()); third.Model.Upstreams.Slice()[0] != second.Model.Upstreams.Slice()[0] {
-		t.Error("the same addresses again made an upstream anew")
+		t.Error("an upstream was rebuilt although the refused addresses did not change")
 	}
 	b.RefuseAddresses(nil, nil, nil)
 	if last := b.Build(s, composetest.Now()); len(last.Model.Upstreams.Slice()[0].Peers) != 5 || len(last.Problems) != 0 {

@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/source/gatewayapi"
 )
 
+// YAML fragments for the objects in these tests.
 const (
 	officeOnly = "clients: {allow: [192.0.2.0/24]}"
 	withKeys   = "authenticate: [{apiKey: {secret: keys}}]"
@@ -23,7 +24,8 @@ const (
 	appPort    = "{service: {name: app, port: {number: 80}}}"
 )
 
-// policyWorld has the Service a/app.
+// policyWorld is a test cluster with the Service a/app, and with helpers for testing EdgePolicies. In these tests, a "check" is a
+// policy block that restricts access, such as an IP allow-list. A "closed" route rejects all requests.
 type policyWorld struct {
 	*composetest.World
 	t *testing.T
@@ -36,7 +38,8 @@ func newPolicyWorld(t *testing.T) policyWorld {
 	return w
 }
 
-// named writes an object that names policies. annotations are further ones of ingress-nginx: "name: value".
+// putWithPolicies creates or replaces an object that references policies. annotations are additional ingress-nginx annotations without
+// their prefix, written as "name: value".
 func (w policyWorld) named(name, policies, spec string, annotations ...string) {
 	all := "headgate.io/policies: '" + policies + "'"
 	for _, a := range annotations {
@@ -53,11 +56,13 @@ func (w policyWorld) gateway(policies string) {
 	w.named("Gateway a/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}, {name: tcp, port: 25, protocol: TCP}]")
 }
 
+// policyRule returns an HTTPRoute rule that references a policy.
 func policyRule(path, policy string) string {
 	return "{matches: [{path: {value: " + path + "}}], filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: " + policy + "}}], " + toApp + "}"
 }
 
-// serves compares a line for each route: its path, and "closed" or each filter with the names of its policies.
+// expectRoutes builds the model and expects one line for each route. A line has the path, followed by "closed" or by each filter with
+// the policies that it comes from, as in "/ clients:a/office". It also checks that the incremental build equals a full build.
 func (w policyWorld) serves(want ...string) *compose.Result {
 	w.t.Helper()
 	r := w.Build()
@@ -95,6 +100,8 @@ func (w policyWorld) reports(texts ...string) {
 	}
 }
 
+// Policies are attached at four levels: configuration, Gateway, route and rule. The IP allow-lists (clients) of all levels apply, but
+// only the most specific circuit breaker does.
 func TestChecksAddUpAndTheNearestBlockWins(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "base"}}, {Use: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}}}
@@ -132,16 +139,18 @@ func TestAPolicyClosesUntilItCanBeServed(t *testing.T) {
 	w.Spec("EdgePolicy p/login", withKeys)
 	closed("PolicyNotShared")
 	w.Spec("EdgePolicy p/login", withKeys, "shareWith: [a]")
-	w.Apply("Secret a/keys", someKeys)
+	w.Apply("Secret a/keys", someKeys) // This Secret is not in the policy's namespace, so it does not count.
 	closed("PolicyNotReady")
 	w.reports("there is no Secret p/keys")
 
 	w.Apply("Secret p/keys", someKeys)
 	before := w.serves("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
+	// Change the last digit of the API key. The shared list of keys must get a new name.
 	w.Apply("Secret p/keys", someKeys[:len(someKeys)-1]+"4}")
 	if after := w.Build().Model.Shared; len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
 		t.Errorf("the consumers were %v, and are %v", before, after)
 	}
+	// The authenticate block is misplaced outside spec.
 	w.Apply("EdgePolicy p/login", "{spec: {shareWith: [a]}, "+withKeys+"}")
 	closed("PolicyNotReady")
 	w.Put("EdgePolicy p/login", nil)
@@ -151,6 +160,7 @@ func TestAPolicyClosesUntilItCanBeServed(t *testing.T) {
 	}
 }
 
+// After an invalid edit, the last good version of a policy is served only if the edit cannot have changed access control.
 func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	const served, wrong = "/ breaker:a/p clients:a/p", "breaker: {pause: soon}"
 	for edit, want := range map[string]string{
@@ -181,9 +191,11 @@ func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	}
 }
 
+// An edit changes the policy of an object and also makes the object invalid. The object must never be served without the policy p.
 func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 	const wrong = "load-balance: fastest"
 	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
+	// The columns are: the policy before the edit, the policy after it, and the expected route of the Ingress.
 	for _, c := range [][3]string{{"", "p", "closed"}, {"q", "p", "closed"}, {"p", "p", "clients:a/p"}, {"p", "", "clients:a/p"}} {
 		w := newPolicyWorld(t)
 		w.Spec("EdgePolicy a/p", officeOnly)
@@ -243,6 +255,7 @@ func TestAMisplacedAnnotationCloses(t *testing.T) {
 	}
 }
 
+// Policies cannot check TCP or TLS passthrough traffic, so a policy with a check, or a missing policy, must block that traffic.
 func TestWhatCannotBeCheckedIsNotServed(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: w.Options.Listeners[0].Address})
@@ -263,6 +276,7 @@ func TestWhatCannotBeCheckedIsNotServed(t *testing.T) {
 	}
 }
 
+// Two Ingresses have the same path. A protected canary gets requests only if the main Ingress has its check too.
 func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/check", officeOnly)
@@ -274,7 +288,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w.ingress("a/main", "/", "check")
 	w.serves("/ canary clients:a/check")
 
-	// A policy without a check does not let an older Ingress take the path of a protected one.
+	// Now both are ordinary Ingresses. The older one wins the path, but fails closed unless its policy has a check too.
 	w.ingress("a/canary", "/", "check")
 	w.serves("/ clients:a/check")
 	w.ingress("a/main", "/", "fast")
@@ -284,6 +298,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w.reports("add {path: /.well-known/acme-challenge} to its except")
 }
 
+// A rate limit on the Ingress that serves a path does not replace the access control that a competing Ingress asks for.
 func TestALimitIsNoSubstituteForAnotherCheck(t *testing.T) {
 	const limited = "/ policy_limits:a/limit"
 	w := newPolicyWorld(t)

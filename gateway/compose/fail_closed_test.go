@@ -10,11 +10,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Two Ingresses have the same path, and the older one wins. If the loser restricts access and the winner's restriction is of a weaker
+// kind, the path must fail closed. want is either "/ closed", or the path with its filter and that filter's policy.
 func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 	const denyList = "denylist-source-range: 198.51.100.7"
 	for name, c := range map[string]struct {
 		ofConfiguration, ofWinner, ofLoser string
-		annotations                        []string // of the winner
+		annotations                        []string
 		want                               string
 	}{
 		"a deny-list of the configuration":   {"ban", "", "keys", nil, "/ closed"},
@@ -45,6 +47,8 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 	}
 }
 
+// An EdgePolicy cannot select its targets; objects must reference it. If a policy that restricts access has targetRefs anyway, its
+// author believes that the targets are protected, so they fail closed.
 func TestThePolicyWithTargetsClosesThem(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.gateway("")
@@ -66,12 +70,13 @@ func TestThePolicyWithTargetsClosesThem(t *testing.T) {
 	}
 	w.reports("a policy targets this object")
 
-	// Neither a policy without a check nor one of another namespace closes anything.
+	// The target stays open if the policy does not restrict access, or is in another namespace.
 	w.Spec("EdgePolicy a/p", "compress: true", "targetRefs: [{kind: Ingress, name: i}]")
 	w.Spec("EdgePolicy b/p", officeOnly, "targetRefs: [{kind: Ingress, namespace: a, name: i}]")
 	w.serves("/i", "/r")
 }
 
+// Users sometimes paste a credential where the name of a Secret belongs. Error messages must not repeat it.
 func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
 	for _, value := range []string{"whsec_ExampleOnly", "f00dfacef00dfacef00dfacef00dface", "1234567890123456"} {
 		w := newPolicyWorld(t)

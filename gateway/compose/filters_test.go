@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// withAnnotations returns a copy of an Ingress with further annotations, given as names and values.
+// withAnnotations returns a copy of an Ingress with additional ingress-nginx annotations. pairs alternates between names and values.
 func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
 	out := *in
 	out.Annotations = map[string]string{}
@@ -25,7 +25,8 @@ func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
 	return &out
 }
 
-// mixedCluster gives each Ingress up to three features with values of its own, and one of the usual tunings of nginx.
+// mixedCluster returns n Ingresses with a realistic mix of annotations. Each has up to three features, with values that are unique to
+// it, and at most one common proxy setting.
 func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
 	s, random := cluster(n), rand.New(rand.NewPCG(1, 2)) //nolint:gosec // the same cluster each time
 	for i, in := range s.Ingresses {
@@ -59,6 +60,8 @@ func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
 	return s, options
 }
 
+// A profile is a combination of proxy settings that needs its own section of nginx.conf. The number of profiles must stay small even
+// if thousands of Ingresses have different annotations.
 func TestMixedAnnotationsNeedFewProfiles(t *testing.T) {
 	s, options := mixedCluster(10_000)
 	r := compose.New(options).Build(s, composetest.Now())
@@ -79,7 +82,7 @@ func BenchmarkFullWithAnnotations(b *testing.B) {
 	}
 }
 
-// Under roles that forbid ConfigMaps, paths that were served stay served, and those with access control stay closed.
+// If RBAC forbids reading a ConfigMap, the path is served with a warning. It fails closed only if access control needs the ConfigMap.
 func TestForbiddenConfigMap(t *testing.T) {
 	for _, c := range []struct {
 		pairs  []string

@@ -18,12 +18,16 @@ import (
 	"headgate/gateway/source/services"
 )
 
+// These tests cover protection gaps: a protected path loses a conflict, so its requests would reach an unprotected route. That route
+// must then reject ("close") those requests. Objects that are created earlier are older, and win conflicts.
+//
+// A draft is the readable part of an invalid manifest. It is never served, but its restrictions apply to the last good version.
 const (
 	forOffice  = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
 	askingAuth = "filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: web, port: 80}}}], "
 )
 
-// sharedPorts has the Gateway a/edge beside Ingresses on the ports 80 and 443. gateway is added to its spec.
+// worldWithSharedPorts returns a test cluster in which the Gateway a/edge shares the ports 80 and 443 with Ingresses.
 func sharedPorts(gateway ...string) *composetest.World {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil
@@ -52,7 +56,8 @@ func putRoute(w *composetest.World, name, filters, host, path string) {
 		fmt.Sprintf("rules: [{matches: [{path: {value: %q}}], %sbackendRefs: [{name: web, port: 80}]}]", path, filters))
 }
 
-// closed lists what the hosts of Ingresses close.
+// closedPaths lists the Ingress routes that reject all requests, as in "site /a", and the routes that reject some requests, as in
+// "site prefix /admin on port 443".
 func closed(r *compose.Result) (list []string) {
 	for _, host := range r.Model.Hosts {
 		for _, route := range host.Routes {
@@ -74,6 +79,8 @@ func wantClosed(t *testing.T, w *composetest.World, want ...string) {
 	}
 }
 
+// The HTTPS listener requires client certificates, which protects its HTTPRoute. The older Ingress wins the hostname, so it must
+// reject /admin on that port.
 func TestTheClientCertificatesOfAListenerAreACheck(t *testing.T) {
 	w := sharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
 	putIngress(w, "a/site", "", "a.test", "/")
@@ -89,7 +96,7 @@ func TestTheClientCertificatesOfAListenerHoldForADraft(t *testing.T) {
 	route.Draft = route
 	wantClosed(t, w, "site prefix /admin on port 443")
 
-	// Only a draft of the Gateway asks for them.
+	// Now only the draft of the Gateway requires client certificates.
 	lastGood := *sharedPorts().Snapshot.Gateways[0]
 	draft := w.Snapshot.Gateways[0]
 	w.Put("Gateway a/edge", &lastGood)
@@ -97,6 +104,7 @@ func TestTheClientCertificatesOfAListenerHoldForADraft(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 443")
 }
 
+// The losing Ingress requires client certificates. Plain HTTP has none, so the winner must reject the path on port 80.
 func TestAPathThatLostKeepsItsClientCertificatesOverHTTP(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/site", "", "a.test", "/admin")
@@ -104,6 +112,7 @@ func TestAPathThatLostKeepsItsClientCertificatesOverHTTP(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 80")
 }
 
+// "younger" loses /admin to "older", which is protected too. The overlapping paths of "site" must stay open.
 func TestAPathThatLostClosesOnlyItsWinner(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/site", "nginx.ingress.kubernetes.io/use-regex: 'true'", "a.test", "/admin/.*", "/")
@@ -112,6 +121,7 @@ func TestAPathThatLostClosesOnlyItsWinner(t *testing.T) {
 	wantClosed(t, w)
 }
 
+// A listener admits the routes of a namespace only if both the last good version and the draft of its Gateway allow that namespace.
 func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 	const selector = "Selector, selector: {matchLabels: {kubernetes.io/metadata.name: %s}}"
 	onlyA, onlyB := fmt.Sprintf(selector, "a"), fmt.Sprintf(selector, "b")
@@ -134,6 +144,8 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 	}
 }
 
+// The namespace a has too many protected paths to reject one by one. Its own Ingress path is closed entirely instead, and the Ingress
+// of the namespace b is not affected.
 func TestTooManyClosingsCostOnlyTheNamespaceAtFault(t *testing.T) {
 	w := sharedPorts()
 	putIngress(w, "a/site", "", "a.test", "/a")
@@ -168,6 +180,7 @@ func TestADraftOfALoadBalancerNarrowsItsClients(t *testing.T) {
 	}
 }
 
+// After each random edit, the incremental build must equal a full build.
 func TestGapsAreTheSameAsFromScratch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pick := func(from ...string) string { return rapid.SampledFrom(from).Draw(t, "") }

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// solverWorld has the Gateway edge/edge on the addresses of the hosts. Its listeners admit routes of all namespaces.
+// solverWorld returns a test cluster for solvers. A solver is the temporary Ingress that cert-manager creates to respond to an ACME
+// HTTP-01 challenge. The Gateway edge/edge shares the hosts' addresses with Ingresses, and admits routes from all namespaces.
 func solverWorld() *composetest.World {
 	const all = "allowedRoutes: {namespaces: {from: All}}"
 	w := composetest.NewWorld()
@@ -20,13 +21,15 @@ func solverWorld() *composetest.World {
 	for _, namespace := range []string{"edge", "shop", "other"} {
 		w.Spec("Service "+namespace+"/app", "ports: [{port: 80}]")
 	}
-	// As before the first certificate is issued, its Secret is missing.
+	// The Secret "cert" does not exist, because the first certificate has not been issued yet.
 	putGateway(w, "edge/edge", "", "{name: http, port: 80, protocol: HTTP, "+all+"}",
 		"{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}, "+all+"}")
 	return w
 }
 
-// solverPlaces lists the paths of Ingresses on listeners, and the ports that keep a name for a listener.
+// describeSolverPlacement lists each Ingress path that was added to a Gateway listener, and then the ports on which the Gateway owns
+// shop.example. For example, "http exact, 80" means that the listener "http" has the solver's exact path, and that the Gateway owns
+// the hostname on port 80.
 func solverPlaces(m *model.Model) string {
 	var places []string
 	for _, h := range m.Hosts {
@@ -44,6 +47,8 @@ func solverPlaces(m *model.Model) string {
 	return strings.Join(places, ", ")
 }
 
+// A solver for a hostname that a Gateway serves is added to the Gateway's HTTP listener, provided that it is in the namespace of the
+// Gateway or of the route. The names of the cases describe the solver.
 func TestWhereASolverIsServed(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/t"
 	route := func(name, listener, host, match string) [2]string {
@@ -59,8 +64,8 @@ func TestWhereASolverIsServed(t *testing.T) {
 	}
 	plain, secure := route("shop/plain", "http", "shop.example", ""), route("shop/secure", "https", "shop.example", "")
 	for name, c := range map[string]struct {
-		objects  [][2]string // the oldest first
-		want     string
+		objects  [][2]string // the name and spec of each object, oldest first
+		want     string      // see describeSolverPlacement
 		conflict bool
 	}{
 		"of the route's namespace":   {[][2]string{plain, secure, solver("shop")}, "http exact, 80, 443", false},
@@ -90,6 +95,7 @@ func TestWhereASolverIsServed(t *testing.T) {
 			if got := solverPlaces(r.Model); got != c.want || strings.Contains(problems, "HostConflict") != c.conflict {
 				t.Errorf("got %q, want %q\n%s", got, c.want, problems)
 			}
+			// Delete the objects one by one, and compare each incremental build with a full build.
 			for _, o := range c.objects {
 				w.Put(o[0], nil)
 				if got, want := composetest.Dump(w.Build()), composetest.Dump(w.FromScratch()); string(got) != string(want) {
@@ -100,7 +106,8 @@ func TestWhereASolverIsServed(t *testing.T) {
 	}
 }
 
-// A solver displaces an alias, as every rule for the name does. The requests of the alias must not reach a route that lacks its check.
+// Like any Ingress rule, a solver takes its hostname away from a server-alias. If the alias had an IP allow-list, its requests must
+// not reach an unprotected HTTPRoute as a result.
 func TestASolverOpensNoAlias(t *testing.T) {
 	site := func(w *composetest.World) {
 		w.Apply("Ingress shop/site", `{metadata: {annotations: {nginx.ingress.kubernetes.io/server-alias: shop.example,

@@ -24,7 +24,11 @@ func putGateway(w *composetest.World, name, address string, listeners ...string)
 	return w.Spec("Gateway "+name, "gatewayClassName: us", "addresses: ["+address+"]", "listeners: ["+strings.Join(listeners, ", ")+"]").(*snapshot.Gateway)
 }
 
-// wantPorts compares the ports, what they add to nginx.conf, and the problems.
+// wantPorts builds the model and expects three kinds of lines, in this order:
+//
+//   - For each port of a Gateway: its address, whether Ingresses share it, and the listener for each hostname.
+//   - For each listen directive that Gateways add to nginx.conf: "listen <address> proxy=<uses the PROXY protocol>".
+//   - For each problem: the object, the field and the reason.
 func wantPorts(t *testing.T, w *composetest.World, want ...string) {
 	t.Helper()
 	r := w.Build()
@@ -48,6 +52,8 @@ func wantPorts(t *testing.T, w *composetest.World, want ...string) {
 	}
 }
 
+// With ByStatus, a Gateway is served only after its status records its address. A Gateway whose status already has the hosts' shared
+// VIP, from before address pools were configured, stays there.
 func TestTheStatusRecordsWhereAGatewayIs(t *testing.T) {
 	w, vip := composetest.NewWorld(), netip.MustParseAddr("192.0.2.10")
 	w.Options.Addresses.ByStatus, w.Options.VIPs = true, []netip.Addr{vip}
@@ -59,6 +65,8 @@ func TestTheStatusRecordsWhereAGatewayIs(t *testing.T) {
 	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/before-pools/web]", "192.0.2.11:80 shared=false map[(any host):a/new/web]")
 }
 
+// The pool has one address, which the Gateways of the namespace a share. The Gateways of b get no address, and must not fall back to
+// the hosts' own addresses.
 func TestAGatewayWithoutItsAddressIsNotServedOnTheHosts(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools[0].Ranges[0].Last = netip.MustParseAddr("192.0.2.10")
@@ -71,6 +79,7 @@ func TestAGatewayWithoutItsAddressIsNotServedOnTheHosts(t *testing.T) {
 		"Gateway b/any spec.addresses AllocationFailed", "Gateway b/same spec.addresses AllocationFailed")
 }
 
+// Without an address pool, all Gateways use the hosts' addresses. The older Gateway wins a conflict, and the SSH port is reserved.
 func TestGatewaysShareTheHostsAddresses(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools, w.Options.VIPs = nil, []netip.Addr{netip.MustParseAddr("192.0.2.1")}
@@ -129,11 +138,13 @@ func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
 	}
 	putGateway(w, "b/late", "", "{name: web, port: 2000, protocol: HTTP}")
 	r := w.Build()
+	// Expect the configured listener, the limit of 64 listeners for the namespace a, and one for b. Six Gateways exceed the limit.
 	if l := r.Model.Listeners; len(l) != 1+64+1 || len(r.Problems) != 6 || !slices.ContainsFunc(l, func(l model.Listener) bool { return l.OpenedBy == "b" }) {
 		t.Errorf("%d listeners\n%s", len(l), composetest.Problems(r))
 	}
 }
 
+// If the edge host is also a Kubernetes node, Gateways cannot use the TCP ports of Kubernetes, such as those of the API server and etcd.
 func TestANodeKeepsThePortsOfKubernetes(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.OwnAddresses, w.Options.Addresses.Pools = []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil

@@ -17,7 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the goldens")
 
-// TestGoldens builds every case of testdata, then again from shuffled objects.
+// TestGoldens builds each case in testdata, and compares the model and the problems with the golden files. It repeats the build with
+// shuffled objects, because their order must not matter.
 func TestGoldens(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
@@ -72,7 +73,8 @@ var (
 	saysMissing  = regexp.MustCompile(`there is no (Secret|Service|EdgePolicy) `)
 )
 
-// checkEffects makes sure that the fields of a problem tell the code what its message tells people.
+// checkEffects checks that the structured fields of each problem agree with its message. For example, a message that says "requests
+// fail" needs the effect Refused or NoBackend.
 func checkEffects(t *testing.T, problems []problem.Problem) {
 	t.Helper()
 	for _, p := range problems {

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/sorted"
 )
 
-// checkedCluster has a Service with a health check, and three pods of which the last one drains.
+// snapshotWithHealthCheck returns a Service with an active health check and three pods. The last pod is terminating.
 func checkedCluster() *snapshot.Snapshot {
 	class, kind := "c", networkingv1.PathTypePrefix
 	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "s", Port: networkingv1.ServiceBackendPort{Number: 80}}}
@@ -46,6 +46,8 @@ func checkedCluster() *snapshot.Snapshot {
 	}
 }
 
+// A verdict is the result of an active health check. A failed endpoint is marked as down, and the Service gets a warning when all its
+// ready endpoints are down.
 func TestVerdicts(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	s := checkedCluster()
@@ -60,12 +62,12 @@ func TestVerdicts(t *testing.T) {
 		down     string
 		told     bool
 	}{
-		{"one", verdictsOn(id, "10.0.0.2"), "10.0.0.2:8080", false},
-		{"none is well again", []snapshot.Verdict{{Upstream: id, Address: netip.MustParseAddrPort("10.0.0.2:8080")}}, "", false},
-		{"the draining one", verdictsOn(id, "10.0.0.3"), "10.0.0.3:8080", false},
-		{"all that get new requests", verdictsOn(id, "10.0.0.2", "10.0.0.1"), "10.0.0.1:8080 10.0.0.2:8080", true},
-		{"one that is gone, and another upstream's", append(verdictsOn(id, "10.0.0.9"), verdictsOn("n/t/80", "10.0.0.1")...), "", false},
-		{"nothing", nil, "", false},
+		{"one endpoint is down", verdictsOn(id, "10.0.0.2"), "10.0.0.2:8080", false},
+		{"the endpoint has recovered", []snapshot.Verdict{{Upstream: id, Address: netip.MustParseAddrPort("10.0.0.2:8080")}}, "", false},
+		{"the terminating endpoint is down", verdictsOn(id, "10.0.0.3"), "10.0.0.3:8080", false},
+		{"all ready endpoints are down", verdictsOn(id, "10.0.0.2", "10.0.0.1"), "10.0.0.1:8080 10.0.0.2:8080", true},
+		{"unknown endpoint and other upstream", append(verdictsOn(id, "10.0.0.9"), verdictsOn("n/t/80", "10.0.0.1")...), "", false},
+		{"no verdicts", nil, "", false},
 	} {
 		before := b.Build(s, testNow).Model.Upstreams.Slice()[0]
 		next := *s
@@ -88,9 +90,10 @@ func TestVerdicts(t *testing.T) {
 			t.Errorf("%s: problems %+v", c.name, result.Problems)
 		}
 		if c.down == "" && u != before {
-			t.Errorf("%s: what did not change was built anew", c.name)
+			t.Errorf("%s: the unchanged upstream was rebuilt", c.name)
 		}
 	}
+	// After the health check is removed, old verdicts must be ignored.
 	unchecked := *s
 	plain := *s.Services[0]
 	plain.Annotations = nil

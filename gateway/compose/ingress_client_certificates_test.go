@@ -14,8 +14,10 @@ import (
 	"headgate/gateway/source/ingress"
 )
 
-// TestCertificatesOfTheWholeHost: in ingress-nginx auth-tls-secret holds for all of a host, whoever wrote its paths. While the Secret is missing,
-// what only clients with a certificate could reach is closed, and nothing else.
+// As in ingress-nginx, auth-tls-secret requires client certificates for the whole hostname, including the paths of other Ingresses.
+// Here the CA Secret of a/api is missing. Paths that would need a certificate must return 503, and all other paths stay open.
+//
+// newIngress takes the name, the age in hours, the path type, the path, and pairs of annotation names and values.
 func TestCertificatesOfTheWholeHost(t *testing.T) {
 	withTLS := func(in *snapshot.Ingress) *snapshot.Ingress {
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
@@ -23,8 +25,8 @@ func TestCertificatesOfTheWholeHost(t *testing.T) {
 	}
 	options := Options{Sources: []claim.Source{ingress.Source{IngressClass: "us", SSLRedirect: true}}, Settings: model.Settings{NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"}}}
 	for name, c := range map[string]struct {
-		annotations []string
-		site        string
+		annotations []string // annotations of the Ingress a/api
+		site        string   // the Ingress that must serve "/", or "503"
 	}{
 		"certificates": {[]string{"auth-tls-secret", "a/ca"}, "503"},
 		"who has none": {[]string{"auth-tls-secret", "a/ca", "auth-tls-verify-client", "optional"}, "a/site"},
@@ -46,7 +48,7 @@ func TestCertificatesOfTheWholeHost(t *testing.T) {
 				return p.Object.Name == "site" && p.Reason == problem.HostConflict && strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
 			})
 			if told != (c.site == "503") {
-				t.Errorf("the author of the site is told: %t; %v", told, r.Problems)
+				t.Errorf("conflict reported on a/site: %t; %v", told, r.Problems)
 			}
 		})
 	}

@@ -19,7 +19,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// served gives the route that the router of the proxy chooses for a path (lua/headgate/route/router.lua), or nil.
+// matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact
+// match wins. A regex wins over the longest matching prefix only if the regex lies under a longer literal prefix.
 func served(h *model.Host, path string) *model.Route {
 	var elder *model.Route
 	length := -1
@@ -48,7 +49,7 @@ func served(h *model.Host, path string) *model.Route {
 	return elder
 }
 
-// anIngress is of our class and has one path for h.example.
+// newIngress returns an Ingress of our class with one path on h.example. annotations alternates between names and values.
 func anIngress(name string, age int, pathType networkingv1.PathType, path string, annotations ...string) *snapshot.Ingress {
 	namespace, short, _ := strings.Cut(name, "/")
 	in := &snapshot.Ingress{
@@ -69,7 +70,7 @@ func anIngress(name string, age int, pathType networkingv1.PathType, path string
 	return in
 }
 
-// buildIngresses builds a cluster in which every namespace has the Service; the proxy rejects what Go's regexp does.
+// buildIngresses builds the Ingresses together with their backend Services. Go's regexp package validates regexes in place of the proxy.
 func buildIngresses(b *Builder, list ...*snapshot.Ingress) *Result {
 	s := &snapshot.Snapshot{Ingresses: slices.SortedFunc(slices.Values(list), func(x, y *snapshot.Ingress) int { return x.Compare(y.Key) })}
 	for _, namespace := range []string{"a", "b", "c"} {
@@ -86,7 +87,7 @@ func buildIngresses(b *Builder, list ...*snapshot.Ingress) *Result {
 	})
 }
 
-// answers tells "503" or the namespace and name of the Ingress that serves a path.
+// servedBy returns the "namespace/name" of the Ingress that serves a request path, or else "404", "503" or "no host".
 func answers(r *Result, path string) string {
 	for _, h := range r.Model.Hosts {
 		if h.Name != "h.example" {
@@ -109,13 +110,15 @@ const (
 	prefixPath = networkingv1.PathTypePrefix
 )
 
-// TestClosedRegexStaysClosed: what a path that answers 503 would match reaches no route that comes after it.
+// A path is "closed" if it returns 503 because its Ingress is invalid or its access control cannot be enforced. Requests that match a
+// closed path must not fall through to another route.
 func TestClosedRegexStaysClosed(t *testing.T) {
+	// The authentication Service does not exist, so this annotation closes its Ingress.
 	const guard, list = "auth-url", "http://missing.a.svc/"
 	site := anIngress("a/site", 9, prefixPath, "/")
 	for name, c := range map[string]struct {
 		ingresses []*snapshot.Ingress
-		want      map[string]string
+		want      map[string]string // request path -> result of servedBy
 	}{
 		"access control that is not served": {
 			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/(admin|internal)(/|$)(.*)", "use-regex", "true", guard, list)},
@@ -190,7 +193,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 	}
 }
 
-// TestSpecialCharactersWaitForTheProxy: what may be a regular expression for some addresses alone opens nothing before the proxy has judged it.
+// /admin.* has an IP allow-list and may be meant as a regex. Its requests must get 503 until the proxy has validated the pattern.
 func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	b.LearnRegexes(map[string]string{"/(.*)": ""})
@@ -202,7 +205,7 @@ func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	}
 }
 
-// TestClosedRegexOutlivesGarbage: a mistake in the pattern opens nothing that was closed, also when the daemon starts again.
+// An edit that breaks the pattern of a protected path must not expose the requests that the old pattern matched, even after a restart.
 func TestClosedRegexOutlivesGarbage(t *testing.T) {
 	site := anIngress("a/site", 9, prefixPath, "/")
 	admin := func(path string, annotations ...string) *snapshot.Ingress {
@@ -231,7 +234,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Remember(b.LastGood())
 			check(restarted)
-			// What was kept to close paths opens none.
+			// The old version was stored only to close its paths. It must not be served after another invalid edit.
 			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))
 			if got := answers(r, "/admin/x"); got != "503" {
 				t.Errorf("GET /admin/x with another mistake: %s, want 503", got)
@@ -240,8 +243,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 	}
 }
 
-// TestStrangersRegexChangesNothing: a younger Ingress of another namespace with regular expressions serves what it names more
-// exactly, and older paths keep the rest.
+// A regex in a younger Ingress of another namespace gets only the requests for which it is more specific than the older paths.
 func TestStrangersRegexChangesNothing(t *testing.T) {
 	r := buildIngresses(New(Options{Sources: ourIngresses()}),
 		anIngress("a/site", 9, prefixPath, "/"), anIngress("a/shop", 9, prefixPath, "/shop"), anIngress("a/about", 9, exactPath, "/about"),
@@ -265,8 +267,8 @@ func TestStrangersRegexChangesNothing(t *testing.T) {
 	}
 }
 
-// TestClosedIsNeverOpen compares random hosts with what the closed path alone would match: nobody serves it, or a route that
-// goes before it does.
+// This property test builds random Ingresses. If a request gets 503 from one Ingress alone, then it must also fail when all are built
+// together, unless a route with higher precedence serves it.
 func TestClosedIsNeverOpen(t *testing.T) {
 	paths := []string{"/", "/a", "/a/", "/A/b", "/a/b", "/b", "/ab", "/a(/|$)(.*)", "/(a|b)(/|$)(.*)", "/a/[a-z]+", "/.*", "/(", "/a/(", "/a/b(x"}
 	requests := []string{"/", "/a", "/A", "/a/", "/a/b", "/A/B", "/a/b/c", "/ab", "/b", "/b/c", "/x"}
@@ -283,7 +285,7 @@ func TestClosedIsNeverOpen(t *testing.T) {
 		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
 		for _, closed := range list {
 			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool { return p.Object.Name == closed.Name && p.Reason == problem.PathConflict }) {
-				continue // an older Ingress has the very path
+				continue // An older Ingress has the same path.
 			}
 			alone := buildIngresses(New(Options{Sources: ourIngresses()}), closed)
 			for _, path := range requests {
@@ -306,18 +308,22 @@ func TestClosedIsNeverOpen(t *testing.T) {
 	})
 }
 
-// goesBefore is the documented order: the same path belongs to the oldest; Exact is before Prefix, and beside it only itself; the longer is before the shorter; what an
-// older Ingress of another namespace has is not taken by a regular expression.
+// hasPrecedence reports whether the documented order lets the open Ingress serve a request that the closed Ingress also matches.
 func goesBefore(open, closed *snapshot.Ingress, path string) bool {
 	a, b := open.Spec.Rules[0].HTTP.Paths[0], closed.Spec.Rules[0].HTTP.Paths[0]
 	older := cmp.Or(open.Created.Compare(closed.Created), closed.Compare(open.Key)) < 0
-	return (*a.PathType == exactPath && strings.EqualFold(a.Path, path)) || len(a.Path) > len(b.Path) || (len(a.Path) == len(b.Path) && a.Path > b.Path) ||
-		(urlmatch.WithoutSlash(a.Path) == urlmatch.WithoutSlash(b.Path) &&
-			(older || *b.PathType == exactPath && !strings.EqualFold(b.Path, path))) || (older && open.Namespace != closed.Namespace) ||
-		len(a.Path) >= len(urlmatch.LiteralPrefix(b.Path)) && strings.Count(b.Path, "(") > strings.Count(b.Path, ")")
+	exactMatch := *a.PathType == exactPath && strings.EqualFold(a.Path, path)
+	longer := len(a.Path) > len(b.Path) || (len(a.Path) == len(b.Path) && a.Path > b.Path)
+	// Of two equal paths the older wins, but an Exact path keeps only the requests that equal it.
+	winsSamePath := urlmatch.WithoutSlash(a.Path) == urlmatch.WithoutSlash(b.Path) &&
+		(older || *b.PathType == exactPath && !strings.EqualFold(b.Path, path))
+	olderInOtherNamespace := older && open.Namespace != closed.Namespace
+	// A regex with unbalanced parentheses counts only with the length of its literal prefix.
+	beatsInvalidRegex := len(a.Path) >= len(urlmatch.LiteralPrefix(b.Path)) && strings.Count(b.Path, "(") > strings.Count(b.Path, ")")
+	return exactMatch || longer || winsSamePath || olderInOtherNamespace || beatsInvalidRegex
 }
 
-// keeps reports whether an older Ingress of another namespace has the path: no regular expression takes it from there.
+// ownsPathInOtherNamespace reports whether an older Ingress of another namespace matches the path. No regex can take the path from it.
 func keeps(older, closed *snapshot.Ingress, path string) bool {
 	prefix := urlmatch.WithoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
 	return older.Namespace != closed.Namespace && claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0 &&
@@ -333,7 +339,8 @@ func told(list []*snapshot.Ingress) string {
 	return text.String()
 }
 
-// TestClosedRegexBesideThePrefix: with use-regex an Exact path is a beginning, too. The older of the two has what both match.
+// With use-regex, an Exact path also matches as a prefix. If another Ingress has the same path as a Prefix, the older Ingress gets the
+// requests below that path.
 func TestClosedRegexBesideThePrefix(t *testing.T) {
 	admin := func(age int) *snapshot.Ingress {
 		return anIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "http://missing.a.svc/")
