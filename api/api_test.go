@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/api/audit"
+	"headgate/api/audit"
 )
 
 func TestEndLeavesRoomForOneMore(t *testing.T) {

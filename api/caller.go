@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"slices"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // Role says what a caller may do. Each includes those before it.

@@ -1,6 +1,6 @@
 // Package api turns a table of typed operations into the HTTP API under /api/v1. It decodes requests, checks the caller's role,
-// records changes in the audit trail, and streams events. It has no answers of its own and authenticates nobody: sync/run/daemon
-// fills the table, and sync/api/dashboard or the admin socket says who calls. sync/api/spec describes the same table as OpenAPI.
+// records changes in the audit trail, and streams events. It has no answers of its own and authenticates nobody: daemon
+// fills the table, and api/dashboard or the admin socket says who calls. api/spec describes the same table as OpenAPI.
 package api
 
 import (

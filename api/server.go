@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/api/audit"
-	"headgate/sync/host/socket"
+	"headgate/api/audit"
+	"headgate/internal/socket"
 )
 
 // writeTimeout bounds an operation that changes something.

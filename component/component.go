@@ -1,5 +1,5 @@
 // Package component is the interface between the daemon and its host features, such as ACME and the admission webhook. Each feature is a
-// folder below this one, with a function that takes the Host and returns a Component. sync/run/daemon/components.go lists these functions.
+// folder below this one, with a function that takes the Host and returns a Component. daemon/components.go lists these functions.
 //
 // The daemon keeps serving traffic when a component fails: the Set reports the failure in `headgate status` and retries. See "Add a host
 // feature" in CONTRIBUTING.md for an example, and docs/design/0046-host-components.md for the reasons.
@@ -10,13 +10,13 @@ import (
 	"net/http"
 	"time"
 
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
+	"headgate/group/gossip"
 	"headgate/internal/health"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
 	"headgate/sync/source/layers"
 )
 

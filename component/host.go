@@ -7,18 +7,18 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/api/admin"
+	"headgate/api/auth"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/gateway/admission"
 	"headgate/gateway/compose"
 	"headgate/gateway/forward"
-	"headgate/gateway/judge"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/access"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
@@ -71,11 +71,11 @@ type Host struct {
 	// Forwarded asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
 	Forwarded func(context.Context) (map[forward.Key]forward.Figures, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.
-	Validator judge.Proxy
+	Validator admission.Proxy
 	Traffic   *traffic.Meter
 	Metrics   *admin.Metrics
 	// Tokens checks the bearer tokens of the API.
-	Tokens *access.Keyring
+	Tokens *auth.Keyring
 }
 
 // Cluster gives access to the Kubernetes API server.

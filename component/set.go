@@ -7,10 +7,10 @@ import (
 	"net/http"
 	"sync"
 
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/compose"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
 	"headgate/sync/source/layers"
 )
 

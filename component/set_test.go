@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 func wantFailures(t *testing.T, s *Set, want ...admin.FailedComponent) {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // BGP says which addresses are announced to routers, and how.
@@ -27,7 +27,7 @@ type BGP struct {
 	Advertisements []BGPAdvertisement `mapstructure:"advertisements" yaml:"advertisements,omitempty" values:"list of {vips, pools, from, …}" example:"[{from: all}]" show:"plain" json:"Advertisements"`
 }
 
-// BGPPeer is a peering.Peer as it is written. A zero field has its default. Its JSON is part of a join string, in which older releases
+// BGPPeer is a bgpconfig.Peer as it is written. A zero field has its default. Its JSON is part of a join string, in which older releases
 // refuse fields that they do not know, so newer fields are left out when they are empty.
 type BGPPeer struct {
 	Name          string   `mapstructure:"name" yaml:"name,omitempty" json:"Name"`
@@ -48,14 +48,14 @@ type BGPPeer struct {
 	BFDMultiplier int      `mapstructure:"bfdMultiplier" yaml:"bfdMultiplier,omitempty" json:"BFDMultiplier"`
 }
 
-// TCPAO is a peering.AO as it is written.
+// TCPAO is a bgpconfig.AO as it is written.
 type TCPAO struct {
 	Algorithm string `mapstructure:"algorithm" yaml:"algorithm" json:"Algorithm"`
 	SendID    int    `mapstructure:"sendID" yaml:"sendID" json:"SendID"`
 	ReceiveID int    `mapstructure:"receiveID" yaml:"receiveID" json:"ReceiveID"`
 }
 
-// BGPAdvertisement is a peering.Advertisement as it is written. Without VIPs and Pools it selects all of both.
+// BGPAdvertisement is a bgpconfig.Advertisement as it is written. Without VIPs and Pools it selects all of both.
 type BGPAdvertisement struct {
 	VIPs                []string `mapstructure:"vips" yaml:"vips,flow,omitempty" json:"VIPs"`
 	Pools               []string `mapstructure:"pools" yaml:"pools,flow,omitempty" json:"Pools"`
@@ -71,8 +71,8 @@ type BGPAdvertisement struct {
 }
 
 // Peering returns the plan of the key bgp, without the values that Load refuses.
-func (c Config) Peering() peering.Plan {
-	var plan peering.Plan
+func (c Config) Peering() bgpconfig.Plan {
+	var plan bgpconfig.Plan
 	for _, p := range c.BGP.Peers {
 		plan.Peers = append(plan.Peers, p.parsed(c.BGP))
 	}
@@ -92,29 +92,29 @@ func (p BGPPeer) name() string { return cmp.Or(p.Name, p.Address, p.Interface) }
 
 func (p BGPPeer) address() netip.Addr {
 	if p.Interface != "" {
-		return peering.UnnumberedAddress(p.Interface)
+		return bgpconfig.UnnumberedAddress(p.Interface)
 	}
 	return addrOrZero(p.Address)
 }
 
-func (p BGPPeer) parsed(b BGP) peering.Peer {
-	peer := peering.Peer{
-		Name: p.name(), Address: netip.AddrPortFrom(p.address(), uint16(cmp.Or(p.Port, peering.DefaultPort))),
+func (p BGPPeer) parsed(b BGP) bgpconfig.Peer {
+	peer := bgpconfig.Peer{
+		Name: p.name(), Address: netip.AddrPortFrom(p.address(), uint16(cmp.Or(p.Port, bgpconfig.DefaultPort))),
 		ASN: uint32(p.ASN), LocalASN: uint32(cmp.Or(p.LocalASN, b.ASN)), Hosts: p.Hosts, RouterID: addrOrZero(b.RouterID), Source: addrOrZero(p.Source),
-		Multihop: p.Multihop, HoldTime: cmp.Or(time.Duration(p.HoldTime), peering.DefaultHoldTime), HoldTimeIsDefault: p.HoldTime == 0,
-		PasswordFile: p.PasswordFile, AO: peering.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
+		Multihop: p.Multihop, HoldTime: cmp.Or(time.Duration(p.HoldTime), bgpconfig.DefaultHoldTime), HoldTimeIsDefault: p.HoldTime == 0,
+		PasswordFile: p.PasswordFile, AO: bgpconfig.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
 	}
 	for _, f := range p.Families {
-		peer.Families = append(peer.Families, peering.Family(f))
+		peer.Families = append(peer.Families, bgpconfig.Family(f))
 	}
 	if p.BFD {
-		interval := cmp.Or(time.Duration(p.BFDInterval), peering.DefaultBFDInterval)
-		peer.BFD = peering.BFD{Transmit: interval, Receive: interval, Multiplier: uint8(cmp.Or(p.BFDMultiplier, peering.DefaultBFDMultiplier))}
+		interval := cmp.Or(time.Duration(p.BFDInterval), bgpconfig.DefaultBFDInterval)
+		peer.BFD = bgpconfig.BFD{Transmit: interval, Receive: interval, Multiplier: uint8(cmp.Or(p.BFDMultiplier, bgpconfig.DefaultBFDMultiplier))}
 	}
 	return peer
 }
 
-func (a BGPAdvertisement) mode() peering.Mode { return cmp.Or(peering.Mode(a.From), peering.All) }
+func (a BGPAdvertisement) mode() bgpconfig.Mode { return cmp.Or(bgpconfig.Mode(a.From), bgpconfig.All) }
 
 func (a BGPAdvertisement) selectsAll() bool { return len(a.VIPs)+len(a.Pools) == 0 }
 
@@ -132,25 +132,25 @@ func (a BGPAdvertisement) selectsPool(p Pool) bool {
 	return a.selectsAll() || slices.Contains(a.Pools, p.Name)
 }
 
-func (a BGPAdvertisement) parsed(c *Config) peering.Advertisement {
-	var ranges []peering.Range
+func (a BGPAdvertisement) parsed(c *Config) bgpconfig.Advertisement {
+	var ranges []bgpconfig.Range
 	for _, g := range slices.DeleteFunc(c.VIP.All(), func(g VIPGroup) bool { return !a.selectsVIP(g) }) {
 		for _, text := range g.Addresses {
 			if p, err := ParseVIP(text); err == nil {
-				ranges = append(ranges, peering.Range{First: p.Addr(), Last: p.Addr()})
+				ranges = append(ranges, bgpconfig.Range{First: p.Addr(), Last: p.Addr()})
 			}
 		}
 	}
 	for _, pool := range c.LoadBalancer.Pools {
 		for _, r := range pool.Parsed().Ranges {
 			if a.selectsPool(pool) {
-				ranges = append(ranges, peering.Range(r))
+				ranges = append(ranges, bgpconfig.Range(r))
 			}
 		}
 	}
-	ad := peering.Advertisement{
-		Ranges: peering.Join(ranges), From: a.mode(), Length4: a.AggregationLength, Length6: a.AggregationLengthV6, Peers: a.Peers, Hosts: a.Hosts,
-		Attributes: peering.Attributes{Prepend: a.Prepend},
+	ad := bgpconfig.Advertisement{
+		Ranges: bgpconfig.Join(ranges), From: a.mode(), Length4: a.AggregationLength, Length6: a.AggregationLengthV6, Peers: a.Peers, Hosts: a.Hosts,
+		Attributes: bgpconfig.Attributes{Prepend: a.Prepend},
 	}
 	if a.LocalPref != nil {
 		ad.LocalPref = new(uint32(*a.LocalPref))
@@ -159,7 +159,7 @@ func (a BGPAdvertisement) parsed(c *Config) peering.Advertisement {
 		ad.MED = new(uint32(*a.MED))
 	}
 	for _, text := range a.Communities {
-		if community, err := peering.ParseCommunity(text); err == nil {
+		if community, err := bgpconfig.ParseCommunity(text); err == nil {
 			ad.Communities = append(ad.Communities, community)
 		}
 	}

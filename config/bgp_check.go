@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 func (v *checker) bgp(c *Config) {
@@ -87,7 +87,7 @@ func (v *checker) bgpPeer(key string, p BGPPeer) {
 	v.asn(key+".localASN", p.LocalASN)
 	v.each(key+".hosts", p.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
 	for i, f := range p.Families {
-		oneOf(v, fmt.Sprintf("%s.families[%d]", key, i), peering.Family(f), peering.IPv4, peering.IPv6)
+		oneOf(v, fmt.Sprintf("%s.families[%d]", key, i), bgpconfig.Family(f), bgpconfig.IPv4, bgpconfig.IPv6)
 		if slices.Index(p.Families, f) < i {
 			v.fail(key+".families", "%q is listed twice: keep one", f)
 		}
@@ -116,7 +116,7 @@ func (v *checker) bgpPassword(key string, p BGPPeer) {
 	if p.TCPAO == (TCPAO{}) {
 		return
 	}
-	oneOf(v, key+".tcpAO.algorithm", p.TCPAO.Algorithm, peering.HMACSHA1, peering.AES128CMAC, peering.HMACSHA256)
+	oneOf(v, key+".tcpAO.algorithm", p.TCPAO.Algorithm, bgpconfig.HMACSHA1, bgpconfig.AES128CMAC, bgpconfig.HMACSHA256)
 	within(v, key+".tcpAO.sendID", p.TCPAO.SendID, 0, 255)
 	within(v, key+".tcpAO.receiveID", p.TCPAO.ReceiveID, 0, 255)
 	if p.PasswordFile == "" {
@@ -125,7 +125,7 @@ func (v *checker) bgpPassword(key string, p BGPPeer) {
 }
 
 func (v *checker) bgpSelection(key string, a BGPAdvertisement, c *Config) {
-	oneOf(v, key+".from", a.mode(), peering.All, peering.Owner, peering.ARPOwner)
+	oneOf(v, key+".from", a.mode(), bgpconfig.All, bgpconfig.Owner, bgpconfig.ARPOwner)
 	vips := c.VIP.All()
 	for i, name := range a.VIPs {
 		if !slices.ContainsFunc(vips, func(g VIPGroup) bool { return namesVIP(name, g) }) {
@@ -153,19 +153,19 @@ func (v *checker) bgpSelection(key string, a BGPAdvertisement, c *Config) {
 		within(v, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
 	}
 	aggregates := cmp.Or(a.AggregationLength, 32) < 32 || cmp.Or(a.AggregationLengthV6, 128) < 128
-	if aggregates && a.mode() == peering.Owner && (len(a.VIPs) != 1 || len(a.Pools) > 0) {
+	if aggregates && a.mode() == bgpconfig.Owner && (len(a.VIPs) != 1 || len(a.Pools) > 0) {
 		v.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")
 	}
 }
 
 func (v *checker) bgpAttributes(key string, a BGPAdvertisement) {
 	for i, text := range a.Communities {
-		if _, err := peering.ParseCommunity(text); err != nil {
+		if _, err := bgpconfig.ParseCommunity(text); err != nil {
 			v.fail(fmt.Sprintf("%s.communities[%d]", key, i), "%v", err)
 		}
 	}
-	if len(a.Communities) > peering.MaxCommunities {
-		v.fail(key+".communities", "%d communities are too many: write at most %d", len(a.Communities), peering.MaxCommunities)
+	if len(a.Communities) > bgpconfig.MaxCommunities {
+		v.fail(key+".communities", "%d communities are too many: write at most %d", len(a.Communities), bgpconfig.MaxCommunities)
 	}
 	if a.LocalPref != nil {
 		within(v, key+".localPref", *a.LocalPref, 0, math.MaxUint32)
@@ -173,5 +173,5 @@ func (v *checker) bgpAttributes(key string, a BGPAdvertisement) {
 	if a.MED != nil {
 		within(v, key+".med", *a.MED, 0, math.MaxUint32)
 	}
-	within(v, key+".prepend", a.Prepend, 0, peering.MaxPrepend)
+	within(v, key+".prepend", a.Prepend, 0, bgpconfig.MaxPrepend)
 }

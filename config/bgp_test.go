@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 const bgpAddresses = `
@@ -29,15 +29,15 @@ bgp:
 		t.Fatal(err)
 	}
 	plan := c.Peering()
-	for text, want := range map[string]peering.Mode{
-		"192.0.2.10": peering.ARP, "2001:db8::10": peering.Owner, "192.0.2.12": peering.Owner, "198.51.100.7": peering.All, "192.0.2.20": peering.ARP,
+	for text, want := range map[string]bgpconfig.Mode{
+		"192.0.2.10": bgpconfig.ARP, "2001:db8::10": bgpconfig.Owner, "192.0.2.12": bgpconfig.Owner, "198.51.100.7": bgpconfig.All, "192.0.2.20": bgpconfig.ARP,
 	} {
 		if got := plan.Mode(netip.MustParseAddr(text)); got != want {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
 	first, second := plan.PeersOf("edge1"), plan.PeersOf("edge2")
-	if len(first) != 1 || first[0].LocalASN != 4200000000 || first[0].BFD != (peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
+	if len(first) != 1 || first[0].LocalASN != 4200000000 || first[0].BFD != (bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
 		len(second) != 1 || second[0].LocalASN != 64513 || second[0].Address.String() != "[fe80::1%eth0]:179" {
 		t.Errorf("peers: %+v, %+v", first, second)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // checkFile looks at the YAML itself, because viper has forgotten lines, spelling and types: every key must

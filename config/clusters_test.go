@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func loadClusters(t *testing.T, text string) (config.Config, error) {

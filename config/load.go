@@ -14,7 +14,7 @@ import (
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/spf13/viper"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // Override is a value given on the command line; it wins over environment and file.

@@ -3,7 +3,7 @@ package config
 import (
 	"strings"
 
-	"headgate/gateway/spelling"
+	"headgate/internal/spelling"
 )
 
 // hint gives ": did you mean …?" when one of the candidates is near, else "".

@@ -6,7 +6,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // RuntimeDirOf finds runtimeDir in an invalid configuration, so that a daemon that runs with an older one can be asked. It looks at overrides,

@@ -1,6 +1,6 @@
 package config
 
-import "headgate/gateway/units"
+import "headgate/internal/units"
 
 // Size is a number of bytes, written "512KiB", "32MiB", "2GiB", "100B" or "0".
 type Size int64

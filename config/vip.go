@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // Gossip says with whom this host shares VIPs.
@@ -188,19 +188,19 @@ func (v VIP) All() []VIPGroup {
 }
 
 // Mode says how a plan announces the VIP. All its addresses have the same mode in a valid configuration.
-func (g VIPGroup) Mode(plan peering.Plan) peering.Mode {
+func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	for _, text := range g.Addresses {
 		if p, err := ParseVIP(text); err == nil {
 			return plan.Mode(p.Addr())
 		}
 	}
-	return peering.ARP
+	return bgpconfig.ARP
 }
 
 // OnLink returns the VIPs that are announced by ARP and NDP, all as groups.
 func (c Config) OnLink() VIP {
 	v, plan := c.VIP, c.Peering()
-	v.Addresses, v.Groups = nil, slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != peering.ARP })
+	v.Addresses, v.Groups = nil, slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != bgpconfig.ARP })
 	return v.WithoutControlPlane() // it is among the groups now
 }
 
@@ -372,7 +372,7 @@ func (v *checker) groups(p *VIP) {
 }
 
 // vips checks names, interfaces and addresses of all VIPs against each other.
-func (v *checker) vips(p *VIP, plan peering.Plan) {
+func (v *checker) vips(p *VIP, plan bgpconfig.Plan) {
 	all := p.All()
 	if len(all) > maxVIPs {
 		v.fail("vip.addresses", "%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups", len(all), maxVIPs)
@@ -393,7 +393,7 @@ func (v *checker) vips(p *VIP, plan peering.Plan) {
 		}
 		if g.Interface != "" {
 			v.match(iface, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
-		} else if g.Mode(plan) == peering.ARP {
+		} else if g.Mode(plan) == bgpconfig.ARP {
 			v.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
 		}
 		if other, found := names[g.Name]; found {

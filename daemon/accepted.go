@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"sync"
 
+	"headgate/config"
 	"headgate/gateway/ipam"
 	"headgate/internal/statefile"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/lastgood"
 )

@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"headgate/component"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/symptoms"
-	"headgate/sync/component"
+	"headgate/ops/symptoms"
 )
 
 // fragileSource makes a build panic if there are exactly two Ingresses.

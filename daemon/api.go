@@ -7,12 +7,12 @@ import (
 	"net/http"
 	"slices"
 
-	"headgate/sync/answers/difference"
-	"headgate/sync/answers/peers"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/audit"
-	"headgate/sync/api/spec"
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/api/audit"
+	"headgate/api/spec"
+	"headgate/ops/backends"
+	"headgate/ops/diff"
 )
 
 // Operations returns the table of the API, to be described. Its handlers have no daemon and cannot be called.
@@ -58,11 +58,11 @@ func (d *daemon) buildAPI() {
 func (d *daemon) adminRoutes() map[string]http.Handler {
 	routes := map[string]http.Handler{
 		"/api/":                        http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.api.Serve(w, r, api.LocalCaller(r)) }),
-		"GET /v1/applied":              difference.Handler(d.applied),
-		"POST /v1/applied":             difference.Foresee(d.effective),
+		"GET /v1/applied":              diff.Handler(d.applied),
+		"POST /v1/applied":             diff.Foresee(d.effective),
 		"POST " + admin.ProgrammedPath: d.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(d.serveGrade),
-		"GET /v1/peers":                peers.Handler(d.endpointViews(), d.upstreams), // an alias, but without pages
+		"GET /v1/peers":                backends.Handler(d.endpointViews(), d.upstreams), // an alias, but without pages
 	}
 	maps.Copy(routes, d.components.Routes())
 	for _, o := range d.operations() {

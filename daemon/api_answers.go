@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/gateway/reach"
-	"headgate/sync/answers/explain"
-	"headgate/sync/answers/peers"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
+	"headgate/ops/backends"
+	"headgate/ops/explain"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -70,14 +70,14 @@ func (d *daemon) listProblems(_ context.Context, in problemsInput) (api.Page[adm
 
 // peersPage is the answer of the command, cut to a page.
 type peersPage struct {
-	peers.List
+	backends.List
 	Total int `json:"total"`
 	Next  int `json:"next,omitempty"`
 }
 
 func (d *daemon) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
-	list, err := peers.All(ctx, d.endpointViews(), d.upstreams())
-	page := api.Paginate(in, list.Upstreams, func(u peers.Upstream) string { return u.Upstream })
+	list, err := backends.All(ctx, d.endpointViews(), d.upstreams())
+	page := api.Paginate(in, list.Upstreams, func(u backends.Upstream) string { return u.Upstream })
 	list.Upstreams = page.Items
 	return peersPage{list, page.Total, page.Next}, withStatus(http.StatusBadGateway, err)
 }
@@ -87,8 +87,8 @@ type peersInput struct {
 }
 
 func (d *daemon) getPeers(ctx context.Context, in peersInput) (luapush.UpstreamPeers, error) {
-	view, err := peers.One(ctx, d.endpointViews(), d.upstreams(), in.Upstream)
-	if errors.Is(err, peers.ErrUnknown) {
+	view, err := backends.One(ctx, d.endpointViews(), d.upstreams(), in.Upstream)
+	if errors.Is(err, backends.ErrUnknown) {
 		return view, withStatus(http.StatusNotFound, err)
 	}
 	return view, withStatus(http.StatusBadGateway, err)

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"net/http"
 
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/loglevel"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
-	"headgate/sync/host/socket"
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/api/loglevel"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/internal/socket"
 )
 
 type vipInput struct {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/http"
 
-	"headgate/sync/answers/gateways"
-	"headgate/sync/api"
+	"headgate/api"
+	"headgate/ops/gateways"
 )
 
 type gatewaysQuery struct {

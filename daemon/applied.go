@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"headgate/sync/answers/difference"
+	"headgate/ops/diff"
 	"headgate/sync/assemble"
 )
 
@@ -12,26 +12,26 @@ import (
 const appliedTimeout = 8 * time.Second
 
 // applied returns the applied state and its inputs, for `headgate diff`.
-func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
+func (d *daemon) applied(ctx context.Context) (diff.Moment, error) {
 	ctx, cancel := context.WithTimeout(ctx, appliedTimeout)
 	defer cancel()
 	m, err := d.loop.Moment(ctx)
 	if err != nil {
-		return difference.Moment{}, err
+		return diff.Moment{}, err
 	}
 	f := d.inForce.Load()
 	options := f.options
 	if options.OwnAddresses, err = assemble.OwnAddresses(); err != nil {
-		return difference.Moment{}, err
+		return diff.Moment{}, err
 	}
 	options.APIServers = d.apiServers()
 	now := d.loop.Status()
-	answer := difference.Answer{
+	answer := diff.Answer{
 		Version: d.base.Version, Revision: m.Applied.Revision, Known: m.Applied.Known,
 		Config: m.Applied.Config, LuaBuild: m.Applied.LuaBuild, Schema: m.Applied.Schema,
 		StateBytes: m.Applied.StateBytes, MemoryRefused: m.Applied.MemoryRefused,
-		Pointers: m.Applied.Pointers, Bodies: m.Applied.Bodies, Identities: difference.Identities(m.Identities),
-		Options: difference.Options{Options: options}, Layout: f.layout, Foresee: d.effective,
+		Pointers: m.Applied.Pointers, Bodies: m.Applied.Bodies, Identities: diff.Identities(m.Identities),
+		Options: diff.Options{Options: options}, Layout: f.layout, Foresee: d.effective,
 		IngressNginx: d.config.Compat.IngressNginx, IngressClasses: d.config.IngressClasses,
 		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
 		Providers: d.issuers.Known(), Manifests: d.config.Manifests, Objects: now.Objects,
@@ -47,5 +47,5 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 	for _, p := range m.Problems {
 		answer.Problems = append(answer.Problems, assemble.Problem(p))
 	}
-	return difference.Moment{Answer: answer, State: m.State}, nil
+	return diff.Moment{Answer: answer, State: m.State}, nil
 }

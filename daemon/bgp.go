@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
 )
 
 // advertisementsKey decides whether a VIP is announced by ARP or BGP, which the VIP process only reads at its start.

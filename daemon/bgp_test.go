@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
+	"headgate/api/admin"
+	"headgate/config"
 )
 
 func TestRefusedBGPKeysAreNotCalledInForce(t *testing.T) {

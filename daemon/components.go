@@ -8,25 +8,25 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/component/acme"
+	"headgate/component/clusters"
+	"headgate/component/clusters/home"
+	"headgate/component/groupsync"
+	"headgate/component/pluginfolder"
+	"headgate/component/proxyupdate"
+	"headgate/component/quarantine"
+	"headgate/component/remotemetrics"
+	"headgate/component/resources"
+	"headgate/component/servedstate"
+	"headgate/component/webhook"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/forward"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/difference"
-	"headgate/sync/api/admin"
-	"headgate/sync/component"
-	"headgate/sync/component/acme"
-	"headgate/sync/component/clusters"
-	"headgate/sync/component/clusters/home"
-	"headgate/sync/component/groupsync"
-	"headgate/sync/component/pluginfolder"
-	"headgate/sync/component/proxyupdate"
-	"headgate/sync/component/quarantine"
-	"headgate/sync/component/remotemetrics"
-	"headgate/sync/component/resources"
-	"headgate/sync/component/servedstate"
-	"headgate/sync/component/webhook"
-	"headgate/sync/config"
+	"headgate/ops/diff"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/lossguard"
@@ -116,7 +116,7 @@ func (d *daemon) managedCertificates() []acme.Managed {
 }
 
 // addLayerFolders tells `headgate diff` where the layers keep their objects. The command reads them in its own process.
-func (d *daemon) addLayerFolders(answer *difference.Answer) {
+func (d *daemon) addLayerFolders(answer *diff.Answer) {
 	answer.PluginDir = d.config.PluginDir
 	if objects := answer.Objects; objects != nil {
 		answer.Clusters = objects.Clusters

@@ -9,23 +9,23 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/api/admin"
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/snippet"
-	"headgate/sync/answers/difference"
-	"headgate/sync/api/admin"
+	"headgate/ops/diff"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 )
 
 // fromConfigMap is the part of the configuration in force that comes from the ConfigMap of ingress-nginx.
 type fromConfigMap struct {
-	compat.Result
+	configmap.Result
 	// file is the configuration without it.
 	file config.Config
 	// inputs are the ConfigMaps that it was made from, nil if it was restored; wanted are those that were looked for.
@@ -46,8 +46,8 @@ func (o fromConfigMap) complete(r *compose.Result) *compose.Result {
 }
 
 // restore translates the configuration file with the values that the ConfigMap had last.
-func (d *daemon) restore(file config.Config, kept compat.Kept, i included) *inForce {
-	restored := compat.Restore(file, kept)
+func (d *daemon) restore(file config.Config, kept configmap.Kept, i included) *inForce {
+	restored := configmap.Restore(file, kept)
 	f := d.compose(restored.Config, i)
 	f.compat = fromConfigMap{Result: restored, file: file}
 	return f
@@ -55,7 +55,7 @@ func (d *daemon) restore(file config.Config, kept compat.Kept, i included) *inFo
 
 // firstInForce is the configuration until a source has been read.
 func (d *daemon) firstInForce(ctx context.Context) *inForce {
-	kept, err := compat.Load(d.config)
+	kept, err := configmap.Load(d.config)
 	if err != nil {
 		d.log.Warn("the last values of the ConfigMap are lost: nothing is applied until it is read", "err", err)
 	}
@@ -71,7 +71,7 @@ func (d *daemon) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Ada
 	}
 	return func(ctx context.Context, c *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
 		last := f.compat
-		inputs, wanted := compat.Inputs(d.config, s)
+		inputs, wanted := configmap.Inputs(d.config, s)
 		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
 			d.inForce.Store(f) // the loop may have gone back to it after a refused reload
 			return last.Kept.Complete(s), nil
@@ -121,9 +121,9 @@ func changedKeys(from, to config.Config) []string {
 	return names
 }
 
-func (d *daemon) applyConfigMap(ctx context.Context, f *inForce, inputs *snapshot.Snapshot) compat.Result {
-	handshakes := compat.VerifyTLS(f.config.TLS, func(c config.Config) error { return d.verifyTLS(ctx, c, f.layout) })
-	result := compat.Apply(f.compat.file, inputs, f.compat.Kept, func(c config.Config) error {
+func (d *daemon) applyConfigMap(ctx context.Context, f *inForce, inputs *snapshot.Snapshot) configmap.Result {
+	handshakes := configmap.VerifyTLS(f.config.TLS, func(c config.Config) error { return d.verifyTLS(ctx, c, f.layout) })
+	result := configmap.Apply(f.compat.file, inputs, f.compat.Kept, func(c config.Config) error {
 		return errors.Join(d.verifyPatterns(ctx, c, f.compat.file), handshakes(c))
 	})
 	assemble.WarnOfLacks(&result, d.machine.Features)
@@ -168,12 +168,12 @@ func (d *daemon) verifyPatterns(ctx context.Context, c, file config.Config) erro
 }
 
 // effective tells `headgate diff` how the daemon would build with other ConfigMaps.
-func (d *daemon) effective(ctx context.Context, inputs *snapshot.Snapshot) (difference.Effective, error) {
+func (d *daemon) effective(ctx context.Context, inputs *snapshot.Snapshot) (diff.Effective, error) {
 	f := d.inForce.Load()
 	result := d.applyConfigMap(ctx, f, inputs)
 	next := d.compose(result.Config, f.included)
-	return difference.Effective{
-		Options: difference.Options{Options: next.options}, Layout: next.layout, Problems: result.Problems, Changed: changedKeys(f.config, next.config),
+	return diff.Effective{
+		Options: diff.Options{Options: next.options}, Layout: next.layout, Problems: result.Problems, Changed: changedKeys(f.config, next.config),
 	}, nil
 }
 

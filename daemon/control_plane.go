@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"headgate/api/vipclient"
+	"headgate/component"
 	"headgate/internal/tick"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/component"
 )
 
 // credentialsInterval is how soon a restarted VIP process has the credentials again.

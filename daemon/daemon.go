@@ -10,22 +10,22 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/api/audit"
+	"headgate/api/dashboard"
+	"headgate/api/vipclient"
+	"headgate/component"
+	"headgate/component/quarantine"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/internal/statefile"
-	"headgate/sync/answers/apply"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/audit"
-	"headgate/sync/api/dashboard"
-	"headgate/sync/api/vipclient"
+	"headgate/ops/apply"
 	"headgate/sync/assemble"
 	"headgate/sync/backend/externalname"
-	"headgate/sync/backend/health"
+	"headgate/sync/backend/healthcheck"
+	"headgate/sync/backend/idp"
 	"headgate/sync/backend/podreach"
-	"headgate/sync/backend/providers"
-	"headgate/sync/component"
-	"headgate/sync/component/quarantine"
-	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
@@ -101,8 +101,8 @@ type daemon struct {
 	objects  *layers.Stack // what the loop reads: the source, behind the guard, with the layers of the components
 	geoip    *geoip.Keeper
 	resolver *externalname.Resolver
-	checker  *health.Checker
-	issuers  *providers.Keeper
+	checker  *healthcheck.Checker
+	issuers  *idp.Keeper
 	ways     *podreach.Keeper
 	kernel   *forwarding.Client
 	control  *luapush.Client
@@ -150,9 +150,9 @@ func (d *daemon) build(ctx context.Context) error {
 	if d.source, err = newSource(d.config, d.base.Version, d.programmed, d.log); err != nil {
 		return err
 	}
-	d.checker = health.New(health.Config{Concurrency: d.config.HealthChecks.Concurrency, Logger: d.log.With("component", "health")})
+	d.checker = healthcheck.New(healthcheck.Config{Concurrency: d.config.HealthChecks.Concurrency, Logger: d.log.With("component", "health")})
 	d.resolver = externalname.New(externalname.Config{Servers: d.config.DNS.Servers, Logger: d.log.With("component", "externalname")})
-	d.issuers = providers.New(d.paths.Providers, d.log.With("component", "providers"))
+	d.issuers = idp.New(d.paths.Providers, d.log.With("component", "providers"))
 	d.control = luapush.New(luapush.Config{Socket: d.paths.ControlSocket})
 	d.metrics.Follow(d.control.Metrics)
 	d.openTracing()

@@ -6,17 +6,17 @@ import (
 	"net/netip"
 	"slices"
 
-	"headgate/sync/api"
-	"headgate/sync/api/access"
-	"headgate/sync/api/dashboard"
-	"headgate/sync/config"
+	"headgate/api"
+	"headgate/api/auth"
+	"headgate/api/dashboard"
+	"headgate/config"
 	"headgate/web"
 )
 
 func (d *daemon) openDashboard(ctx context.Context) {
 	log := d.log.With("component", "dashboard")
 	d.site = dashboard.Site{
-		Listener: listenForDashboard(ctx, d.config, log), Keyring: access.Open(d.config.StateDir, log),
+		Listener: listenForDashboard(ctx, d.config, log), Keyring: auth.Open(d.config.StateDir, log),
 		Files:     web.Files(),
 		PublicURL: func() string { return d.inForce.Load().config.Dashboard.URL },
 	}
@@ -51,9 +51,9 @@ func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) 
 }
 
 func (d *daemon) configureTokens(tokens []config.Token) {
-	byHash := map[string]access.Credential{}
+	byHash := map[string]auth.Credential{}
 	for _, t := range tokens {
-		byHash[t.SHA256] = access.Credential{Name: t.Name, Role: api.Role(t.Role)}
+		byHash[t.SHA256] = auth.Credential{Name: t.Name, Role: api.Role(t.Role)}
 	}
 	d.site.Keyring.Configure(byHash)
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/answers/explain"
-	"headgate/sync/answers/services"
+	"headgate/ops/explain"
+	"headgate/ops/services"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/reconcile"
 )

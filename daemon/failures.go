@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/component"
 	"headgate/gateway/failure"
 	"headgate/internal/health"
 	"headgate/internal/tick"
-	"headgate/sync/answers/symptoms"
-	"headgate/sync/api/admin"
-	"headgate/sync/component"
+	"headgate/ops/symptoms"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/telemetry/traffic"
 )

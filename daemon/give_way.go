@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"headgate/api/vipclient"
 	"headgate/internal/tick"
-	"headgate/sync/api/vipclient"
 	"headgate/vip/speaker"
 )
 

@@ -1,11 +1,11 @@
 package daemon
 
 import (
+	"headgate/component"
+	"headgate/component/clusters"
+	"headgate/component/clusters/home"
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component"
-	"headgate/sync/component/clusters"
-	"headgate/sync/component/clusters/home"
-	"headgate/sync/config"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/layers"
 )

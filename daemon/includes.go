@@ -3,10 +3,10 @@ package daemon
 import (
 	"context"
 
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/model"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 	"headgate/sync/nginx/includes"
 )
 
@@ -16,11 +16,11 @@ const includeDirKey = "proxy.includeDir"
 type included = includes.Result
 
 // firstIncluded reads the files at the start. A daemon that only explains has none.
-func (d *daemon) firstIncluded(ctx context.Context, kept compat.Kept) included {
+func (d *daemon) firstIncluded(ctx context.Context, kept configmap.Kept) included {
 	if d.private {
 		return included{}
 	}
-	trial := d.trial(compat.Restore(d.config, kept).Config)
+	trial := d.trial(configmap.Restore(d.config, kept).Config)
 	last, err := includes.Load(d.paths.Includes)
 	if err != nil {
 		d.log.Warn("the last good versions of the nginx directives are lost", "err", err)
@@ -34,7 +34,7 @@ func (d *daemon) firstIncluded(ctx context.Context, kept compat.Kept) included {
 // nextIncluded reads them for a reload.
 func (d *daemon) nextIncluded(ctx context.Context, next config.Config) included {
 	f := d.inForce.Load()
-	trial := d.trial(compat.Restore(f.compat.file.Reloaded(next), f.compat.Kept).Config)
+	trial := d.trial(configmap.Restore(f.compat.file.Reloaded(next), f.compat.Kept).Config)
 	return d.logIncluded(trial.Accept(ctx, f.included.Remembered))
 }
 

@@ -7,14 +7,14 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"headgate/api"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
-	"headgate/sync/answers/certificates"
-	"headgate/sync/answers/changes"
-	"headgate/sync/answers/peers"
-	"headgate/sync/answers/routes"
-	"headgate/sync/api"
+	"headgate/ops/backends"
+	"headgate/ops/certificates"
+	"headgate/ops/changes"
+	"headgate/ops/routes"
 )
 
 // inventory is what the lists of the API need beside the last build.
@@ -107,10 +107,10 @@ func (d *daemon) getRoute(_ context.Context, in routeQuery) (routes.Detail, erro
 	return detail, nil
 }
 
-func (d *daemon) listUpstreams(ctx context.Context, in api.Paging) (api.Page[peers.Upstream], error) {
+func (d *daemon) listUpstreams(ctx context.Context, in api.Paging) (api.Page[backends.Upstream], error) {
 	r, _ := d.listed()
-	upstreams := peers.Troubled(ctx, d.endpointViews(), r.Model.Upstreams.Slice())
-	return api.Paginate(in, upstreams, func(u peers.Upstream) string { return u.Upstream }), nil
+	upstreams := backends.Troubled(ctx, d.endpointViews(), r.Model.Upstreams.Slice())
+	return api.Paginate(in, upstreams, func(u backends.Upstream) string { return u.Upstream }), nil
 }
 
 type podsQuery struct {
@@ -120,17 +120,17 @@ type podsQuery struct {
 
 // Pods is an upstream and a page of its pods.
 type Pods struct {
-	Service peers.Service       `json:"service"`
-	Pods    api.Page[peers.Pod] `json:"pods"`
+	Service backends.Service       `json:"service"`
+	Pods    api.Page[backends.Pod] `json:"pods"`
 }
 
 func (d *daemon) listPods(ctx context.Context, in podsQuery) (Pods, error) {
 	r, _ := d.listed()
-	service, pods, err := peers.Pods(ctx, d.endpointViews(), r, d.loop.Status().Objects, in.Upstream)
+	service, pods, err := backends.Pods(ctx, d.endpointViews(), r, d.loop.Status().Objects, in.Upstream)
 	if err != nil {
 		return Pods{}, api.Errorf(http.StatusNotFound, "%v", err)
 	}
-	return Pods{service, api.Paginate(in.Paging, pods, peers.Pod.Text)}, nil
+	return Pods{service, api.Paginate(in.Paging, pods, backends.Pod.Text)}, nil
 }
 
 func (d *daemon) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {

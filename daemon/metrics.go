@@ -5,14 +5,14 @@ import (
 	"context"
 	"net"
 
+	"headgate/api/admin"
+	"headgate/api/nginxmetrics"
+	"headgate/api/proxymetrics"
+	"headgate/api/vipclient"
+	"headgate/api/vipmetrics"
+	"headgate/component"
+	"headgate/config"
 	"headgate/gateway/model"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/nginxmetrics"
-	"headgate/sync/api/proxymetrics"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/api/vipmetrics"
-	"headgate/sync/component"
-	"headgate/sync/config"
 )
 
 func (d *daemon) buildMetrics(ctx context.Context) {

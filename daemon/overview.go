@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"headgate/sync/answers/overview"
-	"headgate/sync/api"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/component"
+	"headgate/api"
+	"headgate/api/vipclient"
+	"headgate/component"
+	"headgate/ops/overview"
 	"headgate/sync/telemetry/traffic"
 )
 

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/services"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/gateway/translate/services"
 	"headgate/sync/source/lastgood"
 )
 

@@ -9,11 +9,11 @@ import (
 	"path/filepath"
 	"time"
 
-	"headgate/gateway/judge"
+	"headgate/config"
+	"headgate/gateway/admission"
 	"headgate/gateway/problem"
-	"headgate/sync/answers/explain"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
+	"headgate/internal/account"
+	"headgate/ops/explain"
 	"headgate/sync/source/manifests"
 )
 
@@ -35,7 +35,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 }
 
 // WithProxy runs such a gateway without any objects, so that use can ask its proxy.
-func WithProxy(ctx context.Context, c config.Config, version string, use func(judge.Proxy)) error {
+func WithProxy(ctx context.Context, c config.Config, version string, use func(admission.Proxy)) error {
 	c.Manifests = nil
 	c.Compat = config.Compat{}
 	c.AccessLog.Path = ""

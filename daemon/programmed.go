@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/sync/backend/hostnet"
-	"headgate/sync/config"
 	"headgate/sync/status/programmed"
 )
 

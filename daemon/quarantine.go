@@ -4,10 +4,10 @@ import (
 	"context"
 	"sync"
 
+	"headgate/api/vipclient"
+	"headgate/component/quarantine"
 	"headgate/gateway/forward"
 	"headgate/gateway/luastate"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/component/quarantine"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/stream/forwarding"

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/loglevel"
+	"headgate/api/admin"
+	"headgate/api/loglevel"
+	"headgate/component/clusters/home"
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/component/clusters/home"
-	"headgate/sync/config"
 	"headgate/sync/reconcile"
 )
 

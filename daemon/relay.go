@@ -7,9 +7,9 @@ import (
 	"strings"
 	"syscall"
 
+	"headgate/config"
 	"headgate/internal/statefile"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/stream/relayproc"
 )
 

@@ -10,13 +10,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/component/servedstate"
+	"headgate/config"
 	"headgate/gateway/model"
-	"headgate/sync/api/admin"
+	"headgate/internal/shutdown"
 	"headgate/sync/assemble"
-	"headgate/sync/component"
-	"headgate/sync/component/servedstate"
-	"headgate/sync/config"
-	"headgate/sync/host/stages"
 )
 
 // Options are what the daemon needs from the program that runs it.
@@ -113,13 +113,13 @@ func (d *daemon) run(ctx context.Context) error {
 	fourth, endFourth := context.WithCancel(context.WithoutCancel(ctx))
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
-	stages.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory,
+	shutdown.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory,
 		d.writeTrafficEvents, d.watchProcesses, d.closeIdleAfterGivingWay, d.components.Runner(component.StopFirst))
-	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.components.Runner(component.StopBeforeSources))
-	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.objects.Run, d.components.Runner(component.StopWithSources),
+	shutdown.Go(second, g, endThird, d.traces.Run, d.source.writer, d.components.Runner(component.StopBeforeSources))
+	shutdown.Go(third, g, endFourth, d.source.run, d.guard.Run, d.objects.Run, d.components.Runner(component.StopWithSources),
 		d.resolver.Run, d.issuers.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
-	stages.Go(fourth, g, endFifth, d.proxy.Run, d.runRelay)
-	stages.Go(fifth, g, func() {}, d.components.Runner(component.StopLast), d.serveAdmin, d.serveDashboard)
+	shutdown.Go(fourth, g, endFifth, d.proxy.Run, d.runRelay)
+	shutdown.Go(fifth, g, func() {}, d.components.Runner(component.StopLast), d.serveAdmin, d.serveDashboard)
 	err := g.Wait()
 	if closeErr := d.close(); err == nil {
 		err = closeErr

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
+	"headgate/api"
+	"headgate/api/admin"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/services"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
+	"headgate/ops/services"
 	"headgate/sync/stream/relay"
 )
 

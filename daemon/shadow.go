@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // withoutShadowed returns the Ingresses whose status is written and the problems that become Events. It leaves out the objects that

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/internal/health"
 	"headgate/internal/statefile"
-	"headgate/sync/answers/symptoms"
+	"headgate/ops/symptoms"
 	"headgate/sync/telemetry/traffic"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/daemon/notify"
 	"headgate/internal/tick"
-	"headgate/sync/api/admin"
-	"headgate/sync/run/notify"
 )
 
 // processInterval is how often the VIP process and the stream process are asked for systemd's status line.

@@ -1,9 +1,9 @@
 package daemon
 
 import (
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/model"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
 	"headgate/sync/telemetry/tracing"
 	"headgate/sync/telemetry/traffic"
 )

@@ -12,7 +12,7 @@ import (
 	"net/http"
 	"time"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 // MaxBodyBytes leaves room for the line of JSON.

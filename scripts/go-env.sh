@@ -22,7 +22,7 @@ for package in core/v1 discovery/v1 networking/v1; do
   GOFLAGS="$GOFLAGS -gcflags=k8s.io/api/$package=$optimized"
 done
 # Only one-off commands such as `headgate migrate` and `headgate doctor` run this code.
-for tree in headgate/cmd headgate/migrate headgate/sync/answers/check sigs.k8s.io/kustomize; do
+for tree in headgate/cmd headgate/migrate headgate/ops/backup headgate/ops/clustersetup headgate/ops/doctor sigs.k8s.io/kustomize; do
   GOFLAGS="$GOFLAGS '-gcflags=$tree/...=$not_inlined'"
 done
 

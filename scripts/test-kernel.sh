@@ -12,15 +12,15 @@ cd "$(dirname "$0")/.."
 suite=(
   vip/nat .
   vip/firewall .
-  vip/flows '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore)$'
-  vip/flowsync .
+  vip/drain '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore)$'
+  vip/conntracksync .
   test/system/rehash '^TestConnectionsSurvive$/^two_subnets'
   vip/addr .
   vip/arp .
   vip/ndp .
   sync/backend/hostnet .
   sync/backend/noderoutes .
-  test/system/direct '^Test(Packets|Probes)$'
+  test/system/dsr '^Test(Packets|Probes)$'
   test/system/vip 'TestVIP/^services:_(failover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
 skip='Thousand|KilledAtAnyMoment'

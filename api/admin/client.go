@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/api"
-	"headgate/sync/host/socket"
+	"headgate/api"
+	"headgate/internal/socket"
 )
 
 // ErrUnreachable reports that no daemon answers on the socket.

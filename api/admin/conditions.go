@@ -9,8 +9,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/gateway/shell"
 	"headgate/internal/health"
+	"headgate/internal/shell"
 )
 
 // crashShownFor is how long the crash of a worker remains a condition. The counter stays after that.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 	"headgate/vip/grade"
 	"headgate/vip/served"
 )

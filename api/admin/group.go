@@ -3,15 +3,15 @@ package admin
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/group/agreement"
-	"headgate/sync/group/replication"
+	"headgate/group/drift"
+	"headgate/group/replication"
 )
 
 // Group is what this host knows of the other hosts of its group. Only Lacks makes this host degraded.
 type Group struct {
 	// Compared counts the other hosts that have told their version and state.
 	Compared    int                    `json:"compared"`
-	Differences []agreement.Difference `json:"differences,omitempty"`
+	Differences []drift.Difference     `json:"differences,omitempty"`
 	Replication replication.Statistics `json:"replication"`
 	// Lacks names the files that the group had when this host was set up, and that this host has not got yet. Example: "plugin tenant.lua".
 	Lacks []string `json:"lacks,omitempty"`
@@ -24,11 +24,11 @@ func groupMetrics() []metric {
 	const differingHelp = "Other hosts that differ from this one, by part: version, configuration, manifests, files, state."
 	return []metric{
 		{"headgate_group_differing_hosts", differingHelp, gauge, "part", func(s Status, set func(string, float64)) {
-			hosts := map[agreement.Part]int{}
+			hosts := map[drift.Part]int{}
 			for _, d := range s.Group.Differences {
 				hosts[d.Part] += len(d.Hosts)
 			}
-			for _, part := range agreement.Parts() {
+			for _, part := range drift.Parts() {
 				set(string(part), float64(hosts[part]))
 			}
 		}},

@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"headgate/gateway/reach"
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // maxCertificates bounds the series of certificate expiry: those that expire first are reported.

@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"headgate/sync/api/proxymetrics"
+	"headgate/api/proxymetrics"
 )
 
 const (

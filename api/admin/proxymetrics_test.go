@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"headgate/sync/api/proxymetrics"
+	"headgate/api/proxymetrics"
 )
 
 // TestProxyMetrics: whatever the proxy says, the daemon's own metrics come; what is not a text exposition of its own

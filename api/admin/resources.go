@@ -21,7 +21,7 @@ const (
 // UnitBytes is the Resource.Unit of memory and disk space.
 const UnitBytes = "bytes"
 
-// Resource is the usage of one finite resource of the host. sync/component/resources measures them.
+// Resource is the usage of one finite resource of the host. component/resources measures them.
 type Resource struct {
 	// Kind is the label "resource" of the metrics, such as "disk". Name tells apart the resources of one kind, such as "stateDir".
 	Kind string `json:"kind"`

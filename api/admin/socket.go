@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // ErrRunning reports that another daemon holds the runtime directory.

@@ -1,5 +1,5 @@
 // Package admin is the daemon's admin socket with its client, the Status that it serves, and the Prometheus metrics that are derived from
-// that. It decides nothing; sync/run/daemon fills in the Status and runs the servers.
+// that. It decides nothing; daemon fills in the Status and runs the servers.
 package admin
 
 import (
@@ -11,8 +11,8 @@ import (
 	"headgate/gateway/failure"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
-	"headgate/gateway/textfile"
 	"headgate/internal/health"
+	"headgate/internal/textfile"
 	"headgate/vip/grade"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 const (

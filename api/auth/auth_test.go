@@ -1,4 +1,4 @@
-package access
+package auth
 
 import (
 	"crypto/sha256"
@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/api"
+	"headgate/api"
 )
 
 func open(dir string) *Keyring { return Open(dir, slog.New(slog.DiscardHandler)) }

@@ -1,7 +1,7 @@
-// Package access issues and checks the credentials of the dashboard and the API: tokens for programs, one-time links, and the
-// sessions of browsers. It keeps only their hashes, in one file, so that they outlive a restart. sync/api/dashboard asks it who
+// Package auth issues and checks the credentials of the dashboard and the API: tokens for programs, one-time links, and the
+// sessions of browsers. It keeps only their hashes, in one file, so that they outlive a restart. api/dashboard asks it who
 // is calling.
-package access
+package auth
 
 import (
 	"crypto/rand"
@@ -16,8 +16,8 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api"
 	"headgate/internal/statefile"
-	"headgate/sync/api"
 )
 
 // shortestSecret keeps out a configured token that could be guessed.

@@ -1,4 +1,4 @@
-package access
+package auth
 
 import (
 	"cmp"
@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/api"
+	"headgate/api"
 )
 
 var tokenName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"net/url"
 	"time"
 
-	"headgate/sync/api"
-	"headgate/sync/api/access"
-	"headgate/sync/api/audit"
+	"headgate/api"
+	"headgate/api/audit"
+	"headgate/api/auth"
 )
 
 // Link logs one browser in, by either of its URLs.
@@ -37,19 +37,19 @@ func (s *Site) Operations() []api.Operation {
 		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).For(api.Anonymous),
 		api.Read("logOut", "DELETE /session", "End the session of this browser.", s.logOut),
 		api.Write("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).For(api.Local),
-		api.Write("createToken", "POST /tokens", "Make a token.", func(ctx context.Context, in struct{ Body access.TokenRequest }) (access.Issued, error) {
+		api.Write("createToken", "POST /tokens", "Make a token.", func(ctx context.Context, in struct{ Body auth.TokenRequest }) (auth.Issued, error) {
 			return s.Keyring.CreateToken(in.Body, api.ExchangeOf(ctx).Caller.Name)
 		}).For(api.Local),
-		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.", func(_ context.Context, in api.Paging) (api.Page[access.Credential], error) {
-			return api.Paginate(in, s.Keyring.List(), access.Credential.Who), nil
+		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.", func(_ context.Context, in api.Paging) (api.Page[auth.Credential], error) {
+			return api.Paginate(in, s.Keyring.List(), auth.Credential.Who), nil
 		}).For(api.Local),
-		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.", func(_ context.Context, in nameInput) (access.Credential, error) {
+		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.", func(_ context.Context, in nameInput) (auth.Credential, error) {
 			return s.Keyring.Revoke(in.Name)
 		}).For(api.Local),
 	}
 }
 
-func (s *Site) createLink(ctx context.Context, in struct{ Body access.Grant }) (Link, error) {
+func (s *Site) createLink(ctx context.Context, in struct{ Body auth.Grant }) (Link, error) {
 	address, err := s.Listener.Address()
 	if err != nil {
 		return Link{}, api.Errorf(http.StatusConflict, "the dashboard is not served: %v", err)
@@ -91,7 +91,7 @@ func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
 }
 
 // begin hands a new session to the browser.
-func (s *Site) begin(ctx context.Context, answer http.Header, r *http.Request, session access.Issued) api.Caller {
+func (s *Site) begin(ctx context.Context, answer http.Header, r *http.Request, session auth.Issued) api.Caller {
 	cookie := s.cookie(r)
 	cookie.Value, cookie.MaxAge = session.Secret, int(session.Expires.Sub(session.Created).Seconds())
 	answer.Add("Set-Cookie", cookie.String())
@@ -105,7 +105,7 @@ func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 	cookie := s.cookie(e.Request)
 	cookie.MaxAge = -1
 	e.Header.Add("Set-Cookie", cookie.String())
-	if session, ok := s.Keyring.Check(access.Session, s.sessionOf(e.Request)); ok {
+	if session, ok := s.Keyring.Check(auth.Session, s.sessionOf(e.Request)); ok {
 		_, err = s.Keyring.Revoke(session.Name)
 	}
 	return api.None{}, err

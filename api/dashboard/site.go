@@ -1,5 +1,5 @@
 // Package dashboard is the TCP listener of the dashboard and the API. It checks Host and Origin, finds out who is calling, and
-// serves the static files. It has no answers about the gateway: those come from the table of sync/api. sync/run/daemon runs it.
+// serves the static files. It has no answers about the gateway: those come from the table of api. daemon runs it.
 package dashboard
 
 import (
@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/api"
-	"headgate/sync/api/access"
-	"headgate/sync/api/audit"
+	"headgate/api"
+	"headgate/api/audit"
+	"headgate/api/auth"
 )
 
 // policy allows the page its own files and its own API, and nothing inline.
@@ -26,7 +26,7 @@ const transferTime = time.Minute
 type Site struct {
 	Listener *Listener
 	API      *api.Server
-	Keyring  *access.Keyring
+	Keyring  *auth.Keyring
 	Trail    *audit.Trail
 	Files    fs.FS
 	// PublicURL returns the origin under which a proxy publishes the site, or "".
@@ -84,7 +84,7 @@ func (s *Site) published(r *http.Request) bool { return strings.HasPrefix(s.orig
 
 func (s *Site) serveAPI(w http.ResponseWriter, r *http.Request) {
 	caller, kind := s.identify(r)
-	if kind == access.Session && !fromOwnPage(r) {
+	if kind == auth.Session && !fromOwnPage(r) {
 		api.WriteError(w, crossOrigin())
 		return
 	}
@@ -100,11 +100,11 @@ func fromOwnPage(r *http.Request) bool {
 }
 
 // identify takes the first valid credential: Authorization may be meant for a proxy in front.
-func (s *Site) identify(r *http.Request) (api.Caller, access.Kind) {
+func (s *Site) identify(r *http.Request) (api.Caller, auth.Kind) {
 	for _, shown := range []struct {
-		kind   access.Kind
+		kind   auth.Kind
 		secret string
-	}{{access.Token, r.Header.Get("X-Headgate-Token")}, {access.Token, access.Bearer(r)}, {access.Session, s.sessionOf(r)}} {
+	}{{auth.Token, r.Header.Get("X-Headgate-Token")}, {auth.Token, auth.Bearer(r)}, {auth.Session, s.sessionOf(r)}} {
 		if c, ok := s.Keyring.Check(shown.kind, shown.secret); ok {
 			revoked := func() bool {
 				_, valid := s.Keyring.Check(shown.kind, shown.secret)
@@ -117,7 +117,7 @@ func (s *Site) identify(r *http.Request) (api.Caller, access.Kind) {
 }
 
 // who adds the client's address, where a proxy names one.
-func (s *Site) who(r *http.Request, c access.Credential) string {
+func (s *Site) who(r *http.Request, c auth.Credential) string {
 	if client, err := netip.ParseAddr(r.Header.Get("X-Real-Ip")); err == nil && s.published(r) {
 		return c.Who() + " from " + client.WithZone("").String()
 	}

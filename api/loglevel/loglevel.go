@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/config"
-	"headgate/sync/host/socket"
+	"headgate/config"
+	"headgate/internal/socket"
 )
 
 // Path is where Handler is mounted.

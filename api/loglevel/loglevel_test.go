@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // serve puts h on a socket, as the admin sockets do.

@@ -1,9 +1,9 @@
 package nginxmetrics
 
 import (
+	"headgate/api/proxymetrics"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
-	"headgate/sync/api/proxymetrics"
 )
 
 // canaryRoute identifies the samples of a canary by the values of the proxy's labels.

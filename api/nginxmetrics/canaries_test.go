@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/api/admin"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
-	"headgate/sync/api/admin"
 )
 
 // Flagger selects the requests of a canary with {ingress="web",canary!=""}.

@@ -1,5 +1,5 @@
 // Package nginxmetrics repeats metrics under the names and labels of ingress-nginx, for dashboards and alerts that were written for
-// it. It writes the proxy's counters again during a scrape, so the proxy counts nothing more. sync/run/daemon calls it.
+// it. It writes the proxy's counters again during a scrape, so the proxy counts nothing more. daemon calls it.
 package nginxmetrics
 
 import (
@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
+	"headgate/api/admin"
+	"headgate/api/proxymetrics"
 	"headgate/gateway/model"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/proxymetrics"
 )
 
 const prefix = "nginx_ingress_controller_"

@@ -10,9 +10,9 @@ import (
 	"github.com/prometheus/common/expfmt"
 	prometheus "github.com/prometheus/common/model"
 
+	"headgate/api/admin"
+	"headgate/api/proxymetrics"
 	"headgate/gateway/model"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/proxymetrics"
 )
 
 const controllerLabels = `controller_class="c",controller_namespace="n",controller_pod="p"`

@@ -3,7 +3,7 @@ package nginxmetrics
 import (
 	"github.com/prometheus/procfs"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 // ticksPerSecond is USER_HZ, the unit of the times in /proc on all architectures that headgate is built for.

@@ -92,7 +92,7 @@ func TestMalformedLinesAreRefused(t *testing.T) {
 }
 
 func TestTheBucketsAreThoseOfTheProxy(t *testing.T) {
-	source, err := os.ReadFile("../../../lua/headgate/telemetry/metrics.lua")
+	source, err := os.ReadFile("../../lua/headgate/telemetry/metrics.lua")
 	bounds := bucketBounds()
 	if want := "BOUNDS = { " + strings.Join(bounds[:bucketCount-1], ", ") + " }"; !strings.Contains(string(source), want) {
 		t.Errorf("metrics.lua has no %s (%v)", want, err)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/api"
+	"headgate/api"
 )
 
 type object = map[string]any

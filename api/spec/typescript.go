@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"headgate/sync/api"
+	"headgate/api"
 )
 
 // TypeScript returns a module with an interface for each struct, and the maps Operations and Events.

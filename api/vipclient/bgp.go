@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/peering"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
 	"headgate/vip/speaker"
 )
 
@@ -19,11 +19,11 @@ const ServiceGroupPrefix = "services-"
 
 // BGP is what `headgate bgp status -o json` prints.
 type BGP struct {
-	Host     string            `json:"host"`
-	Time     time.Time         `json:"time"`
-	Problems []string          `json:"problems"`
-	Sessions []peering.Session `json:"sessions"`
-	Routes   []peering.Route   `json:"routes"`
+	Host     string              `json:"host"`
+	Time     time.Time           `json:"time"`
+	Problems []string            `json:"problems"`
+	Sessions []bgpconfig.Session `json:"sessions"`
+	Routes   []bgpconfig.Route   `json:"routes"`
 	// AddsToARP is set if some addresses are announced by both ARP and BGP.
 	AddsToARP bool `json:"addsToARP,omitempty"`
 }
@@ -40,7 +40,7 @@ func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
 		running[v.Name] = v.Mode
 	}
 	for _, g := range c.VIP.All() {
-		if mode, is := g.Mode(plan), running[g.Name]; (mode == peering.All) != (is == speaker.ByAll) || (mode == peering.Owner) != (is == speaker.ByOwner) {
+		if mode, is := g.Mode(plan), running[g.Name]; (mode == bgpconfig.All) != (is == speaker.ByAll) || (mode == bgpconfig.Owner) != (is == speaker.ByOwner) {
 			return "the VIP process does not announce " + g.Name + " as bgp.advertisements says", restart
 		}
 		delete(running, g.Name)
@@ -51,8 +51,8 @@ func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
 			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}
 	}
-	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p peering.Peer) bool {
-		return !slices.ContainsFunc(s.BGP, func(s peering.Session) bool {
+	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p bgpconfig.Peer) bool {
+		return !slices.ContainsFunc(s.BGP, func(s bgpconfig.Session) bool {
 			discovered := p.Unnumbered() && s.Address.Zone() == p.Interface()
 			return s.Peer == p.Name && (s.Address == p.Address.Addr() || discovered)
 		})

@@ -4,15 +4,15 @@ import (
 	"net/netip"
 	"testing"
 
-	"headgate/gateway/peering"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
 	"headgate/vip/speaker"
 )
 
 func TestUnappliedBGP(t *testing.T) {
 	const reload, restart = "headgate reload", "systemctl restart headgate-vip"
-	session := []peering.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
-	process := func(mode speaker.Mode, sessions []peering.Session) (s Status) {
+	session := []bgpconfig.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
+	process := func(mode speaker.Mode, sessions []bgpconfig.Session) (s Status) {
 		s.VIPs, s.BGP = []speaker.VIPStatus{{Name: "web", Mode: mode}}, sessions
 		return s
 	}

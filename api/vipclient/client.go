@@ -1,5 +1,5 @@
 // Package vipclient is the client of the VIP process: the paths of its socket and files, the types of its answers, and the calls.
-// sync/run/vipd is the server.
+// daemon/vipd is the server.
 package vipclient
 
 import (
@@ -12,7 +12,7 @@ import (
 	"net/http"
 	"time"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // MoveTimeout is how long a move, a release or a drain is waited for.

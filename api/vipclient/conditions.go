@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/health"
 	"headgate/vip/grade"
 	"headgate/vip/speaker"
@@ -40,7 +40,7 @@ func (s Status) deriveConditions() (list health.List) {
 		list = append(list, s.Services.conditions()...)
 	}
 	list.AddEach(health.VIPConfigNotInUse, s.ConfigFaults)
-	list.AddEach(health.BGPSessionFailing, peering.Status{Sessions: s.BGP}.Problems())
+	list.AddEach(health.BGPSessionFailing, bgpconfig.Status{Sessions: s.BGP}.Problems())
 	return list
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 // MessagePath is where Group.Ask posts.

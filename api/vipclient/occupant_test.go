@@ -4,18 +4,18 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/gossip"
-	"headgate/vip/detect"
+	"headgate/group/gossip"
+	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
 
 func TestNobodyIsToldToRemoveTheAddressOfAnEdgeHost(t *testing.T) {
 	const hardware, remove = "aa:00:00:00:00:01", "remove the address there"
-	group, heard := new(gossip.Status), []detect.Stranger{{From: hardware, Claims: "b"}}
+	group, heard := new(gossip.Status), []heartbeat.Stranger{{From: hardware, Claims: "b"}}
 	for name, c := range map[string]struct {
 		gossip    *gossip.Status
 		members   []speaker.MemberStatus
-		strangers []detect.Stranger
+		strangers []heartbeat.Stranger
 		want      string
 	}{
 		"a single host":        {nil, nil, nil, remove},

@@ -3,7 +3,7 @@ package vipclient
 import (
 	"path/filepath"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Paths are the files of the process.
@@ -12,7 +12,7 @@ type Paths struct {
 	Socket    string // of the admin API
 	Lock      string // held while the process lives
 	Addresses string // vip/addr's state: which addresses are ours
-	Flows     string // vip/flows's state: the addresses on the loopback
+	Flows     string // vip/drain's state: the addresses on the loopback
 	Loopback  string // vip/addr's state for the addresses of BGP
 	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
 	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not

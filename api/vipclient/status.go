@@ -3,13 +3,13 @@ package vipclient
 import (
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
+	"headgate/group/gossip"
 	"headgate/internal/health"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/vip/detect"
-	"headgate/vip/flows"
-	"headgate/vip/flowsync"
+	"headgate/vip/conntracksync"
+	"headgate/vip/drain"
+	"headgate/vip/heartbeat"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
@@ -29,10 +29,10 @@ type Status struct {
 	speaker.Status
 
 	// Detectors report how each member is heard; empty when this host is alone, as are the next three.
-	Detectors []detect.MemberStatus `json:"detectors"`
-	Strangers []detect.Stranger     `json:"strangers"` // whose packets are rejected
-	Gossip    *gossip.Status        `json:"gossip,omitempty"`
-	Flows     []Flow                `json:"flows"` // the VIPs whose connections are being drained
+	Detectors []heartbeat.MemberStatus `json:"detectors"`
+	Strangers []heartbeat.Stranger     `json:"strangers"` // whose packets are rejected
+	Gossip    *gossip.Status           `json:"gossip,omitempty"`
+	Flows     []Flow                   `json:"flows"` // the VIPs whose connections are being drained
 	// DetectorStalls counts how often the detectors found this process stalled, and paused judging.
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
@@ -40,13 +40,13 @@ type Status struct {
 	// Hook is nil without vip.hook.
 	Hook *Hook `json:"hook,omitempty"`
 	// Tunnel is nil unless a group announces addresses by BGP.
-	Tunnel *flows.TunnelStatus `json:"tunnel,omitempty"`
+	Tunnel *drain.TunnelStatus `json:"tunnel,omitempty"`
 	// Services is nil without TCP and UDP services.
 	Services *Services `json:"services,omitempty"`
 	// ControlPlane lists the endpoints behind vip.controlPlane.
 	ControlPlane []ControlPlaneEndpoint `json:"controlPlane,omitempty"`
 	// BGP holds the sessions with routers.
-	BGP []peering.Session `json:"bgp,omitempty"`
+	BGP []bgpconfig.Session `json:"bgp,omitempty"`
 	// ChangedKeys are the keys of the configuration that a reload has found changed, and that need a restart of this process.
 	ChangedKeys []string `json:"changedKeys,omitempty"`
 	// ConfigFaults say which parts of the last accepted configuration the process does not use.
@@ -86,9 +86,9 @@ type Services struct {
 	// Pinned counts the flows of direct return that a change of nodes has taken off their hash, in the whole group.
 	Pinned int `json:"pinned,omitempty"`
 	// Flushes counts how often somebody removed the rules.
-	Flushes  int             `json:"flushes"`
-	Copies   flowsync.Status `json:"copies"`
-	Problems []string        `json:"problems,omitempty"`
+	Flushes  int                  `json:"flushes"`
+	Copies   conntracksync.Status `json:"copies"`
+	Problems []string             `json:"problems,omitempty"`
 	// Conditions has each of the problems with its code. A VIP process of release 0.4 or older sends none.
 	Conditions health.List `json:"conditions,omitempty"`
 	// Unserved are those of the problems that keep the kernel or an address from serving.

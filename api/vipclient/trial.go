@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"time"
 
-	"headgate/sync/config"
+	"headgate/config"
 	"headgate/vip/nat"
 )
 

@@ -3,8 +3,8 @@ package vipclient
 import (
 	"slices"
 
+	"headgate/config"
 	"headgate/internal/health"
-	"headgate/sync/config"
 	"headgate/vip/speaker"
 )
 

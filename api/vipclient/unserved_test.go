@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 	"headgate/vip/speaker"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
+	"headgate/vip/drain"
 	"headgate/vip/floating"
-	"headgate/vip/flows"
 	"headgate/vip/grade"
 	"headgate/vip/speaker"
 )
@@ -106,11 +106,11 @@ func metricList() []metric {
 			}
 		}},
 		{"headgate_vip_tunnel_hosts", "Hosts among which the connections to addresses of BGP are searched, this one included; 0 without a tunnel.", gauge, nil, single(func(s vipclient.Status) float64 {
-			return float64(cmp.Or(s.Tunnel, new(flows.TunnelStatus)).Hosts)
+			return float64(cmp.Or(s.Tunnel, new(drain.TunnelStatus)).Hosts)
 		})},
 		{"headgate_vip_rehashed_packets_total", "Packets of the tunnel between the hosts, by result (searched, forwarded, unclaimed, limited, refused).", counter, []string{"result"}, func(s vipclient.Status, set func(float64, ...string)) {
-			for _, result := range flows.PacketResults() {
-				set(float64(cmp.Or(s.Tunnel, new(flows.TunnelStatus)).Packets[result]), result)
+			for _, result := range drain.PacketResults() {
+				set(float64(cmp.Or(s.Tunnel, new(drain.TunnelStatus)).Packets[result]), result)
 			}
 		}},
 		{"headgate_vip_hook_failing", "1 while this host owns the VIP and the last run of vip.hook has failed.", gauge, vip, readHookFailing},

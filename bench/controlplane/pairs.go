@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 	"headgate/test/kit/kubelab"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/product"

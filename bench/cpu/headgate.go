@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"headgate/api/admin"
 	"headgate/bench/edge"
-	"headgate/sync/api/admin"
 )
 
 // packaged starts headgate as it is installed, with metrics and passive health checks.

@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/bench/figure"
 	"headgate/bench/rsachain"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 )
 
 const (

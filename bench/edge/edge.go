@@ -19,9 +19,9 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/bench/load"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/netns"
 )
 

@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"

@@ -15,11 +15,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/api/admin"
 	"headgate/bench/figure"
 	"headgate/bench/load"
 	"headgate/bench/rsachain"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"

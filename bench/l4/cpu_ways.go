@@ -15,7 +15,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/sync/stream/forwarding"
 	"headgate/sync/stream/relay"
 	"headgate/test/kit/netns"

@@ -15,10 +15,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/api/admin"
 	"headgate/bench/cluster"
 	"headgate/bench/edge"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 )
 
 const (

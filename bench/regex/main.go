@@ -15,12 +15,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/api/admin"
 	"headgate/bench/cluster"
 	"headgate/bench/edge"
 	"headgate/bench/figure"
 	"headgate/bench/load"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 )
 
 const address = "127.0.0.1:8000"

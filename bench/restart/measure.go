@@ -12,11 +12,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/api/admin"
 	"headgate/bench/cluster"
 	"headgate/bench/edge"
 	"headgate/bench/load"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/netns"
 )
 

@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/bench/edge"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 )
 
 const (

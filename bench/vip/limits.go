@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/bench/figure"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/hosts"
 	"headgate/test/kit/product"
 )

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/vipclient"
 	"headgate/bench/figure"
-	"headgate/sync/api/vipclient"
 	"headgate/test/kit/viplab"
 )
 

@@ -19,11 +19,11 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"headgate/api/admin"
 	"headgate/bench/cluster"
 	"headgate/bench/edge"
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 )
 
 const (

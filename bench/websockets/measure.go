@@ -12,11 +12,11 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/bench/cluster"
 	"headgate/bench/edge"
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/product"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 func newAccept() *cobra.Command {

@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
+	"headgate/config"
+	"headgate/daemon"
+	"headgate/internal/account"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
-	"headgate/sync/run/daemon"
 )
 
 var errNeverAccepted = errors.New("no configuration has been accepted on this host")

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/config"
-	"headgate/sync/run/daemon"
+	"headgate/config"
+	"headgate/daemon"
 )
 
 // configuredHost has a configuration file, and a state folder for the copy that the daemon accepted last.

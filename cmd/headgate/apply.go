@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api"
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/apply"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
+	"headgate/ops/apply"
 	"headgate/sync/source/manifeststore"
 	"headgate/sync/source/pluginfile"
 )

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/peers"
-	"headgate/sync/api/admin"
+	"headgate/ops/backends"
 )
 
 func newBackends() *cobra.Command {
@@ -44,7 +44,7 @@ Exit codes:
 				return err
 			}
 			if len(args) == 0 {
-				list, err := peers.AskList(cmd.Context(), c.RuntimeDir)
+				list, err := backends.AskList(cmd.Context(), c.RuntimeDir)
 				if err != nil {
 					return asked(err)
 				}

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/backup"
-	"headgate/cmd/headgate/setup"
+	"headgate/config"
+	"headgate/ops/backup"
+	"headgate/ops/setup"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 type backupFlags struct {

@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"headgate/api/vipclient"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/api/vipclient"
 )
 
 func newBGP() *cobra.Command {

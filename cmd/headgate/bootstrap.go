@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/cmd/headgate/clustersetup"
-	"headgate/cmd/headgate/registration"
+	"headgate/config"
 	"headgate/internal/statefile"
-	"headgate/sync/config"
+	"headgate/ops/clustersetup"
+	"headgate/ops/webhooksetup"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 )
@@ -106,7 +106,7 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if f.print {
 		return printPlan(cmd, plan)
 	}
-	admin, err := registration.AdminConfig(f.admin)
+	admin, err := webhooksetup.AdminConfig(f.admin)
 	if err != nil {
 		return failed(err)
 	}

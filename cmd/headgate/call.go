@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
+	"headgate/api"
+	"headgate/api/admin"
 )
 
 const exitCodesOfCalls = `

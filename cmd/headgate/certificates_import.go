@@ -6,11 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/certfiles"
+	"headgate/api"
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/component/acme"
+	"headgate/component/acme"
+	"headgate/ops/certfiles"
 )
 
 func newCertificatesImport() *cobra.Command {

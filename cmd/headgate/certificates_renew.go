@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
 )
 
 func newCertificatesRenew() *cobra.Command {

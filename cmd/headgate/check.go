@@ -6,9 +6,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/check"
+	"headgate/config"
+	"headgate/ops/doctor"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 func newCheck() *cobra.Command {
@@ -36,11 +36,11 @@ Exit codes:
 		Example: `  headgate check
   headgate check --config ./headgate.yaml
   headgate check -o json | jq '.lines[] | select(.verdict == "fail")'`,
-	}, check.Run)
+	}, doctor.Run)
 }
 
 // checkCommand completes a command that runs checks and prints their report.
-func checkCommand(cmd *cobra.Command, checks func(context.Context, check.Subject) check.Report) *cobra.Command {
+func checkCommand(cmd *cobra.Command, checks func(context.Context, doctor.Subject) doctor.Report) *cobra.Command {
 	output := textOutput
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -48,7 +48,7 @@ func checkCommand(cmd *cobra.Command, checks func(context.Context, check.Subject
 		if err != nil {
 			return err
 		}
-		return printWithFaults(cmd, output, report, text.Checks, report.Count(check.Fail))
+		return printWithFaults(cmd, output, report, text.Checks, report.Count(doctor.Fail))
 	}
 	allConfigFlags(cmd)
 	outputFlag(cmd, &output)
@@ -56,18 +56,18 @@ func checkCommand(cmd *cobra.Command, checks func(context.Context, check.Subject
 }
 
 // runCheck loads the configuration and runs the checks. An invalid configuration is reported as a failed check.
-func runCheck(cmd *cobra.Command, checks func(context.Context, check.Subject) check.Report) (check.Report, error) {
+func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) doctor.Report) (doctor.Report, error) {
 	overrides, err := givenFlags(cmd)
 	if err != nil {
-		return check.Report{}, usageError(err)
+		return doctor.Report{}, usageError(err)
 	}
 	file := cmd.Flag("config").Value.String()
 	c, err := assemble.Host().Load(file, overrides, config.Source)
 	if err != nil {
-		return check.Refused(err), nil
+		return doctor.Refused(err), nil
 	}
 	if file == "" {
 		file = config.DefaultFile
 	}
-	return checks(cmd.Context(), check.Subject{Config: withHomeInForce(cmd, c), File: file, Version: version, Host: check.This()}), nil
+	return checks(cmd.Context(), doctor.Subject{Config: withHomeInForce(cmd, c), File: file, Version: version, Host: doctor.This()}), nil
 }

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters"
+	"headgate/component/clusters"
 )
 
 func newClusters() *cobra.Command {

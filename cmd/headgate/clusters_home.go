@@ -6,11 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters/home"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
+	"headgate/component/clusters/home"
+	"headgate/config"
+	"headgate/internal/account"
 )
 
 func newClustersHomeCommand() *cobra.Command {

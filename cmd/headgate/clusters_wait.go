@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters"
+	"headgate/api/admin"
+	"headgate/component/clusters"
 )
 
 // drainPollInterval is a little longer than the second in which nginx's workers report their requests.

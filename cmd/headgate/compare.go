@@ -17,15 +17,15 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"headgate/cmd/headgate/text"
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/comparison"
-	"headgate/sync/config"
+	"headgate/ops/compare"
 	"headgate/sync/source/manifests"
 )
 
 type compareFlags struct {
-	plan                  comparison.Plan
-	options               comparison.Options
+	plan                  compare.Plan
+	options               compare.Options
 	before, after         string
 	logs, headers, ignore []string
 	output                output
@@ -83,7 +83,7 @@ func newCompare() *cobra.Command {
 	flags.StringSliceVar(&f.plan.Classes, "class", nil, "use only the objects of these Ingress or Gateway `classes`; - stands for none")
 	flags.StringSliceVar(&f.plan.Methods, "methods", []string{http.MethodGet, http.MethodHead}, "the only `methods` that are sent")
 	flags.StringArrayVarP(&f.headers, "header", "H", nil, "add a header to each request, as `'Name: value'`; may be given several times")
-	flags.StringSliceVar(&f.ignore, "ignore", nil, fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", comparison.Causes()))
+	flags.StringSliceVar(&f.ignore, "ignore", nil, fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", compare.Causes()))
 	flags.Float64Var(&f.options.Rate, "rate", 20, "most `requests` per second, to both gateways together")
 	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "longest wait for one answer")
 	outputFlag(cmd, &f.output)
@@ -111,9 +111,9 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isFile && term.IsTerminal(int(screen.Fd()))}
 	began := time.Now()
 	f.options.Progress = func(done, total int) { bar.Show(done, total, time.Since(began)) }
-	report, err := comparison.Run(cmd.Context(), &f.plan, f.options)
+	report, err := compare.Run(cmd.Context(), &f.plan, f.options)
 	bar.End()
-	if errors.Is(err, comparison.ErrNoCommonScheme) {
+	if errors.Is(err, compare.ErrNoCommonScheme) {
 		return usageError(err)
 	}
 	if err != nil {
@@ -135,7 +135,7 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 
 func (f *compareFlags) parse(files []string) (err error) {
 	o := &f.options
-	if o.Ignore, err = comparison.ParseIgnore(f.ignore); err != nil {
+	if o.Ignore, err = compare.ParseIgnore(f.ignore); err != nil {
 		return fmt.Errorf("--ignore: %w", err)
 	}
 	switch {
@@ -154,7 +154,7 @@ func (f *compareFlags) parse(files []string) (err error) {
 		}
 	}
 	for i, host := range f.plan.Hosts {
-		if f.plan.Hosts[i] = strings.ToLower(host); !comparison.IsHostName(f.plan.Hosts[i]) {
+		if f.plan.Hosts[i] = strings.ToLower(host); !compare.IsHostName(f.plan.Hosts[i]) {
 			return fmt.Errorf("--host %q: write a name such as shop.example.com", host)
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/api/admin"
+	"headgate/component/clusters"
+	"headgate/config"
 	"headgate/gateway/model"
-	"headgate/sync/answers/comparison"
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters"
-	"headgate/sync/config"
+	"headgate/ops/compare"
 )
 
 var errNoClusterSelected = errors.New("nothing was compared, because no response depended on the header " + model.ClusterHeader + ": " +
@@ -35,18 +35,18 @@ func (f *compareFlags) parseAddresses(c config.Config) (err error) {
 			return errors.New("--cluster compares two clusters behind one gateway: give its address only once, with --new")
 		}
 	}
-	if o.Old, err = comparison.ParseAddress(f.before); err != nil {
+	if o.Old, err = compare.ParseAddress(f.before); err != nil {
 		return fmt.Errorf("--old: %w", err)
 	}
-	if o.New, err = comparison.ParseAddress(f.after); err != nil {
+	if o.New, err = compare.ParseAddress(f.after); err != nil {
 		return fmt.Errorf("--new: %w", err)
 	}
 	return nil
 }
 
 // ownAddress returns the first listeners of this host.
-func ownAddress(c config.Config) comparison.Address {
-	a := comparison.Address{Host: "127.0.0.1"}
+func ownAddress(c config.Config) compare.Address {
+	a := compare.Address{Host: "127.0.0.1"}
 	firstPort := func(listeners []netip.AddrPort) uint16 {
 		if len(listeners) == 0 {
 			return 0

@@ -12,43 +12,43 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/api/auth"
+	"headgate/api/dashboard"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/api"
-	"headgate/sync/api/access"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/dashboard"
 )
 
 // grantFlags say what a new credential allows.
 type grantFlags struct {
-	kind     access.Kind
+	kind     auth.Kind
 	role     api.Role
 	lifetime time.Duration
 }
 
 func (g *grantFlags) add(cmd *cobra.Command, lifetime string) {
 	roles := "viewer may read; admin may also operate the host and apply manifests"
-	if g.kind == access.Token {
+	if g.kind == auth.Token {
 		roles = "metrics may only scrape; " + roles
 	}
 	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: "+roles)
 	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetime)
 }
 
-func (g *grantFlags) grant() (access.Grant, error) {
+func (g *grantFlags) grant() (auth.Grant, error) {
 	const longest = 87600 * time.Hour
 	if !slices.Contains(g.kind.Roles(), g.role) {
-		return access.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
+		return auth.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
 	}
 	if g.lifetime != 0 && (g.lifetime < time.Second || g.lifetime > longest) {
-		return access.Grant{}, usageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
+		return auth.Grant{}, usageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
 	}
-	return access.Grant{Role: g.role, Seconds: int32(g.lifetime.Seconds())}, nil
+	return auth.Grant{Role: g.role, Seconds: int32(g.lifetime.Seconds())}, nil
 }
 
 func newDashboard() *cobra.Command {
 	output := textOutput
-	flags := grantFlags{access.Session, api.Admin, access.SessionLifetime}
+	flags := grantFlags{auth.Session, api.Admin, auth.SessionLifetime}
 	cmd := &cobra.Command{
 		Use:   "dashboard",
 		Short: "Print a one-time link to the dashboard of this host",
@@ -91,7 +91,7 @@ For one token on many hosts, use dashboard.tokens in the configuration.`,
 
 func newTokenCreate() *cobra.Command {
 	output := textOutput
-	flags := grantFlags{kind: access.Token, role: api.Viewer}
+	flags := grantFlags{kind: auth.Token, role: api.Viewer}
 	cmd := &cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a token and print it",
@@ -103,8 +103,8 @@ func newTokenCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r := admin.Request{Method: http.MethodPost, Path: "/tokens", Body: access.TokenRequest{Name: args[0], Grant: grant}}
-			return printCall(cmd, output, r, func(w io.Writer, t access.Issued) error { return sentence("%s", t.Secret)(w) })
+			r := admin.Request{Method: http.MethodPost, Path: "/tokens", Body: auth.TokenRequest{Name: args[0], Grant: grant}}
+			return printCall(cmd, output, r, func(w io.Writer, t auth.Issued) error { return sentence("%s", t.Secret)(w) })
 		},
 	}
 	flags.add(cmd, "`time` until the token expires (default: never)")
@@ -133,7 +133,7 @@ func newTokenRevoke() *cobra.Command {
 		Args:    named("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := admin.Request{Method: http.MethodDelete, Path: "/tokens/" + url.PathEscape(args[0])}
-			return printCall(cmd, output, r, func(w io.Writer, c access.Credential) error { return sentence("%s is revoked", c.Name)(w) })
+			return printCall(cmd, output, r, func(w io.Writer, c auth.Credential) error { return sentence("%s is revoked", c.Name)(w) })
 		},
 	}, &output)
 }

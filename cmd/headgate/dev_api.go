@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api/spec"
-	"headgate/sync/run/daemon"
+	"headgate/api/spec"
+	"headgate/daemon"
 )
 
 func newDevAPI() *cobra.Command {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/echo"
+	"headgate/ops/echo"
 )
 
 func newDevEcho() *cobra.Command {

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/difference"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/ops/diff"
 )
 
 func newDiff() *cobra.Command {
@@ -40,11 +40,11 @@ Exit codes:
 			if len(c.Manifests) == 0 {
 				return usageError(errors.New("nothing to compare with: give --manifests DIR"))
 			}
-			applied, err := difference.Ask(cmd.Context(), c.RuntimeDir)
+			applied, err := diff.Ask(cmd.Context(), c.RuntimeDir)
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
-			report, err := difference.CompareRunning(cmd.Context(), applied, c, version)
+			report, err := diff.CompareRunning(cmd.Context(), applied, c, version)
 			if err != nil {
 				return usageError(err)
 			}

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"headgate/sync/answers/check"
+	"headgate/ops/doctor"
 )
 
 func newDoctor() *cobra.Command {
@@ -34,5 +34,5 @@ Exit codes:
   3  invalid usage`,
 		Example: `  headgate doctor
   headgate doctor -o json | jq -r '.lines[] | select(.verdict == "fail") | .message + " -> " + .fix'`,
-	}, check.Doctor)
+	}, doctor.Doctor)
 }

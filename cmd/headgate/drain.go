@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/setup"
+	"headgate/api/vipclient"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/check"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/ops/doctor"
+	"headgate/ops/setup"
 )
 
 func newDrain() *cobra.Command {
@@ -65,7 +65,7 @@ func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) 
 	ctx, cancel := context.WithTimeout(cmd.Context(), limit)
 	defer cancel()
 	p := text.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
-	left, err := p.Wait(ctx, func() (int, error) { return check.VIPConnections(c) })
+	left, err := p.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
 	switch {
 	case err != nil:
 		return failed(err)

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/explain"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
-	"headgate/sync/run/daemon"
+	"headgate/config"
+	"headgate/daemon"
+	"headgate/ops/explain"
 )
 
 type explainFlags struct {

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 // keyFlag is a flag that stands for a key of the configuration.

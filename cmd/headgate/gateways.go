@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/gateways"
-	"headgate/sync/api/admin"
+	"headgate/ops/gateways"
 )
 
 func newGateways() *cobra.Command {

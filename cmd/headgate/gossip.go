@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/vipclient"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 func newGossip() *cobra.Command {

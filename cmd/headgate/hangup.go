@@ -7,7 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // handleHangup handles SIGHUP for the daemon. With proxy.stopWithDaemon it cancels the returned context, so that no proxy is left

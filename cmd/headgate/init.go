@@ -13,9 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/setup"
-	"headgate/gateway/shell"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/internal/shell"
+	"headgate/ops/setup"
 	"headgate/sync/source/rbac"
 )
 

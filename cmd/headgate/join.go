@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/setup"
-	"headgate/gateway/shell"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/host/account"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/group/gossip"
+	"headgate/internal/account"
+	"headgate/internal/shell"
+	"headgate/ops/setup"
 )
 
 type joinFlags struct {

@@ -15,10 +15,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/cmd/headgate/text"
-	"headgate/gateway/judge"
-	"headgate/sync/answers/lint"
-	"headgate/sync/config"
-	"headgate/sync/run/daemon"
+	"headgate/config"
+	"headgate/daemon"
+	"headgate/gateway/admission"
+	"headgate/ops/lint"
 )
 
 type lintFlags struct {
@@ -88,7 +88,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	}
 	report := lint.Run(cmd.Context(), files, lint.Options{
 		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace, Checks: f.checks,
-		WithProxy: func(ctx context.Context, c config.Config, use func(judge.Proxy)) error {
+		WithProxy: func(ctx context.Context, c config.Config, use func(admission.Proxy)) error {
 			return daemon.WithProxy(ctx, c, version, use)
 		},
 	}, time.Now())

@@ -10,9 +10,9 @@ import (
 
 	slogjournal "github.com/systemd/slog-journal"
 
+	"headgate/api/loglevel"
+	"headgate/config"
 	"headgate/internal/logqueue"
-	"headgate/sync/api/loglevel"
-	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 )
 

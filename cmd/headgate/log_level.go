@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/loglevel"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/api/admin"
+	"headgate/api/loglevel"
+	"headgate/api/vipclient"
+	"headgate/config"
 )
 
 // theVIP is the argument of --process that means the VIP process.

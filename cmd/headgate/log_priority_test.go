@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestLinesInTheJournalHaveTheirPriority(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-//go:generate go test ../../sync/config -run TestDescriptionsMatchTheComments -update
+//go:generate go test ../../config -run TestDescriptionsMatchTheComments -update
 //go:generate go run . dev docs --out ../../docs/reference
 //go:generate go run . dev api --openapi ../../docs/reference/openapi.json --typescript ../../web/src/api.gen.ts
 //go:generate go run . rbac --config /dev/null --out ../../packaging/rbac.yaml

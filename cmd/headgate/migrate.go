@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/migrate/convert"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/migrate/products"
 	"headgate/migrate/report"
@@ -72,7 +72,7 @@ Exit codes:
 			Short:   "Convert the objects of " + p.Name,
 			Long:    p.Command + " does what 'headgate migrate' does, for " + p.Name + " alone. The files and exit codes are the same.",
 			Example: "  headgate migrate " + p.Command + " --kubeconfig ~/.kube/config",
-		}, []frame.Product{p}))
+		}, []framework.Product{p}))
 	}
 	cmd.AddCommand(newMigrateIngressNginx(), newMigrateIngress(), newMigrateMetalLB(), newMigrateKeepalived())
 	return cmd
@@ -87,7 +87,7 @@ type convertFlags struct {
 }
 
 // convertWith makes cmd convert the objects of some products.
-func convertWith(cmd *cobra.Command, of []frame.Product) *cobra.Command {
+func convertWith(cmd *cobra.Command, of []framework.Product) *cobra.Command {
 	f := &convertFlags{Options: convert.Options{Products: of}}
 	cmd.Args = cobra.ArbitraryArgs
 	cmd.RunE = f.run
@@ -114,7 +114,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if f.InPlace, err = f.inPlace.parse(); err != nil {
 		return usageError(err)
 	}
-	input := frame.NewInput(f.Products)
+	input := framework.NewInput(f.Products)
 	f.Restore = files.Read(input)
 	f.Set = f.set
 	f.Accepted = report.Accept(f.accept)
@@ -149,17 +149,17 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 
 // readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion asks for them, and onSecretError
 // receives the errors of that. All errors have an exit code.
-func (f *convertFlags) readCluster(ctx context.Context, input *frame.Input, onSecretError func(error)) error {
-	cluster, err := newClusterReader(f.kubeconfig, func(_ frame.Kind, finding report.Finding) {
+func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, onSecretError func(error)) error {
+	cluster, err := newClusterReader(f.kubeconfig, func(_ framework.Kind, finding report.Finding) {
 		input.Findings = append(input.Findings, finding)
 	})
 	if err != nil {
 		return err
 	}
 	input.Live = true
-	input.FetchSecret = func(key snapshot.Key) (secret frame.Map) {
-		err := cluster.get(ctx, frame.SecretKind(), key, func(_ frame.Kind, o *unstructured.Unstructured) error {
-			secret = frame.Plain(o.Object)
+	input.FetchSecret = func(key snapshot.Key) (secret framework.Map) {
+		err := cluster.get(ctx, framework.SecretKind(), key, func(_ framework.Kind, o *unstructured.Unstructured) error {
+			secret = framework.Plain(o.Object)
 			return nil
 		})
 		if err != nil {
@@ -167,15 +167,15 @@ func (f *convertFlags) readCluster(ctx context.Context, input *frame.Input, onSe
 		}
 		return secret
 	}
-	kinds := frame.Kinds(f.Products)
+	kinds := framework.Kinds(f.Products)
 	for _, k := range kinds {
 		if served := cluster.versionOf(k); k.Group == snapshot.GatewayGroup && served != "" {
 			input.Versions[k.Kind] = k.Group + "/" + served
 		}
 	}
-	return cluster.list(ctx, kinds, func(_ frame.Kind, o *unstructured.Unstructured) error {
+	return cluster.list(ctx, kinds, func(_ framework.Kind, o *unstructured.Unstructured) error {
 		o.SetManagedFields(nil)
-		input.Add(frame.NewObject("", frame.Plain(o.Object), ""))
+		input.Add(framework.NewObject("", framework.Plain(o.Object), ""))
 		return nil
 	})
 }

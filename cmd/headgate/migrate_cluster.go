@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/sync/source/kubewatch"
 )
@@ -39,7 +39,7 @@ func dynamicClient(kubeconfig string) (dynamic.Interface, *rest.Config, error) {
 // clusterReader reads the objects of a cluster for a migration. Its constructor, list and get return errors that have an exit code.
 //
 // A kind that is not installed has no objects. A kind that cannot be read never passes for an empty one: the reader either reports it as
-// not judged or fails, as frame.Kind specifies.
+// not judged or fails, as framework.Kind specifies.
 type clusterReader struct {
 	client dynamic.Interface
 	// versions has the preferred version of each resource that the cluster serves.
@@ -47,15 +47,15 @@ type clusterReader struct {
 	// failedGroups has the API groups whose discovery has failed, for example because Calico's own API server is down.
 	failedGroups map[string]error
 	// onUnreadable is called once for each kind that the migration has to do without, and reported has those kinds.
-	onUnreadable func(frame.Kind, report.Finding)
+	onUnreadable func(framework.Kind, report.Finding)
 	reported     map[schema.GroupResource]bool
 }
 
 // objectHandler receives the objects that a clusterReader has read.
-type objectHandler func(frame.Kind, *unstructured.Unstructured) error
+type objectHandler func(framework.Kind, *unstructured.Unstructured) error
 
 // newClusterReader asks the cluster which kinds it serves.
-func newClusterReader(kubeconfig string, onUnreadable func(frame.Kind, report.Finding)) (*clusterReader, error) {
+func newClusterReader(kubeconfig string, onUnreadable func(framework.Kind, report.Finding)) (*clusterReader, error) {
 	client, cluster, err := dynamicClient(kubeconfig)
 	if err != nil {
 		return nil, usageError(err)
@@ -88,19 +88,19 @@ func newClusterReader(kubeconfig string, onUnreadable func(frame.Kind, report.Fi
 	return r, nil
 }
 
-func resourceOf(k frame.Kind) schema.GroupResource {
+func resourceOf(k framework.Kind) schema.GroupResource {
 	return schema.GroupResource{Group: k.Group, Resource: k.Resource}
 }
 
 // versionOf returns "" if the cluster does not serve the kind.
-func (r *clusterReader) versionOf(k frame.Kind) string { return r.versions[resourceOf(k)] }
+func (r *clusterReader) versionOf(k framework.Kind) string { return r.versions[resourceOf(k)] }
 
-func (r *clusterReader) clientOf(k frame.Kind) dynamic.NamespaceableResourceInterface {
+func (r *clusterReader) clientOf(k framework.Kind) dynamic.NamespaceableResourceInterface {
 	return r.client.Resource(resourceOf(k).WithVersion(r.versionOf(k)))
 }
 
 // list passes the objects of the kinds, from all namespaces, to add.
-func (r *clusterReader) list(ctx context.Context, kinds []frame.Kind, add objectHandler) error {
+func (r *clusterReader) list(ctx context.Context, kinds []framework.Kind, add objectHandler) error {
 	for _, k := range kinds {
 		if err := r.listKind(ctx, k, add); err != nil && !r.continueWithout(k, err) {
 			return &exitError{exitUnreachable, fmt.Errorf("read %s: %w", subjectOfKind(k), err)}
@@ -109,7 +109,7 @@ func (r *clusterReader) list(ctx context.Context, kinds []frame.Kind, add object
 	return nil
 }
 
-func (r *clusterReader) listKind(ctx context.Context, k frame.Kind, add objectHandler) error {
+func (r *clusterReader) listKind(ctx context.Context, k framework.Kind, add objectHandler) error {
 	if r.versionOf(k) == "" {
 		return r.failedGroups[k.Group] // nil if the kind is not installed
 	}
@@ -131,7 +131,7 @@ func (r *clusterReader) listKind(ctx context.Context, k frame.Kind, add objectHa
 }
 
 // get passes one object to add. A missing object is no error, because the migration reports it where it is referenced.
-func (r *clusterReader) get(ctx context.Context, k frame.Kind, key snapshot.Key, add objectHandler) error {
+func (r *clusterReader) get(ctx context.Context, k framework.Kind, key snapshot.Key, add objectHandler) error {
 	object, err := r.clientOf(k).Namespace(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	if err == nil {
 		err = add(k, object)
@@ -143,7 +143,7 @@ func (r *clusterReader) get(ctx context.Context, k frame.Kind, key snapshot.Key,
 }
 
 // continueWithout decides whether the migration can continue after reading a kind has failed. If so, it reports the kind as not judged.
-func (r *clusterReader) continueWithout(k frame.Kind, err error) bool {
+func (r *clusterReader) continueWithout(k framework.Kind, err error) bool {
 	finding := report.Finding{Level: report.Different, Subject: subjectOfKind(k)}
 	switch {
 	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
@@ -164,7 +164,7 @@ func (r *clusterReader) continueWithout(k frame.Kind, err error) bool {
 
 // subjectOfKind names a kind as kubectl accepts it. The network policies of other products get their API group, as in
 // networkpolicies.crd.antrea.io, because several groups use the same names.
-func subjectOfKind(k frame.Kind) string {
+func subjectOfKind(k framework.Kind) string {
 	if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName && k.Group != appsv1.GroupName {
 		return resourceOf(k).String()
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/cmd/headgate/setup"
 	"headgate/internal/statefile"
 	"headgate/migrate/report"
+	"headgate/ops/setup"
 )
 
 // secretsFile is the only output that has values of Secrets.

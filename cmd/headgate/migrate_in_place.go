@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // inPlaceFlags are --in-place and the flags that need it.
@@ -26,7 +26,7 @@ func (f *inPlaceFlags) define(cmd *cobra.Command) {
 }
 
 // parse returns nil without --in-place.
-func (f *inPlaceFlags) parse() (*frame.InPlace, error) {
+func (f *inPlaceFlags) parse() (*framework.InPlace, error) {
 	if !f.enabled {
 		if len(f.classes)+len(f.gateways) > 0 {
 			return nil, errors.New("--class-address and --gateway-address are for objects that stay where they are: add --in-place")
@@ -35,7 +35,7 @@ func (f *inPlaceFlags) parse() (*frame.InPlace, error) {
 	}
 	classes, classErr := addressesByName("--class-address", "traefik", f.classes)
 	gateways, gatewayErr := addressesByName("--gateway-address", "infra/public", f.gateways)
-	return &frame.InPlace{ClassAddresses: classes, GatewayAddresses: gateways}, errors.Join(classErr, gatewayErr)
+	return &framework.InPlace{ClassAddresses: classes, GatewayAddresses: gateways}, errors.Join(classErr, gatewayErr)
 }
 
 func addressesByName(flag, exampleName string, pairs []string) (map[string][]netip.Addr, error) {

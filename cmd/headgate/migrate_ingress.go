@@ -14,10 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 	"headgate/migrate/ingresses"
-	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/manifests"
 )

@@ -9,7 +9,7 @@ import (
 
 	"headgate/cmd/headgate/reference"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/ingressnginx"
 	"headgate/migrate/report"
 )
@@ -96,7 +96,7 @@ func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx
 	if err != nil {
 		return err
 	}
-	add := func(k frame.Kind, o *unstructured.Unstructured) error {
+	add := func(k framework.Kind, o *unstructured.Unstructured) error {
 		content, err := o.MarshalJSON()
 		if err != nil {
 			return err

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/plugintest"
+	"headgate/config"
 	"headgate/gateway/filter/plugins"
-	"headgate/sync/config"
+	"headgate/ops/plugintest"
 	"headgate/sync/source/pluginfile"
 )
 

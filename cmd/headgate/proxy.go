@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/component/proxyupdate"
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/sync/assemble"
-	"headgate/sync/component/proxyupdate"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 	"headgate/sync/nginx/includes"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -164,8 +164,8 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 func (u *unitProxy) installLastApplied(
 	ctx context.Context, c config.Config, machine assemble.Machine,
 ) (cfg reconcile.Config, known bool, err error) {
-	kept, lost := compat.Load(c)
-	c = compat.Restore(c, kept).Config
+	kept, lost := configmap.Load(c)
+	c = configmap.Restore(c, kept).Config
 	machine.OpenFiles = assemble.OpenFiles(c)
 	cfg = reconcile.Config{
 		Layout: assemble.Layout(c, u.paths, machine), Settings: assemble.Settings(c),

@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"headgate/component/proxyupdate"
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/component/proxyupdate"
-	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/sync/config"
+	"headgate/config"
 	"headgate/sync/source/rbac"
 )
 

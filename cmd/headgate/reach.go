@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
 	"headgate/gateway/reach"
-	"headgate/sync/api/admin"
 )
 
 func newReach() *cobra.Command {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
+	"headgate/api/admin"
+	"headgate/config"
 )
 
 func newReload() *cobra.Command {

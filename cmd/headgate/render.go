@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/answers/preview"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/ops/render"
 )
 
 type renderFlags struct {
@@ -59,7 +59,7 @@ func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if len(c.Manifests) == 0 {
 		return usageError(errors.New("no folder to render: give --manifests DIR"))
 	}
-	page, err := preview.Render(ctx, c)
+	page, err := render.Render(ctx, c)
 	if err != nil {
 		return failed(err)
 	}
@@ -73,7 +73,7 @@ func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
 }
 
 // writePage puts the files on disk or on standard output, and the problems on standard error.
-func writePage(cmd *cobra.Command, page preview.Page, out string, as output) error {
+func writePage(cmd *cobra.Command, page render.Page, out string, as output) error {
 	if out != "" {
 		if err := writeFiles(page, out); err != nil {
 			return err
@@ -89,7 +89,7 @@ func writePage(cmd *cobra.Command, page preview.Page, out string, as output) err
 	return printProblems(cmd.ErrOrStderr(), page)
 }
 
-func writeFiles(page preview.Page, out string) error {
+func writeFiles(page render.Page, out string) error {
 	if err := os.MkdirAll(out, 0o755); err != nil { //nolint:gosec // secrets are hidden in it
 		return fmt.Errorf("make the folder: %w", err)
 	}
@@ -101,7 +101,7 @@ func writeFiles(page preview.Page, out string) error {
 	return nil
 }
 
-func printProblems(w io.Writer, page preview.Page) error {
+func printProblems(w io.Writer, page render.Page) error {
 	for _, line := range page.Notes() {
 		if _, err := fmt.Fprintln(w, line); err != nil {
 			return fmt.Errorf("print problems: %w", err)

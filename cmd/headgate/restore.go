@@ -11,12 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/backup"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
-	"headgate/sync/host/adminfile"
-	"headgate/sync/host/socket"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/internal/adminfile"
+	"headgate/internal/socket"
+	"headgate/ops/backup"
 )
 
 type restoreFlags struct {

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/config"
-	"headgate/sync/host/account"
+	"headgate/config"
+	"headgate/internal/account"
 )
 
 // unit is a packaged systemd unit, whose user and capabilities a command needs.

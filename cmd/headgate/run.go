@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/config"
+	"headgate/daemon"
 	"headgate/internal/logqueue"
-	"headgate/sync/config"
-	"headgate/sync/run/daemon"
 )
 
 func newRun() *cobra.Command {

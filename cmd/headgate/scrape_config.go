@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/cmd/headgate/scrapeconfig"
-	"headgate/sync/api/admin"
-	"headgate/sync/component/remotemetrics"
+	"headgate/api/admin"
+	"headgate/component/remotemetrics"
+	"headgate/ops/scrapeconfig"
 )
 
 type scrapeFlags struct {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/answers/services"
-	"headgate/sync/api/admin"
+	"headgate/ops/services"
 )
 
 func newServices() *cobra.Command {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
-	"headgate/sync/api/admin"
 )
 
 func newStatus() *cobra.Command {

@@ -8,9 +8,9 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
+	"headgate/internal/fdstore"
 	"headgate/internal/logqueue"
 	"headgate/sync/assemble"
-	"headgate/sync/run/fdstore"
 	"headgate/sync/stream/relay"
 	"headgate/sync/stream/relaytls"
 )

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/sync/answers/bundle"
-	"headgate/sync/answers/check"
+	"headgate/config"
+	"headgate/ops/bundle"
+	"headgate/ops/doctor"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 func newSupportBundle() *cobra.Command {
@@ -80,7 +80,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 		Config: withHomeInForce(cmd, c), File: file, Now: time.Now(),
 		Version: versions(),
 		Doctor: func(context.Context) ([]byte, error) {
-			report, err := runCheck(cmd, check.Doctor) //nolint:contextcheck // it takes the command's context
+			report, err := runCheck(cmd, doctor.Doctor) //nolint:contextcheck // it takes the command's context
 			if err != nil {
 				return nil, err
 			}

@@ -15,11 +15,11 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
 	"headgate/internal/wakeup"
-	"headgate/sync/answers/overview"
-	"headgate/sync/answers/services"
-	"headgate/sync/api/admin"
+	"headgate/ops/overview"
+	"headgate/ops/services"
 )
 
 // top holds the flags of the command.

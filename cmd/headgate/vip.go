@@ -9,13 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/loglevel"
+	"headgate/api/vipclient"
 	"headgate/cmd/headgate/text"
+	"headgate/config"
+	"headgate/daemon/vipd"
 	"headgate/internal/health"
 	"headgate/internal/logqueue"
-	"headgate/sync/api/loglevel"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
-	"headgate/sync/run/vipd"
 )
 
 func newVIP() *cobra.Command {

@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"headgate/sync/config"
-	"headgate/sync/run/vipd"
+	"headgate/config"
+	"headgate/daemon/vipd"
 )
 
 func newVIPConfigured() *cobra.Command {

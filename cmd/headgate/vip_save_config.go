@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/config"
+	"headgate/daemon"
 	"headgate/internal/statefile"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/run/daemon"
 )
 
 // The VIP process has the capability NET_ADMIN, and the daemon does not. The daemon writes the last accepted configuration, so the

@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
-	"headgate/cmd/headgate/registration"
+	"headgate/component/webhook"
+	"headgate/config"
+	"headgate/ops/webhooksetup"
 	"headgate/sync/assemble"
-	"headgate/sync/component/webhook"
-	"headgate/sync/config"
 )
 
 const webhookExitCodes = `
@@ -69,9 +69,9 @@ func (f *webhookFlags) probeFlags(cmd *cobra.Command, wait time.Duration) *cobra
 	return cmd
 }
 
-func (f *webhookFlags) open(cmd *cobra.Command, c config.Config) (*registration.Cluster, error) {
+func (f *webhookFlags) open(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
 	name, _ := config.ParseKey(c.Webhook.Secret) // config has checked it
-	cluster, err := registration.Open(cmd.Context(), f.kubeconfig, name)
+	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, name)
 	return cluster, failed(err)
 }
 
@@ -100,22 +100,22 @@ controller. install sets Fail only after the webhook has responded.
 }
 
 func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
-	policy := registration.Policy(f.policy)
-	if policy != "" && policy != registration.Ignore && policy != registration.Fail {
+	policy := webhooksetup.Policy(f.policy)
+	if policy != "" && policy != webhooksetup.Ignore && policy != webhooksetup.Fail {
 		return usageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
 	}
 	if err := webhook.CheckAddress(f.address); f.address != "" && err != nil {
 		return usageError(fmt.Errorf("--address: %w", err))
 	}
 	if f.print {
-		return f.printRegistration(cmd, c, cmp.Or(policy, registration.Ignore))
+		return f.printRegistration(cmd, c, cmp.Or(policy, webhooksetup.Ignore))
 	}
 	cluster, err := f.open(cmd, c)
 	if err != nil {
 		return err
 	}
 	keys, err := cluster.Keys()
-	fresh := errors.Is(err, registration.ErrNotInstalled)
+	fresh := errors.Is(err, webhooksetup.ErrNotInstalled)
 	if fresh {
 		if keys, err = f.newKeys(c); err != nil {
 			return err
@@ -126,15 +126,15 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	first := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
 	policy = cmp.Or(policy, first)
-	if policy == registration.Ignore || fresh || address != keys.Address { // new keys and a new address have not answered yet
-		first = registration.Ignore
+	if policy == webhooksetup.Ignore || fresh || address != keys.Address { // new keys and a new address have not answered yet
+		first = webhooksetup.Ignore
 	}
 	keys.Address = address
 	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, first); err != nil {
 		return failed(err)
 	}
 	status, err := cluster.Status(cmd.Context(), f.wait)
-	if err == nil && status.Trouble == "" && policy == registration.Fail {
+	if err == nil && status.Trouble == "" && policy == webhooksetup.Fail {
 		status.FailurePolicy = policy
 		err = cluster.Install(cmd.Context(), keys, c.Namespaces, policy)
 	}
@@ -157,7 +157,7 @@ func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	return keys, failed(err)
 }
 
-func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, policy registration.Policy) error {
+func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, policy webhooksetup.Policy) error {
 	keys, err := f.newKeys(c)
 	if err != nil {
 		return err
@@ -179,7 +179,7 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	})
 }
 
-func (f *webhookFlags) report(cmd *cobra.Command, s registration.Status, err error) error {
+func (f *webhookFlags) report(cmd *cobra.Command, s webhooksetup.Status, err error) error {
 	if err != nil {
 		return failed(err)
 	}

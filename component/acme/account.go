@@ -11,9 +11,9 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
+	"headgate/component/acme/dns01"
+	"headgate/component/acme/replica"
 	"headgate/gateway/pki"
-	"headgate/sync/component/acme/dns01"
-	"headgate/sync/component/acme/replica"
 )
 
 const accountPrefix = "account "

@@ -11,7 +11,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func (w *world) issueShop() {

@@ -13,16 +13,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/component"
+	"headgate/component/acme/dns01"
+	"headgate/component/acme/replica"
+	"headgate/component/acme/secrets"
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/internal/wakeup"
-	"headgate/sync/component"
-	"headgate/sync/component/acme/dns01"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/component/acme/secrets"
-	"headgate/sync/config"
 	"headgate/sync/source/layers"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/component/acme/replica"
+	"headgate/config"
 	"headgate/gateway/filter"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/component/acme/replica"
+	"headgate/component/acme/replica"
 )
 
 // The CA's Retry-After counts within these bounds (RFC 9773 section 4.3.2).

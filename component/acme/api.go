@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"net/http"
 
-	"headgate/sync/api"
-	"headgate/sync/api/vipclient"
+	"headgate/api"
+	"headgate/api/vipclient"
 )
 
 type managedInput struct {

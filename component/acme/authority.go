@@ -17,7 +17,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 	"headgate/internal/wakeup"
 )
 

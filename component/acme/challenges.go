@@ -20,9 +20,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"headgate/component"
+	"headgate/component/acme/replica"
 	"headgate/internal/statefile"
-	"headgate/sync/component"
-	"headgate/sync/component/acme/replica"
 )
 
 // challenges has this host answer the challenges that stand in the records, whichever host has ordered.

@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/component/acme/secrets"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
-	"headgate/sync/api/admin"
+	"headgate/group/gossip"
 	"headgate/sync/assemble"
-	"headgate/sync/component"
-	"headgate/sync/component/acme/secrets"
-	"headgate/sync/gossip"
 )
 
 // topic carries certificates and challenges between hosts.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/component/acme/dns01"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
+	"headgate/component/acme/dns01"
+	"headgate/component/acme/replica"
+	"headgate/config"
 )
 
 // failure is why an order brought no certificate.

@@ -22,10 +22,10 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/config"
 )
 
 // verdict is what the fake CA does when it validates a name.

@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
+	"headgate/component/acme/replica"
 	"headgate/gateway/filter"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/gossip"
-	hostgroup "headgate/sync/group"
-	"headgate/sync/host/socket"
+	hostgroup "headgate/group"
+	"headgate/group/gossip"
+	"headgate/internal/socket"
 )
 
 // Group reaches the Managers of the other edge hosts.

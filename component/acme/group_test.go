@@ -12,10 +12,10 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/component/acme/replica"
+	"headgate/component/acme/secrets"
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/component/acme/secrets"
-	"headgate/sync/config"
 )
 
 // link is the Group of a host with one other member.

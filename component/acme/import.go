@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api"
+	"headgate/component/acme/replica"
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/pki"
-	"headgate/sync/api"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 const (

@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"headgate/component/acme/replica"
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/pki"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
 )
 
 // signer is a CA that needs no protocol.

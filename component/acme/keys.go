@@ -14,8 +14,8 @@ import (
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
+	"headgate/component/acme/replica"
+	"headgate/config"
 )
 
 // newKey returns an ECDSA P-256 key. Accounts always use this type, because RFC 8555 section 6.2 requires every CA to accept it.

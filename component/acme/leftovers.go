@@ -3,7 +3,7 @@ package acme
 import (
 	"log/slog"
 
-	"headgate/sync/component/acme/replica"
+	"headgate/component/acme/replica"
 	"headgate/sync/source/layers"
 )
 

@@ -4,9 +4,9 @@ import (
 	"log/slog"
 	"testing"
 
+	"headgate/component"
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component"
 )
 
 func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {

@@ -3,7 +3,7 @@ package acme
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 // metricDocs describes the metrics for the reference page.

@@ -13,12 +13,12 @@ import (
 
 	"pgregory.net/rapid"
 
+	"headgate/component/acme/replica"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component/acme/replica"
 )
 
 // The hosts of a site: one of an Ingress, one of a listener with that host name, and one of a route on a listener for many names.

@@ -9,11 +9,11 @@ import (
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
 
+	"headgate/component/acme/dns01"
+	"headgate/component/acme/replica"
+	"headgate/config"
 	"headgate/gateway/claim"
-	"headgate/sync/component/acme/dns01"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 // orderTimeout bounds an order, apart from the wait for a DNS record.

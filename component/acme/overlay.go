@@ -5,12 +5,12 @@ import (
 	"slices"
 	"sync"
 
+	"headgate/component/acme/replica"
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
-	"headgate/sync/component/acme/replica"
+	"headgate/internal/sorted"
 	"headgate/sync/source/layers"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
+	"headgate/component/acme/replica"
+	"headgate/config"
 )
 
 // These limits apply to each lane. One namespace gets at most half of each.

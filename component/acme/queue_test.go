@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
+	"headgate/component/acme/replica"
+	"headgate/config"
 )
 
 func TestTheErrorOfAStalledChallengeIsShown(t *testing.T) {

@@ -3,7 +3,7 @@ package acme
 import (
 	"testing"
 
-	"headgate/sync/component/acme/replica"
+	"headgate/component/acme/replica"
 	"headgate/test/kit/samples"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"headgate/sync/component/acme/replica"
+	"headgate/component/acme/replica"
 )
 
 var errDisabled = errors.New("ACME is off; set acme.email in headgate.yaml, and restart the daemon")

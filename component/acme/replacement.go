@@ -5,9 +5,9 @@ import (
 	"encoding/pem"
 	"time"
 
+	"headgate/component/acme/replica"
+	"headgate/config"
 	"headgate/gateway/pki"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
 )
 
 // This file says when one certificate replaces another in the store. A record holds a single certificate, so a replacement cannot be

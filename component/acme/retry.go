@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/component/acme/replica"
+	"headgate/config"
 	"headgate/gateway/filter"
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
 )
 
 // A name whose DNS or settings change all the time must not be retried without end: Let's Encrypt pauses a name after 1,152 failed

@@ -10,7 +10,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/component/acme/replica"
+	"headgate/component/acme/replica"
 )
 
 const shop, otherAddress = "shop.example.com", "198.51.100.1"

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/sync/component/acme/replica"
+	"headgate/component/acme/replica"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
+	"headgate/component/acme/replica"
+	"headgate/config"
 )
 
 const day = 24 * time.Hour

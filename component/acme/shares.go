@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/net/publicsuffix"
 
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
+	"headgate/component/acme/replica"
+	"headgate/config"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/config"
+	"headgate/component/acme/replica"
+	"headgate/config"
 )
 
 func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // stallWatch ends an order whose challenge has failed although the CA keeps it open. RFC 8555 section 8.2 allows a CA to do that while

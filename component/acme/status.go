@@ -11,9 +11,9 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
+	"headgate/component/acme/replica"
 	"headgate/gateway/claim"
 	"headgate/gateway/pki"
-	"headgate/sync/component/acme/replica"
 )
 
 // Managed is a name whose certificate ACME provides.

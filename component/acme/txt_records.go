@@ -7,7 +7,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/component/acme/dns01"
+	"headgate/component/acme/dns01"
 )
 
 // twinOf returns the name that is validated with the same TXT record: *.example.com for example.com, and the other way round.

@@ -6,8 +6,8 @@ package clusters
 import (
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 )
 
 // Overview is the response of GET /clusters. Clusters is empty if the configuration lists none.

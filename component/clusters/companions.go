@@ -9,16 +9,16 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/component/clusters/companion"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/internal/wakeup"
-	"headgate/sync/api/admin"
-	"headgate/sync/component"
-	"headgate/sync/component/clusters/companion"
-	"headgate/sync/config"
 	"headgate/sync/source/layers"
 	"headgate/sync/source/rbac"
 )

@@ -4,10 +4,10 @@ import (
 	"context"
 	"net/http"
 
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
-	"headgate/sync/component"
-	"headgate/sync/gossip"
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/group/gossip"
 )
 
 // Component always runs, because a reload can add clusters. Without any, it does no work. Its Service is the *Manager.

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/component"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component"
 )
 
 // coverage says which cluster can serve which Service, as of one sync run.

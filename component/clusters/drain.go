@@ -11,13 +11,13 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api"
+	"headgate/api/vipclient"
+	"headgate/component"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/component"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
+	"headgate/group"
+	"headgate/group/gossip"
 )
 
 // This file asks all hosts of the group whether they still use a cluster, for `headgate clusters wait`.

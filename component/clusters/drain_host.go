@@ -8,11 +8,11 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/component"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/sync/backend/connections"
-	"headgate/sync/component"
 	"headgate/sync/nginx/luapush"
 )
 

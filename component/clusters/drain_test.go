@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"headgate/component"
 	"headgate/gateway/compose"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
-	"headgate/sync/component"
+	"headgate/internal/sorted"
 )
 
 func TestOneHostKeepsAClusterFromDraining(t *testing.T) {

@@ -12,12 +12,12 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api"
+	"headgate/config"
 	"headgate/gateway/snapshot"
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/internal/tick"
-	"headgate/sync/api"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 )
 
 // This file keeps the record equal on all hosts. Two hosts exchange their whole records, and both keep the newer one.

@@ -12,12 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"headgate/component"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 // shopWith returns a cluster with an Ingress for shop/web, and the given endpoints.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"headgate/component"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component"
 )
 
 const (

@@ -12,12 +12,12 @@ import (
 
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/component"
+	"headgate/config"
+	"headgate/group"
 	"headgate/internal/statefile"
 	"headgate/internal/wakeup"
 	"headgate/sync/assemble"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/group"
 	"headgate/sync/source/layers"
 	"headgate/sync/source/lossguard"
 )

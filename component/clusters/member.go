@@ -14,12 +14,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
 	"headgate/internal/wakeup"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lossguard"
 )

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 // clusterGauge is a metric with one series for each cluster. An installation that lists no clusters has none of these series.

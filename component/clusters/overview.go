@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"headgate/api/admin"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 )
 
 // Overview describes the clusters, and asks the other hosts of the group whether they serve the same shares.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
-	"headgate/sync/config"
 )
 
 // Record holds what commands have changed about the clusters. It overrides the configuration file. Every host of a group stores it, and

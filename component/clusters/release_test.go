@@ -3,7 +3,7 @@ package clusters
 import (
 	"testing"
 
-	"headgate/sync/group"
+	"headgate/group"
 	"headgate/test/kit/samples"
 )
 
@@ -13,7 +13,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 }
 
 func TestFilesOfRelease04(t *testing.T) {
-	const stateDir = "../../../test/e2e/upgrade/testdata/0.4/cluster-state"
+	const stateDir = "../../test/e2e/upgrade/testdata/0.4/cluster-state"
 	samples.Decode[storedRecord](t, samples.File(t, recordFile(stateDir)))
 	record, err := ReadRecord(stateDir)
 	if err != nil || record.Home != "green" || record.NamespaceShares["default"]["blue"].Weight != 70 {

@@ -1,13 +1,13 @@
 package clusters
 
-// This file describes the clusters for sync/component/servedstate, which compares this host with its partners.
+// This file describes the clusters for component/servedstate, which compares this host with its partners.
 
 import (
 	"slices"
 	"strings"
 
+	"headgate/component"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component"
 	"headgate/sync/source/kubewatch"
 )
 

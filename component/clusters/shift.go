@@ -13,11 +13,11 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"headgate/api"
+	"headgate/config"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api"
-	"headgate/sync/config"
-	"headgate/sync/group"
+	"headgate/group"
 )
 
 const allTraffic = config.MaxClusterWeight

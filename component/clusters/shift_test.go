@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestShiftDividesTheTraffic(t *testing.T) {

@@ -1,18 +1,18 @@
 // Package groupsync is the component that makes the hosts of a group act as one gateway. It connects four protocols to the daemon:
-// sync/group/replication shares rate limits and sessions, sync/group/agreement finds differences between the hosts, sync/group/newcomer
+// group/replication shares rate limits and sessions, group/drift finds differences between the hosts, group/missingfiles
 // finds the files that a new host lacks, and sync/telemetry/traffic adds up the traffic. See docs/design/0045-one-group.md.
 package groupsync
 
 import (
 	"net/http"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/group/agreement"
-	"headgate/sync/group/newcomer"
-	"headgate/sync/group/replication"
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/config"
+	"headgate/group/drift"
+	"headgate/group/gossip"
+	"headgate/group/missingfiles"
+	"headgate/group/replication"
 	"headgate/sync/telemetry/traffic"
 )
 
@@ -34,13 +34,13 @@ func Component(h *component.Host) component.Component {
 		MayCount: func() bool { return mayHaveGroupLimits(h) },
 		Log:      h.Log.With("component", "replication"),
 	})
-	comparer := agreement.New(agreement.Config{
+	comparer := drift.New(drift.Config{
 		Host:    h.Name,
 		Channel: h.Channel(agreementTopic),
-		Facts:   func() agreement.Facts { return facts(h) },
+		Facts:   func() drift.Facts { return facts(h) },
 		Stamp:   func() any { return stampOf(h) },
 	})
-	files := newcomer.New(newcomer.Config{
+	files := missingfiles.New(missingfiles.Config{
 		File:      h.Paths.Expected,
 		IsNew:     h.FirstStart && !h.Private && h.Config.InGroup(),
 		Channel:   h.Channel(filesTopic),

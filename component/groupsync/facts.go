@@ -9,12 +9,12 @@ import (
 	"strconv"
 	"strings"
 
+	"headgate/component"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/group/agreement"
+	"headgate/group/drift"
 )
 
 // stamp is a cheap way to notice that the facts may have changed: it differs after every reload and every sync run.
@@ -30,10 +30,10 @@ func stampOf(h *component.Host) stamp {
 }
 
 // facts returns everything that should be equal on all hosts of a group.
-func facts(h *component.Host) agreement.Facts {
-	items := map[agreement.Part]agreement.Items{
-		agreement.Configuration: maps.All(h.CurrentConfig().Common()),
-		agreement.Manifests:     maps.All(h.Manifests.Digests()),
+func facts(h *component.Host) drift.Facts {
+	items := map[drift.Part]drift.Items{
+		drift.Configuration: maps.All(h.CurrentConfig().Common()),
+		drift.Manifests:     maps.All(h.Manifests.Digests()),
 	}
 	if files, known := installedFiles(h); known {
 		// Only the names are compared: directives may contain a host's own address, and each host updates its country database by itself.
@@ -41,13 +41,13 @@ func facts(h *component.Host) agreement.Facts {
 		for _, name := range files {
 			names[name] = ""
 		}
-		items[agreement.Files] = maps.All(names)
+		items[drift.Files] = maps.All(names)
 	}
 	// A daemon that has restarted without its source has built and pushed nothing, although its proxy serves the state log.
 	if loop := h.Loop(); loop.Result != nil && !loop.Pushed.Empty() {
-		items[agreement.State] = servedItems(loop.Pushed, loop.Result)
+		items[drift.State] = servedItems(loop.Pushed, loop.Result)
 	}
-	return agreement.Facts{Version: h.Version, Items: items}
+	return drift.Facts{Version: h.Version, Items: items}
 }
 
 // installedFiles names the plugins, nginx directives and country database that are in force. They are known after the first build.

@@ -8,16 +8,16 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/component"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/jwk"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/webkey"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/group/agreement"
+	"headgate/group/drift"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/manifeststore"
 )
@@ -65,7 +65,7 @@ func stateOf(t *testing.T, host byte, issuer, audiences string) map[string]strin
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{address}}}
 	w.Snapshot.Providers = []*snapshot.Provider{{
 		ID:        first.Providers[0].Value.(provider.Provider).Fetch.ID,
-		Keys:      []webkey.Key{{ID: "one", Type: "OKP"}},
+		Keys:      []jwk.Key{{ID: "one", Type: "OKP"}},
 		KeysSince: int64(host),
 	}}
 	result := w.Build()
@@ -73,7 +73,7 @@ func stateOf(t *testing.T, host byte, issuer, audiences string) map[string]strin
 	if !slices.ContainsFunc(loop.Pushed.Objects(), func(o *luastate.Object) bool { return luastate.IsPage(o.Pointer) }) {
 		t.Fatalf("no host has pages of rules: %v", result.Problems)
 	}
-	return maps.Collect(facts(hostWith(t, loop)).Items[agreement.State])
+	return maps.Collect(facts(hostWith(t, loop)).Items[drift.State])
 }
 
 func differing(a, b map[string]string) (names []string) {
@@ -106,14 +106,14 @@ func TestWhatEachHostFetchesItselfIsNoDifference(t *testing.T) {
 
 func TestAHostThatHasBuiltNothingIsComparedOnlyByWhatItKnows(t *testing.T) {
 	parts := slices.Sorted(maps.Keys(facts(hostWith(t, reconcile.Status{LastKnownGood: true})).Items))
-	if !slices.Equal(parts, []agreement.Part{agreement.Configuration, agreement.Manifests}) {
+	if !slices.Equal(parts, []drift.Part{drift.Configuration, drift.Manifests}) {
 		t.Errorf("it is compared by %q", parts)
 	}
 }
 
 func TestInstalledFilesAreNamed(t *testing.T) {
 	h := hostWith(t, reconcile.Status{Objects: &snapshot.Snapshot{Plugins: []*snapshot.Plugin{{Name: "tenant"}}}})
-	names := slices.Sorted(maps.Keys(maps.Collect(facts(h).Items[agreement.Files])))
+	names := slices.Sorted(maps.Keys(maps.Collect(facts(h).Items[drift.Files])))
 	if want := []string{"country database", "nginx file http/site.conf", "plugin tenant.lua"}; !slices.Equal(names, want) {
 		t.Errorf("the files are %q, want %q", names, want)
 	}

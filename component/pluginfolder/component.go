@@ -1,6 +1,6 @@
 package pluginfolder
 
-import "headgate/sync/component"
+import "headgate/component"
 
 // Component connects the plugin folder to the daemon. If a plugin cannot be loaded and has no last good version, it is missing from the
 // snapshot, and the routes that reference it fail closed.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/adminfile"
 	"headgate/internal/statefile"
-	"headgate/sync/host/adminfile"
 	"headgate/sync/source/pluginfile"
 )
 

@@ -7,11 +7,11 @@ import (
 	"context"
 	"net/http"
 
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/config"
+	"headgate/group/gossip"
 	"headgate/internal/tick"
-	"headgate/sync/api/admin"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
 )
 
 // Component returns the watcher of the proxy's files.

@@ -10,12 +10,12 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/config"
+	"headgate/internal/socket"
 	"headgate/internal/statefile"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/host/socket"
 	"headgate/sync/nginx/nginxproc"
 )
 

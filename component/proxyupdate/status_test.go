@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 func TestShortenedStatusLineShowsWhyAnUpdateHasFailed(t *testing.T) {

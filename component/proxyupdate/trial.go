@@ -12,11 +12,11 @@ import (
 	"strings"
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
+	"headgate/internal/account"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 )

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/sync/gossip"
-	"headgate/sync/group"
+	"headgate/group"
+	"headgate/group/gossip"
 )
 
 // Hosts of other releases use the same topic, so the name must not change.

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 )

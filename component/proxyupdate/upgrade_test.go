@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"testing"
 
+	"headgate/config"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {

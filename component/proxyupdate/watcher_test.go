@@ -16,8 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"headgate/group/gossip"
 	"headgate/internal/health"
-	"headgate/sync/gossip"
 )
 
 // fakeGroup delivers questions to the handlers of the other hosts. The host "old" runs release 0.4, and the host "hung" never responds.

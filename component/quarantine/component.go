@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/component"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/snapshot"
@@ -22,7 +23,6 @@ import (
 	"headgate/internal/statefile"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/sync/component"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/layers"
 	"headgate/sync/source/lossguard"

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // checkAddress fails if listen is an address of another machine, as in a configuration that was copied from there. Opening the port does

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestAnotherHostsAddressIsReported(t *testing.T) {

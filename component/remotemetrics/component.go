@@ -4,10 +4,10 @@ import (
 	"context"
 	"net/http"
 
-	"headgate/sync/api"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/host/socket"
+	"headgate/api"
+	"headgate/component"
+	"headgate/config"
+	"headgate/internal/socket"
 )
 
 // Component connects the listener to the daemon. Setting metrics.remote.listen turns it on.

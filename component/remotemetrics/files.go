@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"os"
 
-	"headgate/gateway/textfile"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/internal/textfile"
 )
 
 // CheckFiles says why the listener cannot use the files that the settings name.

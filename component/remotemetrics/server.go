@@ -1,5 +1,5 @@
 // Package remotemetrics is the https listener on which other machines scrape a host. It admits callers from allowed networks that
-// have a token of sync/api/access or a client certificate. It knows no metric; Component connects it to the daemon.
+// have a token of api/auth or a client certificate. It knows no metric; Component connects it to the daemon.
 package remotemetrics
 
 import (
@@ -19,9 +19,9 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"headgate/sync/api/access"
-	"headgate/sync/config"
-	"headgate/sync/host/socket"
+	"headgate/api/auth"
+	"headgate/config"
+	"headgate/internal/socket"
 )
 
 const (
@@ -43,7 +43,7 @@ var (
 type Server struct {
 	// Settings returns those in force, with a certificate. Their files are read at each use, so a renewal needs no reload.
 	Settings func() config.RemoteMetrics
-	Keyring  *access.Keyring
+	Keyring  *auth.Keyring
 	Answer   http.HandlerFunc
 	Log      *slog.Logger
 
@@ -123,7 +123,7 @@ func (s *Server) admit(r *http.Request) error {
 	if !s.allows(r.RemoteAddr) {
 		return errNetwork
 	}
-	if _, valid := s.Keyring.Check(access.Token, access.Bearer(r)); valid { // every role includes metrics
+	if _, valid := s.Keyring.Check(auth.Token, auth.Bearer(r)); valid { // every role includes metrics
 		return nil
 	}
 	file := s.Settings().ClientCAFile

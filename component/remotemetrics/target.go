@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net/netip"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // TargetPath is where the admin socket serves the Target.

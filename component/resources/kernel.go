@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"headgate/config"
 	"headgate/gateway/model"
-	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/sync/nginx/luapush"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"headgate/api/admin"
+	"headgate/component"
 	"headgate/internal/tick"
-	"headgate/sync/api/admin"
-	"headgate/sync/component"
 )
 
 const (

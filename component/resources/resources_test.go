@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
+	"headgate/internal/sorted"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -28,8 +28,8 @@ func must(t *testing.T, err error) {
 }
 
 func TestAlertRulesMatchTheList(t *testing.T) {
-	const path = "../../../docs/operations/alerts.yaml"
-	const marker = "      # The rules below are generated from sync/component/resources/kinds.go.\n"
+	const path = "../../docs/operations/alerts.yaml"
+	const marker = "      # The rules below are generated from component/resources/kinds.go.\n"
 	const rule = `      - alert: %s
         expr: 100 * headgate_resource_used{resource=%q} / headgate_resource_limit >= %d
         for: 2m

@@ -11,14 +11,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/component"
+	"headgate/component/clusters"
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/internal/health"
 	"headgate/internal/statefile"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/sync/component"
-	"headgate/sync/component/clusters"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 	"headgate/sync/source/kubewatch"
 	"headgate/vip/served"
 )

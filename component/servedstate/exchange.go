@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/internal/tick"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 	"headgate/vip/served"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"headgate/component"
 	"headgate/gateway/snapshot"
 	"headgate/internal/tick"
-	"headgate/sync/component"
 	"headgate/sync/source/kubewatch"
 	"headgate/vip/served"
 )

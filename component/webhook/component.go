@@ -4,9 +4,9 @@ import (
 	"net"
 	"net/netip"
 
+	"headgate/component"
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/component"
-	"headgate/sync/config"
 )
 
 // Component connects the admission webhook to the daemon. Setting webhook.listen turns it on.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/gateway/admission"
 	"headgate/gateway/compose"
-	"headgate/gateway/judge"
 	"headgate/gateway/snapshot"
 )
 
@@ -41,9 +41,9 @@ type court struct {
 
 	// turn is held while the rest is used. It is a channel, so that a review can stop waiting.
 	turn     chan struct{}
-	judge    *judge.Judge
+	judge    *admission.Judge
 	options  *compose.Options
-	state    judge.State
+	state    admission.State
 	panicked bool // the last build did
 }
 
@@ -72,7 +72,7 @@ func (c *court) run(ctx context.Context) error {
 func (c *court) follow(ctx context.Context, p *Pass) {
 	if p.Options != c.options {
 		c.options = p.Options
-		c.judge = judge.New(judge.Config{Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup})
+		c.judge = admission.New(admission.Config{Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup})
 	}
 	c.state.Own, c.state.APIServers = c.config.Addresses()
 	c.refresh(p)
@@ -88,17 +88,17 @@ func (c *court) refresh(p *Pass) {
 	c.state.Served = p.Result
 }
 
-func (c *court) review(ctx context.Context, change judge.Change) (judge.Verdict, error) {
+func (c *court) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
 	if c.pass.Load() == nil {
-		return judge.Verdict{}, errNotSynced
+		return admission.Verdict{}, errNotSynced
 	}
 	select {
 	case c.turn <- struct{}{}:
 		defer func() { <-c.turn }()
 	case <-ctx.Done():
-		return judge.Verdict{}, errBusy
+		return admission.Verdict{}, errBusy
 	}
-	var verdict judge.Verdict
+	var verdict admission.Verdict
 	err := c.survive(func() {
 		if p := c.pass.Load(); p.Options != c.options {
 			c.follow(ctx, p)

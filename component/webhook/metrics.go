@@ -3,7 +3,7 @@ package webhook
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/gateway/judge"
+	"headgate/gateway/admission"
 	"headgate/gateway/snapshot"
 )
 
@@ -40,7 +40,7 @@ func (k *Keys) Registration(name string, namespaces []string, policy admissionre
 		FailurePolicy: &policy, SideEffects: new(admissionregistrationv1.SideEffectClassNone),
 		TimeoutSeconds: new(int32(timeoutSeconds)), AdmissionReviewVersions: []string{"v1"},
 	}
-	for _, kindName := range judge.Kinds() {
+	for _, kindName := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(kindName)
 		if n := len(hook.Rules); n == 0 || hook.Rules[n-1].APIGroups[0] != kind.Group {
 			hook.Rules = append(hook.Rules, admissionregistrationv1.RuleWithOperations{

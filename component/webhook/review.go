@@ -12,12 +12,12 @@ import (
 	admissionv1 "k8s.io/api/admission/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/gateway/judge"
+	"headgate/gateway/admission"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
-	"headgate/sync/answers/routes"
+	"headgate/internal/textfile"
+	"headgate/ops/routes"
 )
 
 const (
@@ -55,7 +55,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
 	change, err := changeOf(kind, r)
-	var verdict judge.Verdict
+	var verdict admission.Verdict
 	if err == nil {
 		verdict, err = s.court.review(ctx, change)
 	}
@@ -88,7 +88,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 func (s *Server) concerns(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
 	return kind, (r.Operation == admissionv1.Create || r.Operation == admissionv1.Update) && r.SubResource == "" &&
-		slices.Contains(judge.Kinds(), kind.Name) && kind.Group == r.Kind.Group &&
+		slices.Contains(admission.Kinds(), kind.Name) && kind.Group == r.Kind.Group &&
 		(len(s.config.Namespaces) == 0 || slices.Contains(s.config.Namespaces, r.Namespace) || isProbe(r))
 }
 
@@ -98,7 +98,7 @@ func isProbe(r *admissionv1.AdmissionRequest) bool {
 
 func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && *r.DryRun }
 
-func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c judge.Change, err error) {
+func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
@@ -117,7 +117,7 @@ func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c judge.Chan
 }
 
 // describe words each problem as its Event would.
-func describe(v judge.Verdict, kind, name string) (refusals, warnings []string) {
+func describe(v admission.Verdict, kind, name string) (refusals, warnings []string) {
 	for _, unchecked := range v.Unchecked {
 		warnings = append(warnings, "headgate: "+unchecked)
 	}
@@ -136,7 +136,7 @@ func describe(v judge.Verdict, kind, name string) (refusals, warnings []string) 
 }
 
 // describeChecks lists the paths of an object that have a policy. The author learns no exceptions of another namespace.
-func describeChecks(v judge.Verdict, kind string, key snapshot.Key) (lines []string) {
+func describeChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
 	for _, path := range routes.CheckedPaths(v.Built, func(r *model.Route) bool {
 		return len(r.Policies) > 0 && r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
 	}) {

@@ -1,4 +1,4 @@
-// Package webhook is the validating admission webhook: it serves the verdicts of gateway/judge to the API server, and makes the keys and
+// Package webhook is the validating admission webhook: it serves the verdicts of gateway/admission to the API server, and makes the keys and
 // the registration that `headgate webhook` stores in the cluster. It writes nothing to the cluster, and never changes what is served.
 // Component connects the Server to the daemon.
 package webhook
@@ -22,10 +22,10 @@ import (
 	"golang.org/x/net/netutil"
 	admissionv1 "k8s.io/api/admission/v1"
 
-	"headgate/gateway/judge"
+	"headgate/gateway/admission"
 	"headgate/gateway/snapshot"
+	"headgate/internal/socket"
 	"headgate/internal/wakeup"
-	"headgate/sync/host/socket"
 )
 
 const (
@@ -48,8 +48,8 @@ type Config struct {
 	Objects func() *snapshot.Snapshot
 	// Addresses are refused as upstreams.
 	Addresses func() (own, apiServers []netip.Addr)
-	// Proxy and Lookup are those of judge.Config.
-	Proxy  judge.Proxy
+	// Proxy and Lookup are those of admission.Config.
+	Proxy  admission.Proxy
 	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 	Log    *slog.Logger
 }

@@ -1,4 +1,4 @@
-package compat
+package configmap
 
 import (
 	"errors"
@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snippet"
 	"headgate/gateway/snippet/nginxsyntax"
-	"headgate/gateway/spelling"
-	"headgate/sync/config"
+	"headgate/internal/spelling"
 )
 
 // compare lists the keys that are in force, and reports those that the file overrides with another value.

@@ -1,12 +1,12 @@
-package compat
+package configmap
 
 import (
 	"fmt"
 	"maps"
 	"slices"
 
+	"headgate/config"
 	"headgate/gateway/problem"
-	"headgate/sync/config"
 )
 
 // applyClasses reads the ConfigMap of each class that has its own. It runs after the common ConfigMap has been applied.

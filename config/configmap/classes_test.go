@@ -1,4 +1,4 @@
-package compat
+package configmap
 
 import (
 	"fmt"
@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 func fileWithClass() config.Config {

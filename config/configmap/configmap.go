@@ -1,7 +1,7 @@
-// Package compat applies the ConfigMap of ingress-nginx wherever headgate's own configuration does not set a value. Keys lists all
+// Package configmap applies the ConfigMap of ingress-nginx wherever headgate's own configuration does not set a value. Keys lists all
 // ConfigMap keys: each one maps to keys of headgate.yaml, or explains why it has no effect. The daemon and the commands call Apply to
 // get the effective settings. The only I/O is the file of last good values.
-package compat
+package configmap
 
 import (
 	"fmt"
@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // Result is the effective configuration, and how it came about.

@@ -1,4 +1,4 @@
-package compat
+package configmap
 
 import (
 	"os"
@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 type data = map[string]string

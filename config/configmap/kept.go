@@ -1,13 +1,13 @@
-package compat
+package configmap
 
 import (
 	"path/filepath"
 	"slices"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
-	"headgate/sync/config"
 )
 
 // Kept is what outlasts an outage of the API server and a restart. It is never changed once Apply has returned it.

@@ -1,4 +1,4 @@
-package compat
+package configmap
 
 import (
 	"errors"
@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Key is a key of ingress-nginx's ConfigMap.

@@ -1,10 +1,10 @@
-package compat
+package configmap
 
 import (
 	"slices"
 	"strings"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // The keys that code outside of the table names.

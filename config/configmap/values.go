@@ -1,4 +1,4 @@
-package compat
+package configmap
 
 import (
 	"cmp"
@@ -13,10 +13,10 @@ import (
 	"strings"
 	"unicode"
 
+	"headgate/config"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 func verbatim(value string, _ map[string]string) ([]string, error) { return []string{value}, nil }

@@ -1,5 +1,5 @@
 // Package notify reports readiness and status to systemd (sd_notify(3)). It sends READY once the proxy serves a complete or the last known
-// good state, STATUS at each change, WATCHDOG while the loop is alive, and STOPPING at the end. sync/run/daemon runs it.
+// good state, STATUS at each change, WATCHDOG while the loop is alive, and STOPPING at the end. daemon runs it.
 package notify
 
 import (
@@ -10,9 +10,9 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"headgate/api/admin"
 	"headgate/internal/health"
 	"headgate/internal/tick"
-	"headgate/sync/api/admin"
 )
 
 // interval is how often the status is polled. Until READY it is firstInterval, because systemctl waits.

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/wakeup"
-	"headgate/sync/config"
 	"headgate/vip/bgp"
 	"headgate/vip/speaker"
 )
@@ -24,7 +24,7 @@ type routers struct {
 	configured []speaker.VIP // all VIPs of the configuration
 	alone      bool          // gossip.members names no other host
 	resumed    bool          // see speaker.Config.Resumed
-	plan       atomic.Pointer[peering.Plan]
+	plan       atomic.Pointer[bgpconfig.Plan]
 	kernelOnly atomic.Pointer[map[netip.Addr]bool] // never nil
 	changed    chan struct{}                       // capacity 1: Path may give other answers
 	waiting    *atomic.Bool                        // see rehash.waiting
@@ -62,11 +62,11 @@ func configuredVIPs(c config.Config) (vips []speaker.VIP) {
 	return vips
 }
 
-func modeOf(m peering.Mode) speaker.Mode {
+func modeOf(m bgpconfig.Mode) speaker.Mode {
 	switch m {
-	case peering.Owner:
+	case bgpconfig.Owner:
 		return speaker.ByOwner
-	case peering.All:
+	case bgpconfig.All:
 		return speaker.ByAll
 	default:
 		return speaker.ByARP
@@ -76,7 +76,7 @@ func modeOf(m peering.Mode) speaker.Mode {
 // setPlan configures the sessions. The service addresses follow at the next pass of the services; configured VIPs keep their mode.
 //
 // Only a host that is alone asks the routers to keep its routes during a restart. In a group they would keep those of a killed process, too.
-func (r *routers) setPlan(plan peering.Plan) {
+func (r *routers) setPlan(plan bgpconfig.Plan) {
 	if r.alone {
 		plan = plan.WithGracefulRestart(lasting)
 	}

@@ -6,16 +6,16 @@ import (
 	"slices"
 	"time"
 
-	"headgate/gateway/peering"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
-	"headgate/sync/host/socket"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
+	"headgate/internal/socket"
 )
 
 // bgpStatus has no sessions on a host without VIPs. Its times are on the wall clock of now.
-func (p *Process) bgpStatus(now time.Time) peering.Status {
+func (p *Process) bgpStatus(now time.Time) bgpconfig.Status {
 	if p.bgp == nil {
-		return peering.Status{Sessions: []peering.Session{}}
+		return bgpconfig.Status{Sessions: []bgpconfig.Session{}}
 	}
 	s := p.bgp.Status()
 	for i := range s.Sessions {
@@ -27,11 +27,11 @@ func (p *Process) bgpStatus(now time.Time) peering.Status {
 func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	now := time.Now()
 	s := p.bgpStatus(now)
-	answer := vipclient.BGP{Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []peering.Route{}}
+	answer := vipclient.BGP{Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []bgpconfig.Route{}}
 	if p.bgp != nil {
 		answer.Routes = append(answer.Routes, p.bgp.Routes()...)
-		answer.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad peering.Advertisement) bool {
-			return ad.From == peering.ARPOwner
+		answer.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {
+			return ad.From == bgpconfig.ARPOwner
 		})
 	}
 	p.throttle.yield()

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestAnAddedAddressNeedsARestart(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/vipclient"
+	"headgate/internal/socket"
 	"headgate/internal/statefile"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/host/socket"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
 )

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 )
 
 // maxCredentialBytes leaves room for a large bundle of CAs.

@@ -9,10 +9,10 @@ import (
 	"net/http"
 	"time"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
-	"headgate/sync/host/socket"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
+	"headgate/internal/socket"
 )
 
 const (

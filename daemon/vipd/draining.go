@@ -14,20 +14,20 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/vip/addr"
+	"headgate/vip/drain"
 	"headgate/vip/election"
-	"headgate/vip/flows"
 	"headgate/vip/speaker"
 )
 
-// drainer drains the connections that are open at a planned move (vip/flows). The new owner forwards them to the old one, from before it
+// drainer drains the connections that are open at a planned move (vip/drain). The new owner forwards them to the old one, from before it
 // announces. The old owner answers them, from before its address goes. If only the old owner's VIP process died, its proxy still runs, and
 // requests in progress get afterCrash to end.
 type drainer struct {
 	throttle   func()       // between orders, which may be many
-	flows      *flows.Flows // nil: off
+	flows      *drain.Flows // nil: off
 	keep       time.Duration
 	log        *slog.Logger
 	configured keptVIPs
@@ -41,7 +41,7 @@ type drainer struct {
 	// Only the speaker's goroutine uses these. The keys are VIPs.
 	holders  map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
 	nextHops map[string]nextHop          // where packets go
-	takes    map[string]uint32           // flows.Ring.Take of the VIPs that another host handed over
+	takes    map[string]uint32           // drain.Ring.Take of the VIPs that another host handed over
 
 	mu    sync.Mutex      // guards owned
 	owned map[string]bool // by VIP: it is here
@@ -53,7 +53,7 @@ type drainer struct {
 // nextHop is where packets without a local connection are forwarded.
 type nextHop struct {
 	to   election.Host
-	ring flows.Ring
+	ring drain.Ring
 	at   time.Time // when the kernel was updated
 }
 
@@ -61,7 +61,7 @@ type nextHop struct {
 type order struct {
 	vip    string
 	at     []netip.Addr
-	ring   flows.Ring
+	ring   drain.Ring
 	until  time.Time
 	number int
 }
@@ -98,7 +98,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	if k.keep == 0 || len(c.Gossip.Peers) == 0 {
 		return k
 	}
-	f, err := flows.New(flows.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Rest: throttle})
+	f, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Rest: throttle})
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
 		k.refused[false], k.refused[true] = err.Error(), err.Error()
@@ -175,7 +175,7 @@ func (k *drainer) notifyOf(t speaker.Transition) {
 	case t.Reason == speaker.HandedOver && k.hasRing(t.VIP):
 		k.follow(t.VIP, k.now)
 	case t.Reason == speaker.HandedOver: // a chain: the previous owner forwards in its turn
-		k.forward(t.VIP, t.Member, flows.Ring{Take: k.takes[t.VIP]}, k.now)
+		k.forward(t.VIP, t.Member, drain.Ring{Take: k.takes[t.VIP]}, k.now)
 	case t.Reason == speaker.OwnerCrashed: // older forwarding ends at its own deadline
 		delete(k.nextHops, t.VIP) // that host joins the ring when its speaker is back
 		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Member)), until: now.Add(min(k.keep, afterCrash))})
@@ -195,7 +195,7 @@ func (k *drainer) share(vip string, holders []speaker.Holder) {
 
 // hasRing reports whether the hosts of a VIP form a ring.
 func (k *drainer) hasRing(vip string) bool {
-	return k.holders[vip] != nil && len(k.holders[vip]) < flows.MaxHosts
+	return k.holders[vip] != nil && len(k.holders[vip]) < drain.MaxHosts
 }
 
 // takesPart reports whether this host owns the VIP, or drains its connections.
@@ -217,7 +217,7 @@ func (k *drainer) owns(vip string) bool {
 func (k *drainer) follow(vip string, carryOut func(order)) {
 	holders := k.holders[vip]
 	if next := speaker.Next(k.host, holders); next != "" {
-		k.forward(vip, next, flows.Ring{Hosts: len(holders) + 1, Copies: k.othersKeep(vip), Take: k.takes[vip]}, carryOut)
+		k.forward(vip, next, drain.Ring{Hosts: len(holders) + 1, Copies: k.othersKeep(vip), Take: k.takes[vip]}, carryOut)
 		return
 	}
 	if last := k.nextHops[vip]; last.to != "" {
@@ -272,7 +272,7 @@ func (k *drainer) next(vip string) int {
 }
 
 // forward updates the kernel, unless that has just been done: a VIP may be a thousand addresses.
-func (k *drainer) forward(vip string, to election.Host, c flows.Ring, carryOut func(order)) {
+func (k *drainer) forward(vip string, to election.Host, c drain.Ring, carryOut func(order)) {
 	const recent = time.Second
 	next := nextHop{to, c, time.Now()}
 	before := k.nextHops[vip]
@@ -365,7 +365,7 @@ func (k *drainer) status() []vipclient.Flow {
 	}
 	for _, f := range k.flows.Status() {
 		// In a ring every host forwards, and the owner may still have the VIP on its loopback. Show only the role that matters to connections.
-		if owned[f.VIP] != (f.Role == flows.Forwarding) {
+		if owned[f.VIP] != (f.Role == drain.Forwarding) {
 			continue
 		}
 		flow := vipclient.Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}
@@ -416,7 +416,7 @@ func keepCrashed(c config.Config, log *slog.Logger) error {
 	if err != nil || len(held) == 0 {
 		return err //nolint:wrapcheck // it says what it was about
 	}
-	f, err := flows.New(flows.Config{StateFile: p.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
+	f, err := drain.New(drain.Config{StateFile: p.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
 	if err != nil {
 		return fmt.Errorf("connections: %w", err)
 	}

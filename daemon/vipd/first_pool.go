@@ -5,9 +5,9 @@ import (
 	"errors"
 	"net/http"
 
+	"headgate/api/vipclient"
+	"headgate/internal/socket"
 	"headgate/internal/wakeup"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/host/socket"
 )
 
 // ErrStartOver ends a Run without VIPs once the configuration has some. Such a process has nothing to hand over, and its routes and rules stay

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
 	"headgate/vip/floating"
 	"headgate/vip/speaker"
 )

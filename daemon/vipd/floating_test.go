@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 func TestTheErrorOfAHookSaysWhatHappened(t *testing.T) {

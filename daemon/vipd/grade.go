@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/internal/tick"
-	"headgate/sync/api/admin"
 	"headgate/vip/grade"
 	servedstate "headgate/vip/served"
 	"headgate/vip/speaker"

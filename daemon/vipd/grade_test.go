@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/vip/grade"
 )
 

@@ -12,10 +12,10 @@ import (
 	"slices"
 	"time"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
-	"headgate/sync/host/socket"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
+	"headgate/internal/socket"
 	"headgate/vip/speaker"
 )
 

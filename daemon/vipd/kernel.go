@@ -9,9 +9,9 @@ import (
 	"os"
 	"time"
 
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/internal/statefile"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
 	"headgate/vip/addr"
 	"headgate/vip/speaker"
 )

@@ -4,15 +4,15 @@ import (
 	"log/slog"
 	"sync"
 
-	"headgate/sync/gossip"
-	"headgate/vip/detect"
+	"headgate/group/gossip"
+	"headgate/vip/heartbeat"
 )
 
 // keys brings the secrets of gossip to the detectors.
 type keys struct {
 	mu       sync.Mutex // guards the rest
 	secrets  []gossip.Secret
-	detector *detect.Detector
+	detector *heartbeat.Detector
 	log      *slog.Logger
 }
 
@@ -26,7 +26,7 @@ func (k *keys) set(secrets []gossip.Secret) {
 	k.pass()
 }
 
-func (k *keys) follow(d *detect.Detector, log *slog.Logger) {
+func (k *keys) follow(d *heartbeat.Detector, log *slog.Logger) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.detector = d

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/group/gossip"
 	"headgate/internal/statefile"
-	"headgate/sync/gossip"
 )
 
 // maxHistory bounds the file. The addresses that were added first are dropped.

@@ -11,25 +11,25 @@ import (
 	"sync"
 	"time"
 
+	"headgate/group/gossip"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/sync/gossip"
-	"headgate/vip/detect"
-	"headgate/vip/direct"
+	"headgate/vip/dsr"
 	"headgate/vip/election"
+	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
 
 // members passes the hosts that gossip knows to the detectors, and the detectors' events to the speaker.
 type members struct {
 	gossip    *gossip.Gossip
-	detector  *detect.Detector
+	detector  *heartbeat.Detector
 	port      uint16
 	events    chan<- speaker.MemberEvent
 	own       func() []netip.Addr // this host's addresses on the VIPs' networks
 	log       *slog.Logger
 	regrouped <-chan struct{} // signals that own may have changed
-	direct    *direct.Keeper  // set before run
+	direct    *dsr.Keeper     // set before run
 	reworded  chan struct{}   // capacity 1: signals that the word of direct has changed
 	published string          // the metadata that was last published
 
@@ -168,9 +168,9 @@ func (m *members) follow(ctx context.Context) {
 		}
 	}
 	changed := !maps.EqualFunc(before, m.known, func(a, b member) bool { return a.address == b.address })
-	hosts := make([]detect.Member, 0, len(m.known))
+	hosts := make([]heartbeat.Member, 0, len(m.known))
 	for name, k := range m.known {
-		hosts = append(hosts, detect.Member{Host: name, Address: k.address})
+		hosts = append(hosts, heartbeat.Member{Host: name, Address: k.address})
 	}
 	m.mu.Unlock()
 	if !changed {
@@ -188,25 +188,25 @@ func (m *members) follow(ctx context.Context) {
 
 // heard reports that the detectors hear the host.
 func (m *members) heard(name string) bool {
-	return slices.ContainsFunc(m.detector.Status(), func(s detect.MemberStatus) bool { return s.Host == name && s.Verdict == detect.Up })
+	return slices.ContainsFunc(m.detector.Status(), func(s heartbeat.MemberStatus) bool { return s.Host == name && s.Verdict == heartbeat.Up })
 }
 
 // pass translates what the detectors say.
-func (m *members) pass(ctx context.Context, e detect.Event) {
-	if e.Kind == detect.Up && m.floating != nil {
+func (m *members) pass(ctx context.Context, e heartbeat.Event) {
+	if e.Kind == heartbeat.Up && m.floating != nil {
 		m.floating.assigner.Recheck()
 	}
 	out := speaker.MemberEvent{Host: election.Host(e.Host), State: e.State, Reason: e.Reason}
 	switch e.Kind {
-	case detect.Up, detect.State:
+	case heartbeat.Up, heartbeat.State:
 		out.Kind = speaker.MemberHeard
-	case detect.Crashed, detect.Left:
+	case heartbeat.Crashed, heartbeat.Left:
 		out.Kind = speaker.MemberCrashed // a goodbye also proves that it has ended
-	case detect.Quiet:
+	case heartbeat.Quiet:
 		out.Kind = speaker.MemberQuiet
-	case detect.Silent:
+	case heartbeat.Silent:
 		out.Kind = speaker.MemberSilent
-	case detect.Lost, detect.Regained, detect.Clash: // reported in the log and the status
+	case heartbeat.Lost, heartbeat.Regained, heartbeat.Clash: // reported in the log and the status
 		return
 	default:
 		return

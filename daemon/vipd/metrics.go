@@ -9,10 +9,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/api/vipmetrics"
-	"headgate/sync/component"
-	"headgate/sync/host/socket"
+	"headgate/api/vipclient"
+	"headgate/api/vipmetrics"
+	"headgate/component"
+	"headgate/internal/socket"
 )
 
 func registry(status func() vipclient.Status) *prometheus.Registry {

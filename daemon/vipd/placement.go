@@ -12,12 +12,12 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/forward"
 	"headgate/gateway/ipam"
-	"headgate/gateway/peering"
 	"headgate/gateway/reach"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
@@ -26,16 +26,16 @@ import (
 const groupsPerFamily = 8
 
 // groupName depends on the address and its advertisements alone, so no change of other addresses or of pools moves it to another group.
-func groupName(a netip.Addr, plan peering.Plan) string {
+func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 	family := 6
 	if a.Is4() {
 		family = 4
 	}
 	name := fmt.Sprintf("ipv%d-%d", family, a.As16()[15]%groupsPerFamily)
 	switch plan.Mode(a) {
-	case peering.Owner:
+	case bgpconfig.Owner:
 		name = "bgp-" + name
-	case peering.All: // nothing is to be spread over owners
+	case bgpconfig.All: // nothing is to be spread over owners
 		name = fmt.Sprintf("ecmp-ipv%d", family)
 	default:
 		return vipclient.ServiceGroupPrefix + name
@@ -61,7 +61,7 @@ func (s site) networkOf(a netip.Addr) int {
 }
 
 // uplink is the interface by which packets for an address of BGP probably arrive: that towards a router, or of a default route. It may be "".
-func (s site) uplink(plan peering.Plan) string {
+func (s site) uplink(plan bgpconfig.Plan) string {
 	for _, peer := range plan.Peers {
 		if peer.Unnumbered() && slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == peer.Interface() }) {
 			return peer.Interface()
@@ -80,7 +80,7 @@ func (s site) uplink(plan peering.Plan) string {
 // the daemon parses untrusted objects, and the network may differ after a reboot.
 type placement struct {
 	network    *nat.Network
-	plan       peering.Plan
+	plan       bgpconfig.Plan
 	groups     []speaker.VIP
 	elected    int                         // of the groups: those that do not move with a configured VIP
 	offLink    []netip.Addr                // in no network of this host, and not known to be routed
@@ -94,7 +94,7 @@ type placement struct {
 	controlPlane netip.Addr // its VIP, or the zero value
 }
 
-func newPlacement(c config.Config, plan peering.Plan, s site, addresses map[netip.Addr]string) *placement {
+func newPlacement(c config.Config, plan bgpconfig.Plan, s site, addresses map[netip.Addr]string) *placement {
 	p := &placement{
 		network: &nat.Network{Links: s.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, taken: map[netip.Addr]string{}, own: map[netip.Addr]bool{},

@@ -1,5 +1,5 @@
 // Package vipd is the VIP process, `headgate vip run`. It connects vip/speaker, which makes the decisions, to the kernel's addresses, ARP,
-// NDP and BGP, the detectors, gossip and the local proxy. It serves the socket that sync/api/vipclient calls, and needs neither the daemon nor the
+// NDP and BGP, the detectors, gossip and the local proxy. It serves the socket that api/vipclient calls, and needs neither the daemon nor the
 // cluster.
 //
 // Because it has CAP_NET_ADMIN, it also keeps the routes to pods and the kernel's part of TCP and UDP services. On a host without VIPs it does
@@ -20,17 +20,17 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
+	"headgate/component"
+	"headgate/config"
+	"headgate/group/gossip"
+	"headgate/internal/shutdown"
+	"headgate/internal/socket"
 	"headgate/sync/backend/noderoutes"
-	"headgate/sync/component"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/host/socket"
-	"headgate/sync/host/stages"
 	"headgate/vip/addr"
 	"headgate/vip/bgp"
-	"headgate/vip/detect"
 	"headgate/vip/election"
+	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
 
@@ -62,8 +62,8 @@ type Process struct {
 	bgp              *bgp.Speaker
 	routers          *routers
 	rehash           *rehash
-	gossip           *gossip.Gossip   // nil: this host is alone
-	detector         *detect.Detector // likewise
+	gossip           *gossip.Gossip      // nil: this host is alone
+	detector         *heartbeat.Detector // likewise
 	members          *members
 	proxy            *proxyCheck
 	grader           *grader
@@ -198,7 +198,7 @@ func (p *Process) openMembers() error {
 	if v.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil { // otherwise a member may be on another link
 		links = v.Interfaces()
 	}
-	p.detector, err = detect.New(detect.Config{
+	p.detector, err = heartbeat.New(heartbeat.Config{
 		Host: p.host, Keys: keys.labelled(heartbeatLabel), Listen: listen, Interfaces: links, Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
 		Log: p.log.With("component", "detect"),
 	})
@@ -290,9 +290,9 @@ func (p *Process) Run(ctx context.Context) error {
 	defer endThird()
 	runs := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
-		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
+		shutdown.Go(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
-		stages.Go(first, g, endSecond, p.runSpeaker)
+		shutdown.Go(first, g, endSecond, p.runSpeaker)
 		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
@@ -303,8 +303,8 @@ func (p *Process) Run(ctx context.Context) error {
 		p.gossip.HandleQueries(p.queryHandler(second))
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
 	}
-	stages.Go(second, g, endThird, runs...)
-	stages.Go(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
+	shutdown.Go(second, g, endThird, runs...)
+	shutdown.Go(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
 	err := g.Wait()
 	if closeErr := p.close(); err == nil {
 		err = closeErr

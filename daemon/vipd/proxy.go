@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
+	"headgate/config"
 	"headgate/internal/tick"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/vip/speaker"
 )

@@ -13,7 +13,7 @@ import (
 
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
@@ -25,22 +25,22 @@ const (
 	joinCheck = 20 * time.Millisecond
 )
 
-// rehash leads packets that routers send to the wrong host to the right one. It gives the tunnel of vip/flows the members and the addresses
+// rehash leads packets that routers send to the wrong host to the right one. It gives the tunnel of vip/drain the members and the addresses
 // of BGP, and the services their range of source ports.
 type rehash struct {
 	p       *Process
-	tunnel  *flows.Tunnel // nil: this host is alone, or vip.flowPort is 0
-	shares  atomic.Pointer[flows.Shares]
+	tunnel  *drain.Tunnel // nil: this host is alone, or vip.flowPort is 0
+	shares  atomic.Pointer[drain.Shares]
 	waiting atomic.Bool   // nothing may be announced yet
 	wake    chan struct{} // capacity 1: one token is enough
 }
 
 func (p *Process) openRehash() {
 	r := &rehash{p: p, wake: make(chan struct{}, 1)}
-	r.shares.Store(&flows.Shares{p.host})
+	r.shares.Store(&drain.Shares{p.host})
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		r.waiting.Store(!p.routers.alone)
-		r.tunnel = flows.NewTunnel(flows.TunnelConfig{
+		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
 			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Shared: r.share, Log: p.log.With("component", "flows"),
 		})
 	}
@@ -65,7 +65,7 @@ func (r *rehash) expect() {
 	r.look()
 }
 
-func (r *rehash) share(s flows.Shares) {
+func (r *rehash) share(s drain.Shares) {
 	r.shares.Store(&s)
 	r.p.services.copier.Reshared()
 	r.look()
@@ -79,7 +79,7 @@ func (r *rehash) run(ctx context.Context) error {
 	if r.tunnel != nil {
 		r.tunnel.Set(r.plan()) // an empty one would remove the tunnel of the previous process
 		g.Go(func() error { return r.tunnel.Run(ctx) })
-	} else if err := flows.RemoveTunnel(); err != nil {
+	} else if err := drain.RemoveTunnel(); err != nil {
 		r.p.log.Warn("the tunnel of an earlier configuration stays", "err", err)
 	}
 	var joinBy time.Time // zero while there is no address of BGP
@@ -149,15 +149,15 @@ func (r *rehash) rejoined(since time.Time) bool {
 	return r.prepared() && (s.Hosts > 1 || waited > listen)
 }
 
-func (r *rehash) plan() flows.Plan {
+func (r *rehash) plan() drain.Plan {
 	network := r.p.services.served.Load().network
-	plan := flows.Plan{Routed: network.Routed, Spread: network.Spread}
+	plan := drain.Plan{Routed: network.Routed, Spread: network.Spread}
 	if r.tunnel == nil || len(plan.Routed) == 0 {
 		return plan
 	}
 	for _, m := range r.p.speaker.Status().Members {
 		if a := r.p.members.address(string(m.Host)); a.IsValid() {
-			plan.Hosts = append(plan.Hosts, flows.Host{Name: string(m.Host), Address: a, Alive: m.Alive})
+			plan.Hosts = append(plan.Hosts, drain.Host{Name: string(m.Host), Address: a, Alive: m.Alive})
 		}
 	}
 	return plan
@@ -174,7 +174,7 @@ func (r *rehash) ports() [2]uint16 {
 }
 
 // status is nil without a tunnel. It may be called on nil.
-func (r *rehash) status() *flows.TunnelStatus {
+func (r *rehash) status() *drain.TunnelStatus {
 	if r == nil || r.tunnel == nil {
 		return nil
 	}

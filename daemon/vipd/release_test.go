@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
 	"headgate/sync/status/programmed"
 	"headgate/test/kit/samples"
 	"headgate/vip/floating"
@@ -37,7 +37,7 @@ func TestMemberMetadataOfRelease04(t *testing.T) {
 
 func TestMemberHistoryOfRelease04(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gossip-members.json") // a copy, because loading renames a file that it cannot read
-	sample := samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/state/gossip-members.json")
+	sample := samples.File(t, "../../test/e2e/upgrade/testdata/0.4/state/gossip-members.json")
 	if err := os.WriteFile(path, sample, 0o600); err != nil {
 		t.Fatal(err)
 	}

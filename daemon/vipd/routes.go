@@ -8,11 +8,11 @@ import (
 	"net/netip"
 	"os"
 
+	"headgate/api/vipclient"
+	"headgate/config"
+	users "headgate/internal/account"
 	"headgate/internal/statefile"
-	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
-	"headgate/sync/config"
-	users "headgate/sync/host/account"
 )
 
 func (p *Process) openRoutes() error {

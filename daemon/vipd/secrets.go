@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 // configuredSecrets reads gossip.keyFile. If that file is damaged, but an earlier run has left a keyring, the result is empty and the

@@ -9,8 +9,8 @@ import (
 	"net/netip"
 
 	"headgate/gateway/forward"
-	"headgate/sync/gossip"
-	"headgate/vip/direct"
+	"headgate/group/gossip"
+	"headgate/vip/dsr"
 	"headgate/vip/nat"
 	"headgate/vip/pathprobe"
 	"headgate/vip/speaker"
@@ -19,10 +19,10 @@ import (
 func (s *services) openDirect() {
 	p := s.p
 	s.copyable = map[bool]error{}
-	s.direct = direct.New(direct.Config{
+	s.direct = dsr.New(dsr.Config{
 		Host: p.host, Paths: pathprobe.Prober{},
 		Members: p.othersMetadata, Probe: p.probeLink, Changed: s.reapply, Rest: p.throttle.yield, Log: s.log,
-		Flows: func(k forward.Key) ([]direct.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
+		Flows: func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
 		Ask: func(ctx context.Context, host string, question []byte) ([]byte, error) {
 			return p.gossip.Query(ctx, host, gossip.Direct, question)
 		},
@@ -75,8 +75,8 @@ func (s *services) reapply(ctx context.Context) {
 // adaptDirect needs the lock.
 func (s *services) adaptDirect(v *served) {
 	v.admitted = maps.Clone(v.services)
-	s.rules.Pin(s.direct.Adapt(v.services, func(service *forward.Service) direct.Place {
-		return direct.Place{Interface: v.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(v, service), Networks: s.site.Networks}
+	s.rules.Pin(s.direct.Adapt(v.services, func(service *forward.Service) dsr.Place {
+		return dsr.Place{Interface: v.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(v, service), Networks: s.site.Networks}
 	}))
 }
 

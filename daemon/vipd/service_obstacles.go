@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/config"
 	"headgate/gateway/forward"
-	"headgate/sync/config"
 	"headgate/vip/nat"
 )
 

@@ -7,11 +7,11 @@ import (
 	"net"
 	"os"
 
+	"headgate/api/vipclient"
 	"headgate/internal/statefile"
-	"headgate/sync/api/vipclient"
 	"headgate/vip/addr"
 	"headgate/vip/conntrack"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 	"headgate/vip/nat"
 )
 
@@ -20,12 +20,12 @@ func removeAddresses(p vipclient.Paths) error {
 	if _, err := os.Stat(p.Dir); errors.Is(err, fs.ErrNotExist) {
 		return nil // no VIP process has run since the boot
 	}
-	kept, err := flows.New(flows.Config{StateFile: p.Flows, Log: slog.New(slog.DiscardHandler)})
+	kept, err := drain.New(drain.Config{StateFile: p.Flows, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
 	defer kept.Close()
-	return errors.Join(addr.Cleanup(p.Addresses), addr.Cleanup(p.Loopback), kept.Clear(), flows.RemoveTunnel())
+	return errors.Join(addr.Cleanup(p.Addresses), addr.Cleanup(p.Loopback), kept.Clear(), drain.RemoveTunnel())
 }
 
 // removeServices removes the rules, settings, flows and the file of the services.

@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/api/vipclient"
 	"headgate/gateway/forward"
 	"headgate/internal/health"
-	"headgate/sync/api/vipclient"
 	"headgate/vip/conntrack"
 	"headgate/vip/nat"
 )

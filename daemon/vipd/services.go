@@ -15,15 +15,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/forward"
-	"headgate/gateway/peering"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
 	"headgate/sync/backend/controlplane"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/stream/forwarding"
-	"headgate/vip/direct"
-	"headgate/vip/flowsync"
+	"headgate/vip/conntracksync"
+	"headgate/vip/dsr"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
@@ -41,8 +41,8 @@ type services struct {
 	p      *Process
 	log    *slog.Logger
 	server *forwarding.Server
-	copier *flowsync.Copier // nil: this host is alone, or copies are off
-	direct *direct.Keeper
+	copier *conntracksync.Copier // nil: this host is alone, or copies are off
+	direct *dsr.Keeper
 	// controlPlane is nil without vip.controlPlane.
 	controlPlane *controlplane.Balancer
 	// served is never nil, and never changed.
@@ -55,7 +55,7 @@ type services struct {
 	watching  chan struct{}            // closed once host is set
 
 	mu         sync.Mutex       // guards the rest
-	configured peering.Plan     // of the key bgp
+	configured bgpconfig.Plan   // of the key bgp
 	desired    *forward.Desired // nil: unknown, so the kernel stays as it is
 	rules      *nat.Rules
 	host       *hostnet.Watcher
@@ -88,7 +88,7 @@ func (p *Process) openServices(ctx context.Context) {
 	s.impeded.Store(new(impeded))
 	s.counters.Store(new(counters))
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
-		s.copier = flowsync.New(flowsync.Config{
+		s.copier = conntracksync.New(conntracksync.Config{
 			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.throttle.yield, Log: p.log.With("component", "flowsync"),
 			Host: p.host, Spread: s.spread, Home: p.rehash.home,
 		})
@@ -197,9 +197,9 @@ func (s *services) look() bool {
 }
 
 // plan is empty on a host without VIPs.
-func (s *services) plan() peering.Plan {
+func (s *services) plan() bgpconfig.Plan {
 	if s.p.routers == nil {
-		return peering.Plan{}
+		return bgpconfig.Plan{}
 	}
 	return *s.p.routers.plan.Load()
 }

@@ -8,10 +8,10 @@ import (
 	"net/http/pprof"
 	"os"
 
-	"headgate/sync/api/audit"
-	"headgate/sync/api/vipclient"
+	"headgate/api/audit"
+	"headgate/api/vipclient"
+	"headgate/internal/socket"
 	"headgate/sync/backend/noderoutes"
-	"headgate/sync/host/socket"
 	"headgate/sync/stream/forwarding"
 )
 

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api/vipclient"
 	"headgate/internal/health"
-	"headgate/sync/api/vipclient"
-	"headgate/vip/detect"
 	"headgate/vip/election"
+	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
 
@@ -74,7 +74,7 @@ func (p *Process) status() vipclient.Status {
 
 // groupStatus is the part of the status about the VIPs and the other hosts.
 func (p *Process) groupStatus() vipclient.Status {
-	s := vipclient.Status{Detectors: []detect.MemberStatus{}, Strangers: []detect.Stranger{}, Flows: []vipclient.Flow{}, Counts: []vipclient.Count{}, Degraded: []string{}}
+	s := vipclient.Status{Detectors: []heartbeat.MemberStatus{}, Strangers: []heartbeat.Stranger{}, Flows: []vipclient.Flow{}, Counts: []vipclient.Count{}, Degraded: []string{}}
 	if p.speaker == nil {
 		s.RoutesOnly = true
 		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{}}

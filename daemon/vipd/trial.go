@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
-	"headgate/sync/host/socket"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
+	"headgate/internal/socket"
 )
 
 const (

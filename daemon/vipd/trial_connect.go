@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/api/vipclient"
 	"headgate/gateway/forward"
-	"headgate/sync/api/vipclient"
 )
 
 // Why a host does not try. Others may come from other releases.

@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/stream/relay"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestDoctorTriesThePortsOfTheDaemon(t *testing.T) {

@@ -22,14 +22,14 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"go.uber.org/goleak"
 
-	"headgate/gateway/peering"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/api/vipmetrics"
+	"headgate/api/vipclient"
+	"headgate/api/vipmetrics"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
+	"headgate/group/gossip"
 	"headgate/sync/backend/noderoutes"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
 	"headgate/vip/bgp"
-	"headgate/vip/detect"
+	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
 
@@ -60,9 +60,9 @@ func healthy() vipclient.Status {
 			Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Since: at.Add(-time.Hour), Ready: true}},
 			Recent:  []speaker.Transition{{VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Member: "edge2", Detail: "its session ended", At: at.Add(-time.Minute)}},
 		},
-		Detectors: []detect.MemberStatus{{
-			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: detect.Up, Word: "up", Crashes: 1,
-			Detectors: []detect.DetectorStatus{{Detector: detect.Session, Heard: at.Add(-20 * time.Millisecond), Heartbeats: 9}},
+		Detectors: []heartbeat.MemberStatus{{
+			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: heartbeat.Up, Word: "up", Crashes: 1,
+			Detectors: []heartbeat.DetectorStatus{{Detector: heartbeat.Session, Heard: at.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
 		Gossip: &gossip.Status{Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, Counts: map[gossip.Kind]uint64{gossip.UDPBlocked: 1}},
 		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: at.Add(4 * time.Minute)}},
@@ -83,8 +83,8 @@ func broken() vipclient.Status {
 		{Host: "edge3", Alive: true, Since: moment().Add(-time.Second)}, {Host: "edge4", Alive: true, Ready: true, Error: "version 2"},
 	}
 	s.Detectors[0].Detectors[0].Lost = true
-	s.Detectors = append(s.Detectors, detect.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
-	s.Strangers = []detect.Stranger{{Detector: detect.UDP, From: "10.0.0.99:1", Count: 3, Last: moment(), Reason: "made with a key that this host does not have"}}
+	s.Detectors = append(s.Detectors, heartbeat.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
+	s.Strangers = []heartbeat.Stranger{{Detector: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: moment(), Reason: "made with a key that this host does not have"}}
 	s.Gossip.Clash = "another host is called edge1"
 	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.12", Message: "it has another key"}}
 	s.Diagnose()
@@ -120,7 +120,7 @@ func TestJSON(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	families, err := registry(func() vipclient.Status {
 		s := broken()
-		s.BGP = []peering.Session{{Peer: "tor", Established: true, BFD: "down"}}
+		s.BGP = []bgpconfig.Session{{Peer: "tor", Established: true, BFD: "down"}}
 		return s
 	}).Gather()
 	if err != nil {

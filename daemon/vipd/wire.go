@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"headgate/sync/config"
+	"headgate/config"
 	"headgate/vip/arp"
 	"headgate/vip/ndp"
 	"headgate/vip/speaker"

@@ -235,7 +235,7 @@ groups:
         expr: increase(headgate_tracing_dropped_total[1h]) > 0
         labels: {severity: warning}
         annotations: {summary: "Spans are dropped at the stage {{ $labels.stage }}. Run headgate top."}
-      # The rules below are generated from sync/component/resources/kinds.go.
+      # The rules below are generated from component/resources/kinds.go.
       - alert: HeadgateLowOnConnections
         expr: 100 * headgate_resource_used{resource="connections"} / headgate_resource_limit >= 65
         for: 2m

@@ -1,7 +1,7 @@
-// Package judge decides which Ingresses, routes, Gateways and EdgePolicies are to be refused before they are stored. It validates nothing that
+// Package admission decides which Ingresses, routes, Gateways and EdgePolicies are to be refused before they are stored. It validates nothing that
 // gateway/compose does: it builds the objects, and sorts the problems into refusals and warnings. The admission webhook and
 // `headgate lint` both ask it. It does no I/O of its own, and reads no clock.
-package judge
+package admission
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/gateway/translate/ingress"
 )
 
 const (

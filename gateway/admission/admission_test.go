@@ -1,4 +1,4 @@
-package judge_test
+package admission_test
 
 import (
 	"context"
@@ -11,9 +11,9 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/admission"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/composetest"
-	"headgate/gateway/judge"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -29,7 +29,7 @@ func (p *proxy) CheckRegexes(_ context.Context, patterns []string) (map[string]s
 	if p.down {
 		return nil, errors.New("down")
 	}
-	verdicts := judge.GuessRegexes(patterns)
+	verdicts := admission.GuessRegexes(patterns)
 	for _, pattern := range patterns {
 		if strings.Contains(pattern, "(?<") {
 			verdicts[pattern] = "subpattern name expected"
@@ -54,7 +54,7 @@ type court struct {
 	*composetest.World
 	t     *testing.T
 	proxy *proxy
-	judge *judge.Judge
+	judge *admission.Judge
 	// unwatched are the objects that only a lookup finds.
 	unwatched map[string]snapshot.Object
 }
@@ -69,7 +69,7 @@ func newCourt(t *testing.T) *court {
 	c.Spec("Service blog/web", "ports: [{port: 80}]")
 	c.Spec("Gateway shop/edge", "gatewayClassName: us", "listeners: [{name: web, port: 80, protocol: HTTP, hostname: '*.shop.test'}]")
 	c.Apply("Ingress shop/first", ingress("", "shop.test", "/"))
-	c.judge = judge.New(judge.Config{
+	c.judge = admission.New(admission.Config{
 		Options: c.Options, StrictPathTypes: true, Proxy: c.proxy,
 		Lookup: func(_ context.Context, kind string, key snapshot.Key) snapshot.Object {
 			return c.unwatched[kind+" "+key.String()]
@@ -95,7 +95,7 @@ func route(host, rule string) string {
 	return fmt.Sprintf("spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [{%s}]}", host, rule)
 }
 
-func (c *court) review(name, text string) judge.Verdict {
+func (c *court) review(name, text string) admission.Verdict {
 	c.t.Helper()
 	kindName, rest, _ := strings.Cut(name, " ")
 	namespace, short, _ := strings.Cut(rest, "/")
@@ -109,18 +109,18 @@ func (c *court) review(name, text string) judge.Verdict {
 		c.t.Fatal(err)
 	}
 	*o.Metadata() = snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: short}, UID: "new"}
-	change := judge.Change{Kind: kind, New: o, Old: kind.Find(c.Snapshot, o.Metadata().Key)}
+	change := admission.Change{Kind: kind, New: o, Old: kind.Find(c.Snapshot, o.Metadata().Key)}
 	if change.Old != nil {
 		*o.Metadata() = *change.Old.Metadata()
 	}
-	state := judge.State{Objects: c.Snapshot, Served: c.Build()}
+	state := admission.State{Objects: c.Snapshot, Served: c.Build()}
 	state.Served.Model.HostTLS = model.HostTLS{} // a daemon would have rejected what nginx refuses
 	c.judge.Follow(c.t.Context(), state, composetest.Now())
 	return c.judge.Review(c.t.Context(), state, change, composetest.Now())
 }
 
 // expect takes the problems as "refuse REASON" and "warn REASON", those of other objects followed by their name.
-func (c *court) expect(name, text string, want ...string) judge.Verdict {
+func (c *court) expect(name, text string, want ...string) admission.Verdict {
 	c.t.Helper()
 	v := c.review(name, text)
 	var got []string
@@ -184,7 +184,7 @@ func TestNewIngresses(t *testing.T) {
 func TestPassthroughWithoutTheRootPathIsOnlyAWarning(t *testing.T) {
 	c := newCourt(t)
 	c.Options.Listeners = append(c.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
-	c.judge = judge.New(judge.Config{Options: c.Options, Proxy: c.proxy})
+	c.judge = admission.New(admission.Config{Options: c.Options, Proxy: c.proxy})
 	c.expect("Ingress shop/new", ingress("ssl-passthrough: 'true'", "new.test", "/ui"), "warn UnusedAnnotation")
 }
 

@@ -1,4 +1,4 @@
-package judge
+package admission
 
 import (
 	"fmt"
@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // Verdict is what a Judge has found.

@@ -3,7 +3,7 @@
 // those of filters are in gateway/filter. The names and meanings on an Ingress are those of ingress-nginx. No string
 // leaves this package unparsed.
 //
-// It is pure: gateway/source/ingress and gateway/compose run it, the reference page is made from the lists.
+// It is pure: gateway/translate/ingress and gateway/compose run it, the reference page is made from the lists.
 package annotations
 
 import (

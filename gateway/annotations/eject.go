@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/problem"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 // The limits of ejection.

@@ -9,7 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 // The limits of active health checks, and the defaults that the zero values of model.HealthCheck mean.

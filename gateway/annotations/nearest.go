@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"headgate/gateway/spelling"
+	"headgate/internal/spelling"
 )
 
 // nearest gives the known name that differs least from name, or "" when none is near. Ties go to the

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/problem"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 // Seconds makes a parse function for a time within low and high.

@@ -1,6 +1,6 @@
-// Package peering describes BGP as data: the routers, which addresses are announced to them and with what attributes, and the state
+// Package bgpconfig describes BGP as data: the routers, which addresses are announced to them and with what attributes, and the state
 // of the sessions. The configuration and MetalLB's objects both become a Plan, and vip/bgp carries it out. It does no I/O.
-package peering
+package bgpconfig
 
 import (
 	"net/netip"

@@ -1,5 +1,5 @@
 // Package claim describes what one object requests from the gateway, in the same terms for all kinds of objects: listeners, hosts,
-// matches, filters and backends. For example, an Ingress and an HTTPRoute both become a Claim. The packages in gateway/source create
+// matches, filters and backends. For example, an Ingress and an HTTPRoute both become a Claim. The packages in gateway/translate create
 // claims, and gateway/compose resolves their conflicts and builds the model. This package holds only data.
 package claim
 

@@ -6,7 +6,7 @@ import (
 
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/model"
-	ingresssource "headgate/gateway/source/ingress"
+	ingresssource "headgate/gateway/translate/ingress"
 )
 
 // These tests check that an invalid object cannot cause a protected request to reach an unprotected route of another object.

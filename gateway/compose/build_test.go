@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // snapshotWithHosts returns a snapshot in which each host has an Ingress with five paths and a Service with five endpoints.

@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // withoutClass returns an Ingress that names no class. An empty uid means that it comes from a manifest file instead of a cluster.

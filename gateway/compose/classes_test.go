@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/ingress"
+	"headgate/gateway/translate/services"
 )
 
 // worldWithClasses returns a test cluster with two configured ingress classes. "internal" (alias "private") has a dedicated address,

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/services"
 )
 
 func worldWithLoadBalancers() *composetest.World {

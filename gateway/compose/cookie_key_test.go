@@ -7,7 +7,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // The secret key of persistent session cookies is derived from the Service's UID. It must be the same in every build, differ between

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 // These tests cover path delegation: an EdgePolicy says which namespaces may serve which paths of a hostname. The namespace p belongs

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 // YAML fragments for the objects in these tests.

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // An Ingress enables the ModSecurity firewall, but the host may lack the packages for it. The problem must name the missing package.

@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/services"
 )
 
 // These tests cover protection gaps: a protected path loses a conflict, so its requests would reach an unprotected route. That route

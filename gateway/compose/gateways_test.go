@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/services"
 )
 
 const onPort80 = "{name: web, port: 80, protocol: HTTP}"

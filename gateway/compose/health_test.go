@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // snapshotWithHealthCheck returns a Service with an active health check and three pods. The last pod is terminating.

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // As in ingress-nginx, auth-tls-secret requires client certificates for the whole hostname, including the paths of other Ingresses.

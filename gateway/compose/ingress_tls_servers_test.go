@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/compose/internal/ingresshost"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 func TestServersAreShared(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/compose/internal/upstream"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Kept is the persistent state of a Builder, which cannot be computed from a snapshot: mainly the last good versions of invalid

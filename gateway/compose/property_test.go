@@ -16,8 +16,8 @@ import (
 	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
+	"headgate/internal/sorted"
 )
 
 // ourIngresses serves the class and the controller "us".

@@ -8,9 +8,9 @@ import (
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/jwk"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/webkey"
 )
 
 // No route uses the policy, so its provider is fetched but not pushed.
@@ -26,7 +26,7 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 		}
 		return r.Providers[0].Value.(provider.Provider).Fetch
 	}
-	id, keys := check(edgepolicy.ProviderPending).ID, []webkey.Key{{Type: "OKP"}}
+	id, keys := check(edgepolicy.ProviderPending).ID, []jwk.Key{{Type: "OKP"}}
 
 	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Origins: []string{"https://keys.example:443"}}}
 	if server := check(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream == "" {

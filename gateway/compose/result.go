@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 type (

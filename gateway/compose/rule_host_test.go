@@ -19,8 +19,8 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/gateway/translate/ingress"
 )
 
 // routeBed is a Gateway with one listener, and the Services a and b in the namespaces shop and blog.

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // listOf repeats an entry of a list, with its index for each #.

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // onHost gives an Ingress other paths, all on one host.

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/spelling"
+	"headgate/internal/spelling"
 )
 
 // maxRefs bounds the policies in one annotation.

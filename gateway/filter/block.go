@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 // BlockReader reads one block of an EdgePolicy, such as "cache".

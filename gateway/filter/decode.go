@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"headgate/gateway/problem"
-	"headgate/gateway/spelling"
+	"headgate/internal/spelling"
 )
 
 // ParseJSON reads JSON into maps, slices, strings, booleans and json.Numbers.

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // The annotations that `headgate migrate` gives to a copy.

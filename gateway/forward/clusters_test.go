@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func TestClustersShareTheSlots(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/model"
-	"headgate/gateway/peering"
 )
 
 // Key is the address that clients connect to. The unspecified address means all addresses of the host, except service addresses.
@@ -87,7 +87,7 @@ type Desired struct {
 	// Addresses are the service addresses, each with its interface; "" is the one whose network holds the address.
 	Addresses map[netip.Addr]string
 	// Peering is what the objects of MetalLB add to the key bgp.
-	Peering peering.Plan
+	Peering bgpconfig.Plan
 }
 
 // Empty reports whether nothing is asked for.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 var at, prefix = netip.MustParseAddrPort, netip.MustParsePrefix

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func TestSharesFollowWeightsAndNotPods(t *testing.T) {

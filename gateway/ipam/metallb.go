@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -15,7 +15,7 @@ import (
 type MetalLB struct {
 	// Pools include the configured ones.
 	Pools   []Pool
-	Peering peering.Plan
+	Peering bgpconfig.Plan
 	// Secrets are those that peers name, whether or not they exist.
 	Secrets  []snapshot.Key
 	Problems []problem.Problem

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/model"
-	"headgate/gateway/peering"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
@@ -20,7 +20,7 @@ import (
 // community, for example, a route might travel further than it may.
 //
 // byARP holds the selectors of the Services that L2Advertisements announce from this pool. If there are any, BGP is added to ARP.
-func (m *MetalLB) advertiseByBGP(in *snapshot.IPAddressPool, pool *Pool, byARP []string) (made []peering.Advertisement, services []string) {
+func (m *MetalLB) advertiseByBGP(in *snapshot.IPAddressPool, pool *Pool, byARP []string) (made []bgpconfig.Advertisement, services []string) {
 	selecting := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, in)
 	})
@@ -38,7 +38,7 @@ func (m *MetalLB) advertiseByBGP(in *snapshot.IPAddressPool, pool *Pool, byARP [
 				"write the same selectors in both, or give these Services a pool of their own")
 		}
 		if len(byARP) > 0 {
-			ad.From = peering.ARPOwner
+			ad.From = bgpconfig.ARPOwner
 		}
 		if err != nil {
 			m.report("BGPAdvertisement", &a.Meta, problem.InvalidBGP, fmt.Sprintf("it is not used for pool %s: %v", pool.Name, err))
@@ -55,11 +55,11 @@ func selectsAll(selectors, others []string) bool {
 	return slices.Contains(selectors, "") || !slices.ContainsFunc(others, missing)
 }
 
-func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (peering.Advertisement, error) {
-	ad := peering.Advertisement{From: peering.All, Length4: *cmp.Or(in.Length4, new(32)), Length6: *cmp.Or(in.Length6, new(128)), Peers: in.Peers}
-	var ranges []peering.Range
+func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (bgpconfig.Advertisement, error) {
+	ad := bgpconfig.Advertisement{From: bgpconfig.All, Length4: *cmp.Or(in.Length4, new(32)), Length6: *cmp.Or(in.Length6, new(128)), Peers: in.Peers}
+	var ranges []bgpconfig.Range
 	for _, r := range pool.Ranges {
-		ranges = append(ranges, peering.Range(r))
+		ranges = append(ranges, bgpconfig.Range(r))
 		field := "spec.aggregationLengthV6"
 		length := ad.Length6
 		if r.First.Is4() {
@@ -71,12 +71,12 @@ func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (peer
 			return ad, fmt.Errorf("%s %d does not fit %s: write %d to %d", field, length, r, widest.Bits(), r.First.BitLen())
 		}
 	}
-	ad.Ranges = peering.Join(ranges)
+	ad.Ranges = bgpconfig.Join(ranges)
 	if in.LocalPref != 0 {
 		ad.LocalPref = new(in.LocalPref)
 	}
-	if len(in.Communities) > peering.MaxCommunities {
-		return ad, fmt.Errorf("spec.communities are too many: write at most %d", peering.MaxCommunities)
+	if len(in.Communities) > bgpconfig.MaxCommunities {
+		return ad, fmt.Errorf("spec.communities are too many: write at most %d", bgpconfig.MaxCommunities)
 	}
 	for i, text := range in.Communities {
 		for _, names := range m.objects.Communities {
@@ -84,7 +84,7 @@ func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (peer
 				text = value
 			}
 		}
-		community, err := peering.ParseCommunity(text)
+		community, err := bgpconfig.ParseCommunity(text)
 		if err != nil {
 			return ad, fmt.Errorf("spec.communities[%d]: %w, or define the name in a Community", i, err)
 		}
@@ -106,7 +106,7 @@ func (m *MetalLB) addPeers(namespace string) {
 		if err == nil {
 			peer.Password, err = m.password(in)
 		}
-		if at := slices.IndexFunc(m.Peering.Peers, func(p peering.Peer) bool { return p.Address.Addr() == peer.Address.Addr() }); err == nil && at >= 0 {
+		if at := slices.IndexFunc(m.Peering.Peers, func(p bgpconfig.Peer) bool { return p.Address.Addr() == peer.Address.Addr() }); err == nil && at >= 0 {
 			err = fmt.Errorf("BGPPeer %s has the same spec.peerAddress or spec.interface: keep one", m.Peering.Peers[at].Name)
 		}
 		if err != nil {
@@ -119,15 +119,15 @@ func (m *MetalLB) addPeers(namespace string) {
 
 var interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 
-func peerOf(in *snapshot.BGPPeer) (peering.Peer, error) {
+func peerOf(in *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	address, _ := netip.ParseAddr(in.Address) // the zero value is refused below
 	address = address.Unmap()
 	if in.Interface != "" {
-		address = peering.UnnumberedAddress(in.Interface)
+		address = bgpconfig.UnnumberedAddress(in.Interface)
 	}
-	p := peering.Peer{
-		Name: in.Name, Address: netip.AddrPortFrom(address, cmp.Or(in.Port, peering.DefaultPort)), ASN: in.ASN, LocalASN: in.LocalASN,
-		HoldTime: cmp.Or(in.HoldTime, peering.DefaultHoldTime), HoldTimeIsDefault: in.HoldTime == 0,
+	p := bgpconfig.Peer{
+		Name: in.Name, Address: netip.AddrPortFrom(address, cmp.Or(in.Port, bgpconfig.DefaultPort)), ASN: in.ASN, LocalASN: in.LocalASN,
+		HoldTime: cmp.Or(in.HoldTime, bgpconfig.DefaultHoldTime), HoldTimeIsDefault: in.HoldTime == 0,
 	}
 	if in.DynamicASN == "internal" {
 		p.ASN = p.LocalASN
@@ -137,7 +137,7 @@ func peerOf(in *snapshot.BGPPeer) (peering.Peer, error) {
 	mayBeDistant := in.BFDProfile == "" && !p.Internal()
 	p.Multihop = in.Interface == "" && (in.Multihop || mayBeDistant)
 	if in.OneFamily && in.Interface == "" {
-		p.Families = []peering.Family{peering.FamilyOf(p.Address.Addr())}
+		p.Families = []bgpconfig.Family{bgpconfig.FamilyOf(p.Address.Addr())}
 	}
 	switch {
 	case len(in.NodeSelectors) > 0 && !slices.Contains(in.NodeSelectors, ""):
@@ -160,23 +160,23 @@ func peerOf(in *snapshot.BGPPeer) (peering.Peer, error) {
 	return p, nil
 }
 
-func (m *MetalLB) bfd(in *snapshot.BGPPeer) (peering.BFD, error) {
+func (m *MetalLB) bfd(in *snapshot.BGPPeer) (bgpconfig.BFD, error) {
 	if in.BFDProfile == "" {
-		return peering.BFD{}, nil
+		return bgpconfig.BFD{}, nil
 	}
 	key := snapshot.Key{Namespace: in.Namespace, Name: in.BFDProfile}
 	at := slices.IndexFunc(m.objects.BFDProfiles, func(p *snapshot.BFDProfile) bool { return p.Key == key })
 	if at < 0 {
-		return peering.BFD{}, fmt.Errorf("spec.bfdProfile: there is no BFDProfile %s: create it", problem.Quote(in.BFDProfile))
+		return bgpconfig.BFD{}, fmt.Errorf("spec.bfdProfile: there is no BFDProfile %s: create it", problem.Quote(in.BFDProfile))
 	}
 	p := m.objects.BFDProfiles[at]
 	if min(p.Transmit, p.Receive) < 10*time.Millisecond || max(p.Transmit, p.Receive) > time.Minute || p.Multiplier < 2 || p.Multiplier > 255 {
-		return peering.BFD{}, fmt.Errorf("BFDProfile %s is out of range: write intervals of 10 to 60000, and a detectMultiplier of 2 to 255", p.Name)
+		return bgpconfig.BFD{}, fmt.Errorf("BFDProfile %s is out of range: write intervals of 10 to 60000, and a detectMultiplier of 2 to 255", p.Name)
 	}
-	return peering.BFD{Transmit: p.Transmit, Receive: p.Receive, Multiplier: uint8(p.Multiplier)}, nil
+	return bgpconfig.BFD{Transmit: p.Transmit, Receive: p.Receive, Multiplier: uint8(p.Multiplier)}, nil
 }
 
-func (m *MetalLB) password(in *snapshot.BGPPeer) (peering.Password, error) {
+func (m *MetalLB) password(in *snapshot.BGPPeer) (bgpconfig.Password, error) {
 	data := in.Password
 	if in.PasswordSecret != "" {
 		key := snapshot.Key{Namespace: in.Namespace, Name: in.PasswordSecret}
@@ -190,10 +190,10 @@ func (m *MetalLB) password(in *snapshot.BGPPeer) (peering.Password, error) {
 		}
 		data = secret.Data
 	}
-	if len(data[snapshot.PasswordKey]) > peering.MaxPassword {
-		return "", fmt.Errorf("its password is too long: write at most %d bytes", peering.MaxPassword)
+	if len(data[snapshot.PasswordKey]) > bgpconfig.MaxPassword {
+		return "", fmt.Errorf("its password is too long: write at most %d bytes", bgpconfig.MaxPassword)
 	}
-	return peering.Password(data[snapshot.PasswordKey]), nil
+	return bgpconfig.Password(data[snapshot.PasswordKey]), nil
 }
 
 func secretOf(s *snapshot.Snapshot, key snapshot.Key) *snapshot.Secret {

@@ -1,5 +1,5 @@
-// Package webkey reads the keys that check signatures of JSON Web Tokens, from a JWK Set (RFC 7517) or from PEM. It does no I/O.
-package webkey
+// Package jwk reads the keys that check signatures of JSON Web Tokens, from a JWK Set (RFC 7517) or from PEM. It does no I/O.
+package jwk
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package webkey
+package jwk
 
 import (
 	"crypto/ecdsa"

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/plugins"
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Schema numbers the shape of pointers and bodies. The proxy refuses any other.

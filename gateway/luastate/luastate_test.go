@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/seed"
 )
 

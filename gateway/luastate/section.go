@@ -1,6 +1,6 @@
 package luastate
 
-import "headgate/gateway/sorted"
+import "headgate/internal/sorted"
 
 // section remembers the objects of one list of the model, one for each part.
 type section[T any] struct {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // upstreamSection remembers the objects of the upstreams. It looks only at those that have changed.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/peering"
-	"headgate/gateway/sorted"
+	"headgate/gateway/bgpconfig"
+	"headgate/internal/sorted"
 )
 
 // Model is one complete, servable configuration.
@@ -43,7 +43,7 @@ type Model struct {
 	// ServiceAddresses are sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
 	// Peering announces the pools of MetalLB by BGP. It may hold passwords.
-	Peering peering.Plan `json:"-"`
+	Peering bgpconfig.Plan `json:"-"`
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted
 	// them; the routes show that.
 	Profiles []Profile

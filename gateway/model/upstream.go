@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // UpstreamID names an upstream: "namespace/service/port", followed by "#" and a hash of its policy where

@@ -2,7 +2,7 @@ package nginxconf
 
 import "path/filepath"
 
-// ACMESocket belongs to the daemon (sync/component/acme). It lies beside the folder of the control socket, which is the proxy's.
+// ACMESocket belongs to the daemon (component/acme). It lies beside the folder of the control socket, which is the proxy's.
 const ACMESocket = "acme.sock"
 
 func (c conf) acme(w *writer) {

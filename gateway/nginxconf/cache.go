@@ -4,7 +4,7 @@ import (
 	"reflect"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Cache avoids rendering again after a change that is only pushed: each profile takes a fraction of a millisecond. The zero value

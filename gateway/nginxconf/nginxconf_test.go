@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/goldenconf"
 	"headgate/test/kit/seed"
 )

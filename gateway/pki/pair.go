@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"strings"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // The limits of a TLS Secret. The longest chains in use have four certificates of 2 KiB.

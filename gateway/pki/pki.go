@@ -8,7 +8,7 @@ import (
 	"encoding/pem"
 	"fmt"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 const certificateLabel = "CERTIFICATE"

@@ -8,7 +8,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Backend is a port of a Service that is served. It is never changed, and keeps its pointer while it stays equal.

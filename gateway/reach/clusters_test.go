@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 const greenNodePorts = "21:31000 22:31000 23:31000"

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // listedNode is a Node of the newest snapshot, under its qualified name.

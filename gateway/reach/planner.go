@@ -9,7 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Options are the configuration keys under reach.

@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func ip(format string, args ...any) netip.Addr {

@@ -3,7 +3,7 @@ package snapshot
 import (
 	"slices"
 
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // EachChange calls back for every key whose object is not the same pointer in both lists. Lists of a

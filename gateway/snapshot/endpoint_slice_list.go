@@ -6,7 +6,7 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // endpointSliceList implements List for Snapshot.EndpointSlices. They change far more often than other kinds, so they are in a

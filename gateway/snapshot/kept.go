@@ -3,7 +3,7 @@ package snapshot
 import (
 	"slices"
 
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Kept is what the sources of claims store over a restart of the daemon. Lists are sorted by key. The field names are part of the

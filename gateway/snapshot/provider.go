@@ -1,6 +1,6 @@
 package snapshot
 
-import "headgate/gateway/webkey"
+import "headgate/gateway/jwk"
 
 // Provider is what the daemon knows of an identity provider. Endpoints and Keys are the last good ones, also when Err reports that the
 // newest fetch has failed. The field names are part of the format of providers.json.
@@ -8,7 +8,7 @@ type Provider struct {
 	// ID is that of a provider.Fetch.
 	ID        string            `json:"ID"`
 	Endpoints ProviderEndpoints `json:"Endpoints"`
-	Keys      []webkey.Key      `json:"Keys"`
+	Keys      []jwk.Key         `json:"Keys"`
 	// KeysSince is when Keys last changed, in nanoseconds since 1970.
 	KeysSince int64 `json:"KeysSince"`
 	// Origins are the servers that fetches need, as provider.URL.Origin writes them; sorted. The next build finds their upstreams.

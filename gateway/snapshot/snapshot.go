@@ -9,7 +9,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Key names an object within its kind. Namespace is "" for cluster-scoped kinds.

@@ -1,5 +1,5 @@
 // Package snippet translates the snippets of ingress-nginx, and the headgate.io annotations of an Ingress, into model.Rules and
-// settings. It reports what it cannot translate, and says when that must close the paths. It does no I/O: gateway/source/ingress runs
+// settings. It reports what it cannot translate, and says when that must close the paths. It does no I/O: gateway/translate/ingress runs
 // it.
 package snippet
 

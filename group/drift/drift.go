@@ -1,7 +1,7 @@
-// Package agreement finds the hosts of the group whose version, configuration, applied manifests, installed files or served state differ
-// from this one's. A host sends the others a summary when its own has changed, so a quiet group sends nothing. sync/component/groupsync
+// Package drift finds the hosts of the group whose version, configuration, applied manifests, installed files or served state differ
+// from this one's. A host sends the others a summary when its own has changed, so a quiet group sends nothing. component/groupsync
 // runs it, and `headgate status` prints the result.
-package agreement
+package drift
 
 import (
 	"context"
@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/internal/tick"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 )
 
 const (

@@ -1,9 +1,9 @@
-package agreement
+package drift
 
 import (
 	"testing"
 
-	"headgate/sync/group"
+	"headgate/group"
 	"headgate/test/kit/samples"
 )
 

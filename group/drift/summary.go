@@ -1,4 +1,4 @@
-package agreement
+package drift
 
 import (
 	"encoding/binary"

@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"strings"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // ErrUnreachable reports that no process that gossips answers on the socket, or that the caller may not ask it.

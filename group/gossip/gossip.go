@@ -3,7 +3,7 @@
 // cannot talk to, with the reason.
 //
 // The same port carries the channel between hosts: Query sends a request to a member over mutual TLS 1.3.
-// Fast failure detection is in vip/detect.
+// Fast failure detection is in vip/heartbeat.
 package gossip
 
 import (

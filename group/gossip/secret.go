@@ -12,7 +12,7 @@ import (
 	"os"
 	"strings"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 const secretBytes = 32

@@ -1,9 +1,9 @@
-// Package newcomer finds the installed files that a new host lacks: plugins, nginx directives and the country database.
+// Package missingfiles finds the installed files that a new host lacks: plugins, nginx directives and the country database.
 //
 // A new host asks the other hosts once which files they have, and expects to get the same. Only names travel between hosts, because code
 // and directives must come from root. Files that are added or removed later are not expected: the administrator changes one host after
-// the other, and that must not make a host give up its addresses. sync/group/agreement reports such differences.
-package newcomer
+// the other, and that must not make a host give up its addresses. group/drift reports such differences.
+package missingfiles
 
 import (
 	"context"
@@ -14,10 +14,10 @@ import (
 	"sync"
 	"time"
 
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/internal/statefile"
 	"headgate/internal/tick"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 )
 
 const (

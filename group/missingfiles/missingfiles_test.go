@@ -1,4 +1,4 @@
-package newcomer
+package missingfiles
 
 import (
 	"bytes"
@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 const (

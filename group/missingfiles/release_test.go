@@ -1,13 +1,13 @@
-package newcomer
+package missingfiles
 
 import (
 	"testing"
 
-	"headgate/sync/group"
+	"headgate/group"
 	"headgate/test/kit/samples"
 )
 
 func TestMessagesAndFileOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[question], group.Message[answer]](t, "testdata/0.4/files.txt")
-	samples.Decode[expectation](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/new-host-state/expected-files.json"))
+	samples.Decode[expectation](t, samples.File(t, "../../test/e2e/upgrade/testdata/0.4/new-host-state/expected-files.json"))
 }

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/internal/wakeup"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 )
 
 // member is another host. It has goroutines of its own, so that a slow one delays no other.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/group"
+	"headgate/group"
 	"headgate/test/kit/samples"
 )
 

@@ -1,6 +1,6 @@
 // Package replication carries records from the proxy of this host to those of the others: what clients have used of rates and quotas, the
 // keys of session tickets, logins, and the pods that clients are bound to. A message is never repeated. A host that has missed one is told so,
-// and reads the quotas and keys again, which are safe to get twice. sync/run/daemon runs it.
+// and reads the quotas and keys again, which are safe to get twice. daemon runs it.
 package replication
 
 import (
@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"headgate/group"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/sync/group"
 )
 
 const (

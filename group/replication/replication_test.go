@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/gossip"
-	"headgate/sync/group"
+	"headgate/group"
+	"headgate/group/gossip"
 )
 
 // network connects hosts. Those in faults fail with that error.

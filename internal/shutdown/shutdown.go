@@ -1,6 +1,6 @@
-// Package stages orders the shutdown of a process such as the VIP process. Goroutines run in stages, and a stage is stopped only after
+// Package shutdown orders the shutdown of a process such as the VIP process. Goroutines run in stages, and a stage is stopped only after
 // the stages that depend on it have finished.
-package stages
+package shutdown
 
 import (
 	"context"

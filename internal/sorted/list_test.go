@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 type pod struct {

@@ -8,11 +8,11 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // restrict gives a rule its checks. Those of a route replace those of the host, so each rule names its own.
-func (h *host) restrict(rule *frame.Rule, r *route) {
+func (h *host) restrict(rule *framework.Rule, r *route) {
 	h.filterAddresses(rule, r.field)
 	h.limitRate(rule, r.field)
 	h.verifyTokens(rule, r.field.Get("jwtVerificationPolicy"))
@@ -37,13 +37,13 @@ func (h *host) noteOverridden() {
 }
 
 // keep notes that a rule is made from a field.
-func (h *host) keep(rule *frame.Rule, field frame.Field) {
+func (h *host) keep(rule *framework.Rule, field framework.Field) {
 	if rule.From = append(rule.From, field); field.Object() == h.root {
 		h.used[field.Path()] = true
 	}
 }
 
-func (h *host) filterAddresses(rule *frame.Rule, holder frame.Field) {
+func (h *host) filterAddresses(rule *framework.Rule, holder framework.Field) {
 	if len(holder.Get("ipAllowPolicy").Items())+len(holder.Get("ipDenyPolicy").Items()) == 0 {
 		holder = h.spec
 	}
@@ -56,37 +56,37 @@ func (h *host) filterAddresses(rule *frame.Rule, holder frame.Field) {
 		}
 		if networks != nil {
 			h.keep(rule, field)
-			rule.Policies = append(rule.Policies, h.Policy(field, holder.Object().Name+"-clients", frame.Map{"clients": frame.Map{pair[1]: networks}}))
+			rule.Policies = append(rule.Policies, h.Policy(field, holder.Object().Name+"-clients", framework.Map{"clients": framework.Map{pair[1]: networks}}))
 		}
 	}
 }
 
-func (h *host) limitRate(rule *frame.Rule, route frame.Field) {
+func (h *host) limitRate(rule *framework.Rule, route framework.Field) {
 	local := route.Get("rateLimitPolicy.local")
 	ofHost := h.spec.Get("rateLimitPolicy")
 	if !local.Exists() {
 		local = ofHost.Get("local")
 		h.keep(rule, ofHost)
 	}
-	for _, global := range []frame.Field{route.Get("rateLimitPolicy.global"), ofHost.Get("global")} {
+	for _, global := range []framework.Field{route.Get("rateLimitPolicy.global"), ofHost.Get("global")} {
 		if global.Exists() && !global.Get("disabled").Bool() {
 			global.Differs("headgate asks no rate limit service, so this limit does not apply; write limits in an EdgePolicy")
 		}
 	}
 	if local.Exists() {
-		limit := frame.Map{"requests": local.Get("requests").Int(), "per": local.Get("unit").Text()}
+		limit := framework.Map{"requests": local.Get("requests").Int(), "per": local.Get("unit").Text()}
 		local.Differs("the limit counts for each client address instead of all together, has no burst, and answers a plain 429")
-		rule.Policies = append(rule.Policies, h.Policy(local, local.Object().Name+"-limit", frame.Map{"limits": []frame.Map{limit}}))
+		rule.Policies = append(rule.Policies, h.Policy(local, local.Object().Name+"-limit", framework.Map{"limits": []framework.Map{limit}}))
 	}
 }
 
-func (h *host) verifyTokens(rule *frame.Rule, policy frame.Field) {
+func (h *host) verifyTokens(rule *framework.Rule, policy framework.Field) {
 	required := policy.Get("require").Text()
 	providers := h.spec.Get("jwtProviders").Items()
 	if policy.Get("disabled").Bool() && required == "" {
 		return
 	}
-	at := slices.IndexFunc(providers, func(p frame.Field) bool {
+	at := slices.IndexFunc(providers, func(p framework.Field) bool {
 		name := p.Get("name").Text()
 		isDefault := p.Get("default").Bool()
 		return required == "" && isDefault || required != "" && name == required
@@ -100,16 +100,16 @@ func (h *host) verifyTokens(rule *frame.Rule, policy frame.Field) {
 	provider := providers[at]
 	h.keep(rule, provider)
 	if !provider.Get("forwardJWT").Bool() {
-		frame.SetHeader(rule.RequestHeaders(), "Authorization", "")
+		framework.SetHeader(rule.RequestHeaders(), "Authorization", "")
 	}
 	name := h.root.Name + "-" + strings.ToLower(provider.Get("name").Text())
 	if jwt := h.readProvider(provider, name); jwt != nil {
-		rule.Policies = append(rule.Policies, h.Policy(provider, name, frame.Map{"authenticate": []frame.Map{{"jwt": jwt}}}))
+		rule.Policies = append(rule.Policies, h.Policy(provider, name, framework.Map{"authenticate": []framework.Map{{"jwt": jwt}}}))
 	}
 }
 
 // readProvider returns nil if it has closed the provider.
-func (h *host) readProvider(provider frame.Field, name string) frame.Map {
+func (h *host) readProvider(provider framework.Field, name string) framework.Map {
 	issuer := provider.Get("issuer").Text()
 	audiences := provider.Get("audiences").Texts()
 	if issuer == "" {
@@ -117,14 +117,14 @@ func (h *host) readProvider(provider frame.Field, name string) frame.Map {
 		return nil
 	}
 	// Envoy demands only the claims that it compares.
-	jwt := frame.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}
+	jwt := framework.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}
 	remote := provider.Get("remoteJWKS")
 	if len(audiences) > 0 {
 		jwt["audiences"], jwt["optionalClaims"] = audiences, []string{"exp", "sub"}
 	}
 	if local := provider.Get("localJWKS"); local.Exists() {
-		keys := frame.Value{Namespace: h.root.Namespace, Secret: local.Get("secretName").Text(), Key: local.Get("key").Text()}
-		jwt["secret"] = h.Secret(local, h.root.Namespace, name, map[string][]frame.Value{"keys.json": {keys}})
+		keys := framework.Value{Namespace: h.root.Namespace, Secret: local.Get("secretName").Text(), Key: local.Get("key").Text()}
+		jwt["secret"] = h.Secret(local, h.root.Namespace, name, map[string][]framework.Value{"keys.json": {keys}})
 		return jwt
 	}
 	jwt["jwksURL"] = remote.Get("uri").Text()
@@ -140,7 +140,7 @@ func (h *host) readProvider(provider frame.Field, name string) frame.Map {
 }
 
 // authorize asks the server of the host, or else the global one.
-func (h *host) authorize(rule *frame.Rule, ofHost, ofRoute frame.Field) {
+func (h *host) authorize(rule *framework.Rule, ofHost, ofRoute framework.Field) {
 	server := h.authorization
 	if ofHost.Get("extensionRef.name").Text() != "" {
 		server = ofHost
@@ -168,7 +168,7 @@ func (c *converter) asksGlobalServer() bool {
 }
 
 // askGlobalServer is for the routes that cannot name a server of their own.
-func (c *converter) askGlobalServer(rule *frame.Rule) {
+func (c *converter) askGlobalServer(rule *framework.Rule) {
 	if c.asksGlobalServer() {
 		c.askServer(rule, c.authorization)
 	}
@@ -176,7 +176,7 @@ func (c *converter) askGlobalServer(rule *frame.Rule) {
 
 const noContext = "ExternalAuth sends no context, and the server may decide by it; have the server decide by host and path, and remove the field"
 
-func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
+func (c *converter) askServer(rule *framework.Rule, server framework.Field) {
 	rule.From = append(rule.From, server)
 	ref := server.Get("extensionRef")
 	ref.Get("apiVersion").AcceptText()
@@ -193,7 +193,7 @@ func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
 		auth.ExternalAuthProtocol, auth.HTTPAuthConfig = gatewayv1.HTTPRouteExternalAuthHTTPProtocol, &gatewayv1.HTTPAuthConfig{
 			Path:                   settings.Get("pathPrefix").Text(),
 			AllowedRequestHeaders:  exactNames(settings.Get("allowedAuthorizationHeaders")),
-			AllowedResponseHeaders: frame.OnlyHeaders(exactNames(settings.Get("allowedUpstreamHeaders"))),
+			AllowedResponseHeaders: framework.OnlyHeaders(exactNames(settings.Get("allowedUpstreamHeaders"))),
 		}
 	} else {
 		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthGRPCProtocol
@@ -219,7 +219,7 @@ func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
 	rule.Filters = slices.Insert(rule.Filters, 0, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: auth})
 }
 
-func (c *converter) extensionBackend(spec, server frame.Field) gatewayv1.BackendObjectReference {
+func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.BackendObjectReference {
 	services := spec.Get("services").Items()
 	services[0].Get("weight").AcceptInt()
 	for _, further := range services[1:] {
@@ -242,7 +242,7 @@ func (c *converter) extensionBackend(spec, server frame.Field) gatewayv1.Backend
 }
 
 // exactNames leaves patterns unread, which closes: a client could forge a header that the server is meant to set.
-func exactNames(field frame.Field) (names []string) {
+func exactNames(field framework.Field) (names []string) {
 	for _, item := range field.Items() {
 		item.Get("ignoreCase").AcceptBool()
 		if item.Get("exact").Exists() {

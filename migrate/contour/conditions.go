@@ -10,7 +10,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // conditions are those of a route together with those of the includes above it.
@@ -31,7 +31,7 @@ const (
 
 // condition is on a header or a query parameter.
 type condition struct {
-	field frame.Field
+	field framework.Field
 	query bool
 	name  string
 	// exact is set if pattern matches nothing else.
@@ -43,7 +43,7 @@ type condition struct {
 var slashes = regexp.MustCompile(`//+`)
 
 // and adds a list of conditions.
-func (c conditions) and(list frame.Field) conditions {
+func (c conditions) and(list framework.Field) conditions {
 	c.values = slices.Clone(c.values)
 	paths := 0
 	for _, item := range list.Items() {
@@ -197,12 +197,12 @@ func (r *route) checks() string {
 }
 
 func (c conditions) match() gatewayv1.HTTPRouteMatch {
-	m := frame.Prefix(cmp.Or(strings.TrimSuffix(c.path, "/"), "/"))
+	m := framework.Prefix(cmp.Or(strings.TrimSuffix(c.path, "/"), "/"))
 	switch c.kind {
 	case byExact:
-		m = frame.Exact(c.path)
+		m = framework.Exact(c.path)
 	case byRegex:
-		m = frame.Regex(c.path)
+		m = framework.Regex(c.path)
 	case byPrefix:
 	}
 	// Only the first match on a name counts, so those of one name become one regular expression.

@@ -2,7 +2,7 @@
 package contour
 
 import (
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const (
@@ -20,10 +20,10 @@ const (
 )
 
 // Product describes Contour.
-func Product() frame.Product {
-	return frame.Product{
+func Product() framework.Product {
+	return framework.Product{
 		Name: "Contour", Command: "contour",
-		Kinds: []frame.Kind{
+		Kinds: []framework.Kind{
 			{Group: group, Kind: kindProxy, Resource: "httpproxies", Routes: true, Tunes: tunes()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
 			{Group: group, Kind: kindExtension, Resource: "extensionservices", Tunes: []string{
@@ -51,16 +51,16 @@ func tunes() []string {
 
 // converter is the work on one installation.
 type converter struct {
-	*frame.Conversion
+	*framework.Conversion
 	settings
 	// included are the HTTPProxies that a root reaches.
-	included map[*frame.Object]bool
+	included map[*framework.Object]bool
 	// ownProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets. That overrides the annotations of the Service.
 	ownProtocol map[string]bool
 }
 
-func convert(conversion *frame.Conversion) {
-	c := &converter{Conversion: conversion, included: map[*frame.Object]bool{}, ownProtocol: map[string]bool{}}
+func convert(conversion *framework.Conversion) {
+	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, ownProtocol: map[string]bool{}}
 	c.readSettings()
 	for _, delegation := range c.Objects(kindDelegation) {
 		delegation.Get("spec.delegations").Use() // the frame writes a ReferenceGrant where one is needed
@@ -81,16 +81,16 @@ func convert(conversion *frame.Conversion) {
 	}
 	c.readServices()
 	c.delegate(hosts)
-	c.Assign(func(r *frame.Route) string { return classOf(r.Source) })
+	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.asksGlobalServer() {
 		for _, in := range c.OwnInstallations() {
-			in.Guard(&frame.Check{From: c.authorization}) // only a rule can have the filter ExternalAuth
+			in.Guard(&framework.Check{From: c.authorization}) // only a rule can have the filter ExternalAuth
 		}
 	}
 }
 
-func table() []frame.Row {
-	return []frame.Row{
+func table() []framework.Row {
+	return []framework.Row{
 		{
 			From: "HTTPProxy, `includes`",
 			To:   "an HTTPRoute in each namespace, and [`delegate`](../reference/policies.md#delegate-paths-to-teams) on the Gateway",

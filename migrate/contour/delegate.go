@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // plainPath finds the leading segments of a path that the field delegate accepts.
@@ -19,12 +19,12 @@ const maxDelegated = 256
 // delegate keeps each team within the prefixes of its includes, as Contour does. The listener for http admits a team to all hosts, so
 // those without teams get an entry, too.
 func (c *converter) delegate(hosts []*host) {
-	entries := map[string][]frame.Map{}
+	entries := map[string][]framework.Map{}
 	add := func(h *host) {
 		// A name that the policy refuses would close the Gateway. Twins are closed.
 		_, err := model.ParseHostName(h.name)
-		if err == nil && !slices.ContainsFunc(entries[h.gateway], func(entry frame.Map) bool { return entry["host"] == h.name }) {
-			entries[h.gateway] = append(entries[h.gateway], frame.Map{"host": h.name, "paths": h.delegatedPaths()})
+		if err == nil && !slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name }) {
+			entries[h.gateway] = append(entries[h.gateway], framework.Map{"host": h.name, "paths": h.delegatedPaths()})
 		}
 	}
 	for _, h := range hosts {
@@ -42,7 +42,7 @@ func (c *converter) delegate(hosts []*host) {
 		g := c.Gateway(name)
 		for some := range slices.Chunk(entries[name], maxDelegated) {
 			// A mistake in one HTTPProxy must not close the Gateway, so the policy comes from no field.
-			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, frame.Field{}, g.Name+"-paths", frame.Map{"delegate": some}))
+			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": some}))
 		}
 		if g.Namespace != c.OwnNamespace() {
 			c.Step("Give Gateway " + g.Namespace + "/" + g.Name + " an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +

@@ -7,7 +7,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // envoyVariable finds what Envoy would fill in for each request.
@@ -23,21 +23,21 @@ func variablesOf(namespace string, backends []gatewayv1.HTTPBackendRef) *strings
 }
 
 // editHeaders adds two header policies to a rule. They replace what it does to the same headers.
-func editHeaders(rule *frame.Rule, request, response frame.Field, variables *strings.Replacer) {
+func editHeaders(rule *framework.Rule, request, response framework.Field, variables *strings.Replacer) {
 	eachEdit(request, variables, func(name, value string) {
 		switch {
 		case !strings.EqualFold(name, "Host"):
-			frame.SetHeader(rule.RequestHeaders(), name, value)
+			framework.SetHeader(rule.RequestHeaders(), name, value)
 		case value != "" && rule.BackendRefs != nil:
 			rule.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
 		}
 	})
-	eachEdit(response, variables, func(name, value string) { frame.SetHeader(rule.ResponseHeaders(), name, value) })
+	eachEdit(response, variables, func(name, value string) { framework.SetHeader(rule.ResponseHeaders(), name, value) })
 }
 
 // eachEdit gives "" as the value of a header that is to be removed. An HTTPProxy has a list below set, and the configuration a mapping.
-func eachEdit(policy frame.Field, variables *strings.Replacer, edit func(name, value string)) {
-	set := func(name string, field frame.Field) {
+func eachEdit(policy framework.Field, variables *strings.Replacer, edit func(name, value string)) {
+	set := func(name string, field framework.Field) {
 		value := variables.Replace(field.Text())
 		if envoyVariable.MatchString(value) {
 			field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)

@@ -5,20 +5,20 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // host is a root HTTPProxy with all that it includes.
 type host struct {
 	*converter
-	root *frame.Object
+	root *framework.Object
 	// spec is its virtualhost.
-	spec frame.Field
+	spec framework.Field
 	name string
 	// gateway is "" for the product's own.
 	gateway string
 	// from are the fields of the root that concern all routes of the host.
-	from    []frame.Field
+	from    []framework.Field
 	members []*member
 	// used has the paths of the checks of the root that some route keeps.
 	used map[string]bool
@@ -26,16 +26,16 @@ type host struct {
 
 // member is an HTTPProxy at one place in the tree of includes.
 type member struct {
-	proxy *frame.Object
+	proxy *framework.Object
 	// conditions are those of the includes that lead to it, and via are those includes.
 	conditions conditions
-	via        []frame.Field
+	via        []framework.Field
 	routes     []*route
 }
 
 // route is an entry of spec.routes, or an include that leads nowhere.
 type route struct {
-	field frame.Field
+	field framework.Field
 	conditions
 	namespace string
 	// broken is set for an include, and replaced if a later route has the same conditions.
@@ -85,13 +85,13 @@ func (c *converter) convertProxies() (hosts []*host) {
 }
 
 // classOf returns the class that an HTTPProxy or an Ingress names, or "".
-func classOf(o *frame.Object) string {
+func classOf(o *framework.Object) string {
 	return cmp.Or(o.Annotation(prefix+"ingress.class").Text(), o.Annotation("kubernetes.io/ingress.class").Text(),
 		o.Get("spec.ingressClassName").Text())
 }
 
 // gatewayOf keeps several installations apart, for one of them may be private.
-func (c *converter) gatewayOf(o *frame.Object) string {
+func (c *converter) gatewayOf(o *framework.Object) string {
 	class, label := classOf(o), ""
 	if class != usualClass {
 		label = strings.TrimPrefix(class, usualClass+"-")
@@ -129,7 +129,7 @@ func (h *host) convert() {
 }
 
 // include adds a member behind those that it includes. That is the order in which Contour lets routes replace each other.
-func (h *host) include(m *member, above []*frame.Object) {
+func (h *host) include(m *member, above []*framework.Object) {
 	h.included[m.proxy], above = true, append(slices.Clip(above), m.proxy)
 	classOf(m.proxy) // the root decides
 	var seen []string
@@ -174,14 +174,14 @@ func (h *host) routes() (all []*route) {
 }
 
 // addRoutes writes the routes of a member: one for those that need TLS, and one for the others.
-func (h *host) addRoutes(m *member, secure *frame.Listener) {
-	plain := frame.HTTP()
+func (h *host) addRoutes(m *member, secure *framework.Listener) {
+	plain := framework.HTTP()
 	plain.Gateway = h.gateway
-	on := []frame.Listener{plain}
+	on := []framework.Listener{plain}
 	if secure != nil && !h.root.Get("spec.tcpproxy").Exists() {
 		on = append(on, *secure)
 	}
-	var redirected, direct []*frame.Rule
+	var redirected, direct []*framework.Rule
 	for _, r := range m.routes {
 		if r.replaced {
 			continue
@@ -193,8 +193,8 @@ func (h *host) addRoutes(m *member, secure *frame.Listener) {
 		}
 	}
 	name := ""
-	add := func(rules []*frame.Rule) *frame.Route {
-		return h.AddRoute(&frame.Route{
+	add := func(rules []*framework.Rule) *framework.Route {
+		return h.AddRoute(&framework.Route{
 			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(on), Rules: rules, From: slices.Concat(h.from, m.via),
 		})
 	}
@@ -202,7 +202,7 @@ func (h *host) addRoutes(m *member, secure *frame.Listener) {
 	case redirected == nil:
 	case len(on) == 1: // TLS goes to the tcpproxy
 		for _, rule := range redirected {
-			rule.Filters = append(rule.Filters[:0], frame.ToHTTPS(toHTTPS))
+			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(toHTTPS))
 			rule.BackendRefs = nil
 			rule.Policies = nil
 		}

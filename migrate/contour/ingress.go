@@ -6,18 +6,18 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/ingresses"
 )
 
-func (c *converter) convertIngress(ingress *frame.Object) {
-	annotation := func(name string) frame.Field { return ingress.Annotation(prefix + name) }
+func (c *converter) convertIngress(ingress *framework.Object) {
+	annotation := func(name string) framework.Field { return ingress.Annotation(prefix + name) }
 	annotation("websocket-routes").AcceptText() // they always work
 	limitVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
 	gateway := c.gatewayOf(ingress)
 	certificates := annotation("tls-cert-namespace")
 	certificates.AcceptText()
-	ingresses.Convert(c.Conversion, ingress, func(r *frame.Route) {
+	ingresses.Convert(c.Conversion, ingress, func(r *framework.Route) {
 		for i := range r.On {
 			l := &r.On[i]
 			if l.Gateway = gateway; l.Secret.Name != "" && certificates.Text() != "" {
@@ -34,16 +34,16 @@ func (c *converter) convertIngress(ingress *frame.Object) {
 		case len(r.On) == 1:
 			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
 		default:
-			r.On = slices.DeleteFunc(r.On, func(l frame.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })
+			r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })
 		}
 	})
 }
 
-func (c *converter) convertPath(rule *frame.Rule, ingress *frame.Object) {
+func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object) {
 	kind := rule.From[0].Get("pathType").Text()
 	path := rule.From[0].Get("path").Text()
 	if kind != "Prefix" && kind != "Exact" && strings.ContainsAny(path, "^+*[]%") {
-		rule.Matches = []gatewayv1.HTTPRouteMatch{frame.Regex(path)}
+		rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(path)}
 	}
 	limitTime(rule, ingress.Annotation(prefix+"response-timeout"))
 	if on := ingress.Annotation(prefix + "retry-on"); on.Text() != "" {

@@ -10,13 +10,13 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/gateway/units"
-	"headgate/migrate/frame"
+	"headgate/internal/units"
+	"headgate/migrate/framework"
 )
 
 // rule converts a route of a member.
-func (h *host) rule(m *member, r *route) *frame.Rule {
-	rule := &frame.Rule{From: []frame.Field{r.field}}
+func (h *host) rule(m *member, r *route) *framework.Rule {
+	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
 	if !r.broken {
 		h.fill(rule, r)
@@ -24,14 +24,14 @@ func (h *host) rule(m *member, r *route) *frame.Rule {
 	switch {
 	case r.kind != byPrefix && r.narrowed != r.path || strings.HasSuffix(r.path, "/"):
 	case r.namespace != h.root.Namespace && r.path == m.conditions.path:
-		r.field.Differs("%s", frame.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
+		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
 	default:
 		rule.StringPrefix = r.path
 	}
 	return rule
 }
 
-func (h *host) fill(rule *frame.Rule, r *route) {
+func (h *host) fill(rule *framework.Rule, r *route) {
 	field := r.field
 	field.Get("enableWebsockets").AcceptBool() // they always work
 	h.convertCORS(rule)
@@ -40,11 +40,11 @@ func (h *host) fill(rule *frame.Rule, r *route) {
 	case redirect.Exists():
 		rule.Filters = append(rule.Filters, r.redirect(redirect))
 	case direct.Exists():
-		answer := frame.Map{"status": direct.Get("statusCode").Int()}
+		answer := framework.Map{"status": direct.Get("statusCode").Int()}
 		if body := direct.Get("body").Text(); body != "" {
 			answer["body"] = body
 		}
-		rule.Policies = append(rule.Policies, h.Policy(direct, field.Object().Name+"-answer", frame.Map{"respond": answer}))
+		rule.Policies = append(rule.Policies, h.Policy(direct, field.Object().Name+"-answer", framework.Map{"respond": answer}))
 	default:
 		h.addBackends(rule, r)
 		r.rewrite(rule)
@@ -55,20 +55,20 @@ func (h *host) fill(rule *frame.Rule, r *route) {
 	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
 	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders)
 	if h.spec.Get("tls.clientValidation.forwardClientCertificate").Exists() { // the backend trusts it
-		frame.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
+		framework.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
 	}
 }
 
 // newPath replaces what the route has matched.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
-		return frame.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.narrowed, r.path)))
+		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.narrowed, r.path)))
 	}
-	return frame.ReplacePrefix(replacement)
+	return framework.ReplacePrefix(replacement)
 }
 
 // rewrite takes the replacement for the prefix that the includes have added up to, or else the one for all prefixes.
-func (r *route) rewrite(rule *frame.Rule) {
+func (r *route) rewrite(rule *framework.Rule) {
 	replacements := map[string]string{}
 	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
 		replacements[item.Get("prefix").Text()] = item.Get("replacement").Text()
@@ -80,7 +80,7 @@ func (r *route) rewrite(rule *frame.Rule) {
 	}
 }
 
-func (r *route) redirect(field frame.Field) gatewayv1.HTTPRouteFilter {
+func (r *route) redirect(field framework.Field) gatewayv1.HTTPRouteFilter {
 	const found = 302
 	to := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: new(cmp.Or(field.Get("statusCode").Int(), found))}
 	if scheme := field.Get("scheme").Text(); scheme != "" {
@@ -93,19 +93,19 @@ func (r *route) redirect(field frame.Field) gatewayv1.HTTPRouteFilter {
 		to.Port = new(gatewayv1.PortNumber(port))
 	}
 	if path := field.Get("path").Text(); path != "" {
-		to.Path = frame.ReplacePath(path)
+		to.Path = framework.ReplacePath(path)
 	} else if replacement := field.Get("prefix").Text(); replacement != "" {
 		to.Path = r.newPath(replacement)
 	}
 	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
 }
 
-func (h *host) tune(rule *frame.Rule, field frame.Field) {
+func (h *host) tune(rule *framework.Rule, field framework.Field) {
 	h.noteAffinityCookie(field)
 	limitTime(rule, field.Get("timeoutPolicy.response"))
 	idle := field.Get("timeoutPolicy.idle")
 	if d, set := timeout(idle); set {
-		rule.Policies = append(rule.Policies, h.Policy(idle, field.Object().Name+"-idle", frame.Map{"proxy": frame.Map{"idleTimeout": longest(d)}}))
+		rule.Policies = append(rule.Policies, h.Policy(idle, field.Object().Name+"-idle", framework.Map{"proxy": framework.Map{"idleTimeout": longest(d)}}))
 	}
 	if kept := field.Get("timeoutPolicy.idleConnection"); kept.Exists() {
 		kept.Note("upstreamKeepAlive.timeout sets that for all backends")
@@ -125,8 +125,8 @@ func (h *host) tune(rule *frame.Rule, field frame.Field) {
 }
 
 // noteAffinityCookie takes a rewrite of Contour's own cookie that asks for what the cookie of headgate has anyway.
-func (h *host) noteAffinityCookie(route frame.Field) {
-	usual := frame.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": frame.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
+func (h *host) noteAffinityCookie(route framework.Field) {
+	usual := framework.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
 		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), usual[key]) }) {
 			policy.Note("the session cookie of headgate has these attributes")
@@ -135,7 +135,7 @@ func (h *host) noteAffinityCookie(route frame.Field) {
 }
 
 // timeout reads a time of Contour. It is 0 for "infinity"; "0s" means that it is not set.
-func timeout(field frame.Field) (d time.Duration, set bool) {
+func timeout(field framework.Field) (d time.Duration, set bool) {
 	if text := field.Text(); text == "" || text == "infinity" || text == "infinite" {
 		return 0, text != ""
 	}
@@ -146,13 +146,13 @@ func timeout(field frame.Field) (d time.Duration, set bool) {
 // longest writes a timeout for a setting that cannot be turned off.
 func longest(d time.Duration) string { return units.Duration(cmp.Or(d, 24*time.Hour)) }
 
-func limitTime(rule *frame.Rule, field frame.Field) {
+func limitTime(rule *framework.Rule, field framework.Field) {
 	if d, set := timeout(field); set {
-		rule.Timeouts = &gatewayv1.HTTPRouteTimeouts{Request: frame.Duration(d)}
+		rule.Timeouts = &gatewayv1.HTTPRouteTimeouts{Request: framework.Duration(d)}
 	}
 }
 
-func retriedCodes(field frame.Field, conditions []string, retriable []int) (codes []int) {
+func retriedCodes(field framework.Field, conditions []string, retriable []int) (codes []int) {
 	for _, on := range conditions {
 		switch on {
 		case "5xx":
@@ -173,15 +173,15 @@ func retriedCodes(field frame.Field, conditions []string, retriable []int) (code
 }
 
 // retry follows limitTime.
-func retry(rule *frame.Rule, count, perTry frame.Field, codes []int) {
+func retry(rule *framework.Rule, count, perTry framework.Field, codes []int) {
 	attempts := cmp.Or(count.Int(), 1)
 	if d, set := timeout(perTry); set && d > 0 {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		if whole := rule.Timeouts.Request; whole != nil {
-			limit, _ := time.ParseDuration(string(*whole)) // frame.Duration wrote it
+			limit, _ := time.ParseDuration(string(*whole)) // framework.Duration wrote it
 			d = min(d, cmp.Or(limit, d))
 		}
-		rule.Timeouts.BackendRequest = frame.Duration(d)
+		rule.Timeouts.BackendRequest = framework.Duration(d)
 	}
 	if attempts < 0 {
 		count.Note("a request whose connection fails is still sent to another pod")
@@ -196,7 +196,7 @@ var (
 	plainOrigin  = regexp.MustCompile(`^(\*|https?://[\w.-]+(:\d+)?)$`)
 )
 
-func (h *host) convertCORS(rule *frame.Rule) {
+func (h *host) convertCORS(rule *framework.Rule) {
 	field := h.spec.Get("corsPolicy")
 	if !field.Exists() {
 		return
@@ -212,9 +212,9 @@ func (h *host) convertCORS(rule *frame.Rule) {
 		}
 		cors.AllowOrigins = append(cors.AllowOrigins, gatewayv1.CORSOrigin(origin))
 	}
-	cors.AllowMethods = frame.As[gatewayv1.HTTPMethodWithWildcard](field.Get("allowMethods").Texts())
-	cors.AllowHeaders = frame.As[gatewayv1.HTTPHeaderName](field.Get("allowHeaders").Texts())
-	cors.ExposeHeaders = frame.As[gatewayv1.HTTPHeaderName](field.Get("exposeHeaders").Texts())
+	cors.AllowMethods = framework.As[gatewayv1.HTTPMethodWithWildcard](field.Get("allowMethods").Texts())
+	cors.AllowHeaders = framework.As[gatewayv1.HTTPHeaderName](field.Get("allowHeaders").Texts())
+	cors.ExposeHeaders = framework.As[gatewayv1.HTTPHeaderName](field.Get("exposeHeaders").Texts())
 	if field.Get("allowCredentials").Bool() {
 		cors.AllowCredentials = new(true)
 	}

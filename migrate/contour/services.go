@@ -9,10 +9,10 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
-func (h *host) addBackends(rule *frame.Rule, r *route) {
+func (h *host) addBackends(rule *framework.Rule, r *route) {
 	services := r.field.Get("services").Items()
 	if services == nil {
 		r.field.Close("the route has neither services nor a redirect nor a direct response, so Contour does not serve it")
@@ -28,7 +28,7 @@ func (h *host) addBackends(rule *frame.Rule, r *route) {
 			rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
 			continue
 		}
-		var own frame.Rule
+		var own framework.Rule
 		own.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
 		editHeaders(&own, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"), variablesOf(r.namespace, own.BackendRefs))
 		backend.Filters, backend.Weight = own.Filters, weightOf(service, services)
@@ -38,14 +38,14 @@ func (h *host) addBackends(rule *frame.Rule, r *route) {
 }
 
 // backend reads name and port of an entry of services.
-func (c *converter) backend(service frame.Field) gatewayv1.HTTPBackendRef {
+func (c *converter) backend(service framework.Field) gatewayv1.HTTPBackendRef {
 	return c.Backend(service.Object().Namespace, service.Get("name").Text(), service.Get("port").Int())
 }
 
 // weightOf is nil while no Service has a weight. Once one has, those without get no requests.
-func weightOf(service frame.Field, all []frame.Field) *int32 {
-	weight := frame.Weight(service, all)
-	if len(all) == 1 || !slices.ContainsFunc(all, func(s frame.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }) {
+func weightOf(service framework.Field, all []framework.Field) *int32 {
+	weight := framework.Weight(service, all)
+	if len(all) == 1 || !slices.ContainsFunc(all, func(s framework.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }) {
 		return nil
 	}
 	return weight
@@ -56,7 +56,7 @@ func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 }
 
 // speak sets the protocol of a backend. holder has the fields protocol and validation.
-func (c *converter) speak(holder frame.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
+func (c *converter) speak(holder framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
 	namespace := holder.Object().Namespace
 	name := string(backend.Name)
 	port := int(*backend.Port)
@@ -81,7 +81,7 @@ func (c *converter) speak(holder frame.Field, backend gatewayv1.HTTPBackendRef, 
 	c.setProtocol(holder.Get("protocol"), namespace, name, port, protocol)
 }
 
-func (c *converter) setProtocol(field frame.Field, namespace, name string, port int, protocol string) {
+func (c *converter) setProtocol(field framework.Field, namespace, name string, port int, protocol string) {
 	switch protocol {
 	case "":
 	case "h2c":
@@ -96,7 +96,7 @@ func (c *converter) setProtocol(field frame.Field, namespace, name string, port 
 }
 
 // annotatedProtocol finds the annotation of a Service that lists a port by number or name.
-func (c *converter) annotatedProtocol(namespace, name string, port int) (protocol string, annotation frame.Field) {
+func (c *converter) annotatedProtocol(namespace, name string, port int) (protocol string, annotation framework.Field) {
 	service := c.Find("Service", namespace, name)
 	if service == nil {
 		return "", annotation
@@ -145,8 +145,8 @@ func (c *converter) readServices() {
 }
 
 // balance reads the balancing and the health check of a route or a tcpproxy. check is "http" or "tcp".
-func (c *converter) balance(rule *frame.Rule, holder frame.Field, check string) {
-	annotate := func(field frame.Field, name, value string) {
+func (c *converter) balance(rule *framework.Rule, holder framework.Field, check string) {
+	annotate := func(field framework.Field, name, value string) {
 		for _, backend := range rule.BackendRefs {
 			c.AnnotateService(field, holder.Object().Namespace, string(backend.Name), "headgate.io/"+name, value)
 		}
@@ -186,14 +186,14 @@ func (c *converter) balance(rule *frame.Rule, holder frame.Field, check string) 
 	}
 }
 
-func (c *converter) speaksTLS(service frame.Field) bool {
+func (c *converter) speaksTLS(service framework.Field) bool {
 	annotated, _ := c.annotatedProtocol(service.Object().Namespace, service.Get("name").Text(), service.Get("port").Int())
 	protocol := cmp.Or(service.Get("protocol").Text(), annotated)
 	return protocol == "tls" || protocol == "h2"
 }
 
 // expectedStatuses converts ranges that exclude their end.
-func expectedStatuses(health frame.Field) string {
+func expectedStatuses(health framework.Field) string {
 	var ranges []string
 	for _, r := range health.Get("expectedStatuses").Items() {
 		ranges = append(ranges, fmt.Sprintf("%d-%d", r.Get("start").Int(), r.Get("end").Int()-1))

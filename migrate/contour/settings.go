@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // settings are the parts of Contour's configuration that change routes.
@@ -15,15 +15,15 @@ type settings struct {
 	alwaysSecure   bool
 	rootNamespaces []string
 	// authorization is for the hosts without their own.
-	authorization frame.Field
+	authorization framework.Field
 	// The default header policies, and whether Ingresses get them.
-	requestHeaders, responseHeaders frame.Field
+	requestHeaders, responseHeaders framework.Field
 	headersOfIngresses              bool
 }
 
 // readSettings reads the file, wherever it is, and the custom resource. They spell most keys differently.
 func (c *converter) readSettings() {
-	var files []frame.Field
+	var files []framework.Field
 	for _, configMap := range c.Objects("ConfigMap") {
 		if file := configMap.Get("data").Key("contour.yaml"); file.Exists() {
 			files = append(files, file.YAML())
@@ -40,7 +40,7 @@ func (c *converter) readSettings() {
 		}
 	}
 	for _, file := range files {
-		c.readConfiguration(file, func(inFile, _ string) frame.Field { return file.Get(inFile) })
+		c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) })
 		// The header policies and the server are read for each rule.
 		for _, key := range slices.DeleteFunc(file.Keys(), func(key string) bool { return key == "policy" || key == "globalExtAuth" }) {
 			for _, field := range file.Key(key).Unread() {
@@ -48,7 +48,7 @@ func (c *converter) readSettings() {
 			}
 		}
 	}
-	var specs []frame.Field
+	var specs []framework.Field
 	for _, resource := range c.Objects(kindConfiguration) {
 		specs = append(specs, resource.Get("spec"))
 	}
@@ -59,7 +59,7 @@ func (c *converter) readSettings() {
 		}
 	}
 	for _, spec := range specs {
-		c.readConfiguration(spec, func(_, inResource string) frame.Field { return spec.Get(inResource) })
+		c.readConfiguration(spec, func(_, inResource string) framework.Field { return spec.Get(inResource) })
 		c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
 		if proxyProtocol := spec.Get("envoy.listener.useProxyProtocol"); proxyProtocol.Bool() {
 			c.behindProxy(proxyProtocol, "listeners.proxyProtocol")
@@ -72,7 +72,7 @@ func (c *converter) readSettings() {
 			}
 			args := container.Get("args")
 			if slices.Contains(args.Texts(), "serve") {
-				c.addInstallation(container, frame.Flags(args))
+				c.addInstallation(container, framework.Flags(args))
 			}
 			if c.readFlags(args); len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), namesConfiguration) {
 				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
@@ -85,8 +85,8 @@ func (c *converter) readSettings() {
 var harmlessFlag = regexp.MustCompile(`^(xds-|contour-|envoy-|leader-election-|kubernetes-|debug|health-|http-|stats-|accesslog-|log-|` +
 	`(c|config-path|incluster|insecure|kubeconfig|root-namespaces|use-proxy-protocol|ingress-status-address|disable-leader-election)$)`)
 
-func (c *converter) addInstallation(from frame.Field, flags frame.Settings) {
-	c.AddInstallation(&frame.Installation{From: from, Scope: frame.Scope{
+func (c *converter) addInstallation(from framework.Field, flags framework.Settings) {
+	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    list(cmp.Or(flags.Take("ingress-class-name").Value, usualClass)),
 		Namespaces: flags.Take("watch-namespaces").Namespaces(),
 	}})
@@ -94,10 +94,10 @@ func (c *converter) addInstallation(from frame.Field, flags frame.Settings) {
 }
 
 // addRelease is addInstallation for the values of the chart.
-func (c *converter) addRelease(values frame.Field) {
-	flags := frame.Flags(values.Get("contour.extraArgs"))
+func (c *converter) addRelease(values framework.Field) {
+	flags := framework.Flags(values.Get("contour.extraArgs"))
 	if name := values.Get("contour.ingressClass.name"); name.Text() != "" {
-		flags["ingress-class-name"] = frame.Setting{Value: name.Text(), From: name}
+		flags["ingress-class-name"] = framework.Setting{Value: name.Text(), From: name}
 	}
 	c.addInstallation(values, flags)
 }
@@ -107,7 +107,7 @@ func namesConfiguration(arg string) bool {
 	return name == "-c" || name == "--config-path" || name == "--contour-config-name"
 }
 
-func (c *converter) readFlags(field frame.Field) {
+func (c *converter) readFlags(field framework.Field) {
 	args := field.Texts()
 	for i, arg := range args {
 		switch name, value, joined := strings.Cut(arg, "="); name {
@@ -122,11 +122,11 @@ func (c *converter) readFlags(field frame.Field) {
 	}
 }
 
-func (c *converter) behindProxy(field frame.Field, key string) {
+func (c *converter) behindProxy(field framework.Field, key string) {
 	field.Differs("Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
 }
 
-func (c *converter) readConfiguration(whole frame.Field, get func(inFile, inResource string) frame.Field) {
+func (c *converter) readConfiguration(whole framework.Field, get func(inFile, inResource string) framework.Field) {
 	c.alwaysSecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.alwaysSecure
 	if auth := whole.Get("globalExtAuth"); len(auth.Keys()) > 0 {
 		if first := c.authorization; !first.Exists() {

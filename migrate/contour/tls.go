@@ -8,7 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // keyIn reads "name" or "namespace/name".
@@ -20,12 +20,12 @@ func keyIn(namespace, text string) snapshot.Key {
 }
 
 // secret reads the name of a Secret. It is the zero value if the object may not use it.
-func (c *converter) secret(field frame.Field) snapshot.Key {
+func (c *converter) secret(field framework.Field) snapshot.Key {
 	return c.delegated(field, keyIn(field.Object().Namespace, field.Text()))
 }
 
 // delegated keeps the frame from granting a Secret that its owner has not delegated.
-func (c *converter) delegated(field frame.Field, secret snapshot.Key) snapshot.Key {
+func (c *converter) delegated(field framework.Field, secret snapshot.Key) snapshot.Key {
 	user := field.Object().Namespace
 	if secret.Namespace == user {
 		return secret
@@ -43,12 +43,12 @@ func (c *converter) delegated(field frame.Field, secret snapshot.Key) snapshot.K
 }
 
 // secureListener returns nil for a host without TLS.
-func (h *host) secureListener() *frame.Listener {
+func (h *host) secureListener() *framework.Listener {
 	tls := h.spec.Get("tls")
 	if tls.Peek() == nil {
 		return nil
 	}
-	l := frame.HTTPS("", "")
+	l := framework.HTTPS("", "")
 	l.Passthrough = tls.Get("passthrough").Bool()
 	switch isTCP := h.root.Get("spec.tcpproxy").Exists(); {
 	case isTCP:
@@ -71,7 +71,7 @@ func (h *host) secureListener() *frame.Listener {
 	return &l
 }
 
-func limitVersions(lowest, highest frame.Field) {
+func limitVersions(lowest, highest framework.Field) {
 	const message = "all hosts offer the same versions of TLS; set them with tls.protocols"
 	if lowest.Text() == "1.3" {
 		lowest.Differs(message)
@@ -82,7 +82,7 @@ func limitVersions(lowest, highest frame.Field) {
 }
 
 // verifyClients moves the host to a Gateway that asks for certificates. It leaves crlSecret unread, which closes.
-func (h *host) verifyClients(field frame.Field) {
+func (h *host) verifyClients(field framework.Field) {
 	field.Get("crlOnlyVerifyLeafCert").AcceptBool()
 	if field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
 		field.Close("headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
@@ -101,14 +101,14 @@ func (h *host) verifyClients(field frame.Field) {
 }
 
 // convertTCP follows the includes of a tcpproxy to the one that has the Services.
-func (h *host) convertTCP(secure *frame.Listener) {
+func (h *host) convertTCP(secure *framework.Listener) {
 	if secure == nil {
 		h.root.Get("spec.tcpproxy").Close("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
 		return
 	}
-	out := &frame.Route{Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []frame.Listener{*secure}, From: []frame.Field{h.spec}}
-	rule := &frame.Rule{}
-	visited := []*frame.Object{}
+	out := &framework.Route{Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*secure}, From: []framework.Field{h.spec}}
+	rule := &framework.Rule{}
+	visited := []*framework.Object{}
 	field := h.root.Get("spec.tcpproxy")
 	for field.Get("services").Items() == nil {
 		visited = append(visited, out.Source)
@@ -137,6 +137,6 @@ func (h *host) convertTCP(secure *frame.Listener) {
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
 	h.balance(rule, field, "tcp")
-	rule.From, out.Rules = []frame.Field{field}, []*frame.Rule{rule}
+	rule.From, out.Rules = []framework.Field{field}, []*framework.Rule{rule}
 	h.AddRoute(out)
 }

@@ -1,4 +1,4 @@
-// Package convert is the top level of `headgate migrate`. It runs the converters of migrate/frame, validates their output with the
+// Package convert is the top level of `headgate migrate`. It runs the converters of migrate/framework, validates their output with the
 // daemon's own build, and produces the files and the report. The caller does all I/O.
 package convert
 
@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
 	"headgate/sync/assemble"
@@ -24,7 +24,7 @@ import (
 // Options are the choices of the person who migrates.
 type Options struct {
 	// Products are those to look for.
-	Products []frame.Product
+	Products []framework.Product
 	// Gateway is the one for routes that had none. By default it is in headgate-system, and called after its product.
 	Gateway      snapshot.Key
 	GatewayClass string
@@ -34,7 +34,7 @@ type Options struct {
 	// Accepted are the causes that the person has found harmless.
 	Accepted report.Accepted
 	// InPlace is nil unless objects are to be served as they are, wherever that keeps their meaning.
-	InPlace *frame.InPlace
+	InPlace *framework.InPlace
 	// Restore turns the stand-ins of variables back. It may be nil.
 	Restore *strings.Replacer
 	// Now is the time at which certificates are judged.
@@ -56,7 +56,7 @@ type Report struct {
 	// These are the contents of objects.yaml, secrets.yaml, headgate.yaml and rbac.yaml. Secrets is empty without Options.WithSecrets.
 	Objects, Secrets, Config, Roles []byte `json:"-"`
 	// Services has what the plan changes in those of the cluster.
-	Services map[snapshot.Key]*frame.ServiceChange `json:"-"`
+	Services map[snapshot.Key]*framework.ServiceChange `json:"-"`
 }
 
 // Ready reports whether nothing needs a person.
@@ -85,15 +85,15 @@ func (r *Report) Page() *report.Page {
 // migration is one call of Run.
 type migration struct {
 	Options
-	*frame.Result
-	in      *frame.Input
+	*framework.Result
+	in      *framework.Input
 	file    settings.File
-	changed []frame.Map // Services
+	changed []framework.Map // Services
 	report  Report
 }
 
 // Run fails if the input has none of the products, or if the options are wrong.
-func Run(ctx context.Context, in *frame.Input, o Options) (*Report, error) {
+func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
 	m := &migration{Options: o, in: in, file: settings.New()}
@@ -107,7 +107,7 @@ func Run(ctx context.Context, in *frame.Input, o Options) (*Report, error) {
 		return nil, err
 	}
 	edge := assemble.Build(m.file.Config)
-	m.Result = frame.Convert(in, o.Products, frame.Options{
+	m.Result = framework.Convert(in, o.Products, framework.Options{
 		Gateway: o.Gateway, OwnNamespace: m.file.Status.LeaseNamespace, GatewayClass: o.GatewayClass, Controller: cmp.Or(m.file.ControllerNames...),
 		TakeOver: o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
 		Members: m.file.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.file.IngressClass,
@@ -140,8 +140,8 @@ func (m *migration) say(level report.Level, subject, format string, args ...any)
 
 // reviewInput names what else serves or makes routes.
 func (m *migration) reviewInput() {
-	if slices.ContainsFunc(m.Others, func(o *frame.Object) bool {
-		return o.Kind == "Ingress" && (frame.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
+	if slices.ContainsFunc(m.Others, func(o *framework.Object) bool {
+		return o.Kind == "Ingress" && (framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
 	}) {
 		m.say(report.Alike, "ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
@@ -169,7 +169,7 @@ func (m *migration) findSharedHosts() {
 	}
 	for _, o := range m.Others {
 		for _, rule := range o.Get("spec.rules").Items() {
-			if host, _ := rule.Get("host").Peek().(string); converted[host] && slices.Contains([]string{"nginx", m.file.IngressClass}, frame.ClassOf(o)) {
+			if host, _ := rule.Get("host").Peek().(string); converted[host] && slices.Contains([]string{"nginx", m.file.IngressClass}, framework.ClassOf(o)) {
 				m.say(report.Different, o.String(), "a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
 			}
 		}
@@ -195,7 +195,7 @@ func (m *migration) sumUp() {
 		r.Products = append(r.Products, p.Name)
 	}
 	r.Routes = []report.Route{}
-	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), func(a, b *frame.Object) int { return cmp.Compare(a.String(), b.String()) }) {
+	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), func(a, b *framework.Object) int { return cmp.Compare(a.String(), b.String()) }) {
 		v := m.Verdicts[source]
 		if !m.Uncounted[source] {
 			r.Routes = append(r.Routes, *v)
@@ -233,7 +233,7 @@ func (m *migration) publish() (*Report, error) {
 	out.Config, out.Roles = []byte(public(string(config))), m.roles()
 	if m.WhyPool != "" {
 		out.Config = append(out.Config, "\n# Each Gateway needs an address of its own, and is not served without one:\n"+
-			"# loadBalancer: {pools: [{name: "+frame.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
+			"# loadBalancer: {pools: [{name: "+framework.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
 	}
 	if out.Objects, err = documents(m.Manifests, public); err != nil || !m.WithSecrets {
 		return out, err
@@ -243,7 +243,7 @@ func (m *migration) publish() (*Report, error) {
 }
 
 // secrets returns the new ones whose values the input has.
-func (m *migration) secrets() (all []*frame.Manifest) {
+func (m *migration) secrets() (all []*framework.Manifest) {
 	for _, s := range m.Secrets {
 		if manifest := s.Manifest(m.in); manifest != nil {
 			all = append(all, manifest)
@@ -259,8 +259,8 @@ func (m *migration) roles() []byte {
 	}
 	command := "headgate rbac --config headgate.yaml --gateway-api"
 	options.GatewayAPI = true
-	if slices.ContainsFunc(m.Manifests, func(o *frame.Manifest) bool {
-		spec, _ := o.Body["spec"].(frame.Map)
+	if slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool {
+		spec, _ := o.Body["spec"].(framework.Map)
 		return o.Kind == "Gateway" && spec["infrastructure"] != nil
 	}) {
 		options.GatewayServices = true

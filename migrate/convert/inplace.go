@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/problem"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
-	"headgate/sync/answers/lint"
-	"headgate/sync/config"
+	"headgate/ops/lint"
 )
 
 // adopts reports whether headgate serves a class or a Gateway of the old gateway.
@@ -77,8 +77,8 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 		return
 	}
 	files := slices.Clone(beside)
-	byFile := map[string]*frame.Object{}
-	add := func(manifest frame.Map) string {
+	byFile := map[string]*framework.Object{}
+	add := func(manifest framework.Map) string {
 		name := fmt.Sprint("in-place-", len(files))
 		files = append(files, lint.File{Name: name, Content: []byte(report.Compact(manifest))})
 		return name
@@ -86,7 +86,7 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 	for _, o := range m.Adoption.Kept {
 		byFile[add(o.Copy())] = o
 	}
-	policies := map[string]*frame.Manifest{}
+	policies := map[string]*framework.Manifest{}
 	for _, o := range m.Manifests {
 		if o.Kind == "EdgePolicy" {
 			policies[add(o.Map())] = o
@@ -111,11 +111,11 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 	}
 }
 
-func (m *migration) addFindingOfKept(o *frame.Object, f lint.Finding) {
+func (m *migration) addFindingOfKept(o *framework.Object, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: f.Field, Message: f.Message}
 	verdict := m.Verdicts[o]
 	switch reason := problem.Reason(f.Reason); {
-	case f.Missing.Key.Name == frame.ClosedPolicy, verdict != nil && verdict.Verdict == report.Closed:
+	case f.Missing.Key.Name == framework.ClosedPolicy, verdict != nil && verdict.Verdict == report.Closed:
 		return // reported already
 	case reason == problem.ForeignAccessControl, reason == problem.MappingNotConfirmed:
 		finding.Level = report.Closed
@@ -172,7 +172,7 @@ func (m *migration) planDetaching() {
 }
 
 func (m *migration) copiesRoutes() bool {
-	return slices.ContainsFunc(m.Manifests, func(o *frame.Manifest) bool { return o.Kind == "Gateway" })
+	return slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool { return o.Kind == "Gateway" })
 }
 
 // usesGatewayAPI is false if headgate serves only Ingresses in place.

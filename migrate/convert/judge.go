@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
-	"headgate/sync/answers/lint"
-	"headgate/sync/config"
+	"headgate/ops/lint"
 )
 
 // judge lints the output beside the objects that it names. Each Gateway is built by itself, as it will have its own address.
@@ -25,9 +25,9 @@ func (m *migration) judge(ctx context.Context) {
 			continue
 		}
 		files := slices.Clone(beside)
-		byFile := map[string]*frame.Manifest{}
+		byFile := map[string]*framework.Manifest{}
 		for i, o := range m.Manifests {
-			isRoute := slices.Contains(frame.RouteKinds(), o.Kind)
+			isRoute := slices.Contains(framework.RouteKinds(), o.Kind)
 			if o.Kind == "Gateway" && o != gateway || isRoute && !slices.Contains(gateway.Routes, o.From) {
 				continue
 			}
@@ -38,7 +38,7 @@ func (m *migration) judge(ctx context.Context) {
 		edge.Gateways = nil           // these files lack the adopted ones
 		edge.FollowOldGateway = false // and the originals
 		if gateway.OwnAddress != "" {
-			edge.LoadBalancer.Pools = []config.Pool{{Name: frame.Pool, Addresses: []string{"198.51.100.0/24"}}} // the Gateways that lint assumes take addresses, too
+			edge.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}} // the Gateways that lint assumes take addresses, too
 		}
 		for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
 			if o := byFile[f.File]; o != nil {
@@ -49,24 +49,24 @@ func (m *migration) judge(ctx context.Context) {
 }
 
 // withoutAddress is for judging without the pools, which only the administrator knows.
-func withoutAddress(o *frame.Manifest) frame.Map {
+func withoutAddress(o *framework.Manifest) framework.Map {
 	if o.Kind != "Gateway" {
 		return o.Map()
 	}
 	bare := *o
 	bare.Annotations = maps.Clone(o.Annotations)
-	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == frame.PoolAnnotation || frame.AsksForAddress(name) })
+	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == framework.PoolAnnotation || framework.AsksForAddress(name) })
 	whole := bare.Map()
-	spec, _ := whole["spec"].(frame.Map)
+	spec, _ := whole["spec"].(framework.Map)
 	delete(spec, "addresses")
 	delete(spec, "infrastructure")
 	return whole
 }
 
 // served returns the objects of the output, and those of the input that are served in place.
-func (m *migration) served() (all []*frame.Object) {
+func (m *migration) served() (all []*framework.Object) {
 	for _, o := range m.Manifests {
-		all = append(all, frame.NewObject("", o.Map(), o.Namespace))
+		all = append(all, framework.NewObject("", o.Map(), o.Namespace))
 	}
 	if m.adopts() {
 		all = append(all, m.Adoption.Kept...)
@@ -88,7 +88,7 @@ func (m *migration) named() (files []lint.File) {
 		})
 		secretsIn(o.Copy(), "", o.Namespace, secrets)
 	}
-	add := func(manifest frame.Map) {
+	add := func(manifest framework.Map) {
 		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.Compact(manifest))})
 	}
 	for _, service := range m.changed { // the first of two counts
@@ -101,11 +101,11 @@ func (m *migration) named() (files []lint.File) {
 		if _, usable := m.in.SecretData(key); usable {
 			add(m.in.Secret(key).Copy())
 		}
-		if o := m.in.Secret(key); o != nil && !frame.IsReadable(o) {
+		if o := m.in.Secret(key); o != nil && !framework.IsReadable(o) {
 			m.say(report.NotServed, o.String(), "headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
 		}
 	}
-	for _, k := range frame.Kinds(m.Options.Products) {
+	for _, k := range framework.Kinds(m.Options.Products) {
 		_, policy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		_, filter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
 		always := policy || filter && m.adopts() || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
@@ -121,7 +121,7 @@ func (m *migration) named() (files []lint.File) {
 // secretsIn collects the Secrets that a part of a manifest names. key is that of the part.
 func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
 	switch value := value.(type) {
-	case frame.Map:
+	case framework.Map:
 		name, _ := value["name"].(string)
 		other, _ := value["namespace"].(string)
 		if strings.Contains(strings.ToLower(key), "certificateref") && value["kind"] != "ConfigMap" {
@@ -142,13 +142,13 @@ func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
 }
 
 // addFinding adds a problem of the build to the verdicts that depend on its object.
-func (m *migration) addFinding(o *frame.Manifest, f lint.Finding) {
+func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message)}
 	switch reason := problem.Reason(f.Reason); {
 	case f.Missing.Kind == "Gateway", f.Missing.Kind == "ListenerSet":
 		return // that parent is judged in its own build
 	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
-	case f.Missing.Key.Name == frame.ClosedPolicy, reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
+	case f.Missing.Key.Name == framework.ClosedPolicy, reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
 		return // reported already, or only the running daemon can tell
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && !f.Missing.IsZero():
@@ -156,7 +156,7 @@ func (m *migration) addFinding(o *frame.Manifest, f lint.Finding) {
 			m.say(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 			return
 		}
-		if slices.ContainsFunc(m.Secrets, func(s frame.Secret) bool { return f.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
+		if slices.ContainsFunc(m.Secrets, func(s framework.Secret) bool { return f.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
 			return // the plan makes it
 		}
 	case reason == problem.DoubtfulInput && f.Field == "": // an old API version: the input has it, so its cluster serves it
@@ -175,7 +175,7 @@ func (m *migration) addFinding(o *frame.Manifest, f lint.Finding) {
 	if o.Kind == "Gateway" && (f.Severity != lint.Error || strings.HasPrefix(f.Field, "spec.listeners[")) {
 		routes = nil
 	} else if len(routes) == 0 && m.Verdicts[o.From] != nil {
-		routes = []*frame.Object{o.From}
+		routes = []*framework.Object{o.From}
 	}
 	for _, source := range routes {
 		m.Verdicts[source].Judge(finding)
@@ -185,12 +185,12 @@ func (m *migration) addFinding(o *frame.Manifest, f lint.Finding) {
 	}
 }
 
-func specOf(o *frame.Manifest) frame.Field {
-	return frame.NewObject("", o.Map(), o.Namespace).Key("spec")
+func specOf(o *framework.Manifest) framework.Field {
+	return framework.NewObject("", o.Map(), o.Namespace).Key("spec")
 }
 
 // loseListener gives the finding on a refused listener to its routes. One that does not name the listener may have others.
-func (m *migration) loseListener(parent *frame.Manifest, l frame.Field, finding report.Finding) {
+func (m *migration) loseListener(parent *framework.Manifest, l framework.Field, finding report.Finding) {
 	port := l.Key("port").Int()
 	for _, o := range m.Manifests {
 		spec := specOf(o)

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/shell"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/internal/shell"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
@@ -19,7 +19,7 @@ func (m *migration) step(text string, lines ...string) {
 
 func (m *migration) plan() {
 	if m.WhyPool != "" {
-		m.say(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", frame.Pool, m.WhyPool)
+		m.say(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.WhyPool)
 	}
 	crds := "Install the CRDs of Gateway API, if the cluster lacks them"
 	if fields := m.experimentalFields(); fields != nil {
@@ -67,8 +67,8 @@ func (m *migration) plan() {
 // experimentalFields lists those of the routes that the standard channel of Gateway API lacks.
 func (m *migration) experimentalFields() (used []string) {
 	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
-		if slices.ContainsFunc(m.Manifests, func(o *frame.Manifest) bool {
-			return slices.Contains(frame.RouteKinds(), o.Kind) && strings.Contains(report.Compact(o.Body), `"`+field+`":`)
+		if slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool {
+			return slices.Contains(framework.RouteKinds(), o.Kind) && strings.Contains(report.Compact(o.Body), `"`+field+`":`)
 		}) {
 			used = append(used, field)
 		}
@@ -94,7 +94,7 @@ func (m *migration) planSecrets() {
 }
 
 // copyCommand makes a Secret from others without showing a value. It gives "" if a value is in none.
-func copyCommand(s frame.Secret) string {
+func copyCommand(s framework.Secret) string {
 	command := report.Kubectl(s.Namespace, "create", "secret", "generic", s.Name)
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
 		var parts []string
@@ -141,11 +141,11 @@ func (m *migration) planServices() {
 }
 
 // changedServices applies the commands of planServices. A Service of the output is changed in place, and needs none.
-func (m *migration) changedServices() (all []frame.Map) {
+func (m *migration) changedServices() (all []framework.Map) {
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]
 		same := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
-		if at := slices.IndexFunc(m.Manifests, func(o *frame.Manifest) bool { return o.Kind == "Service" && same(o.Namespace, o.Name) }); at >= 0 {
+		if at := slices.IndexFunc(m.Manifests, func(o *framework.Manifest) bool { return o.Kind == "Service" && same(o.Namespace, o.Name) }); at >= 0 {
 			maps.Copy(m.Manifests[at].Annotations, change.Annotations)
 			setProtocols(m.Manifests[at].Body, change)
 			delete(m.Services, key)
@@ -161,11 +161,11 @@ func (m *migration) changedServices() (all []frame.Map) {
 }
 
 // Changed gives a Service what the plan asks for, in place.
-func Changed(service frame.Map, change *frame.ServiceChange) frame.Map {
-	meta, _ := service["metadata"].(frame.Map) // it has a name
-	annotations, _ := meta["annotations"].(frame.Map)
+func Changed(service framework.Map, change *framework.ServiceChange) framework.Map {
+	meta, _ := service["metadata"].(framework.Map) // it has a name
+	annotations, _ := meta["annotations"].(framework.Map)
 	if annotations == nil {
-		annotations = frame.Map{}
+		annotations = framework.Map{}
 	}
 	for name, value := range change.Annotations {
 		annotations[name] = value
@@ -175,11 +175,11 @@ func Changed(service frame.Map, change *frame.ServiceChange) frame.Map {
 	return service
 }
 
-func setProtocols(service frame.Map, change *frame.ServiceChange) {
-	spec, _ := service["spec"].(frame.Map)
+func setProtocols(service framework.Map, change *framework.ServiceChange) {
+	spec, _ := service["spec"].(framework.Map)
 	ports, _ := spec["ports"].([]any)
 	for _, entry := range ports {
-		port, _ := entry.(frame.Map)
+		port, _ := entry.(framework.Map)
 		if number, _ := port["port"].(float64); change.AppProtocols[int(number)] != "" {
 			port["appProtocol"] = change.AppProtocols[int(number)]
 		}

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
@@ -24,7 +24,7 @@ const firstKeys = `apiVersion group kind metadata type name namespace sectionNam
 var otherType = regexp.MustCompile(`(?i)^(y|n|yes|no|on|off|[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+)$`)
 
 // documents writes manifests. public is applied to each value.
-func documents(all []*frame.Manifest, public func(string) string) ([]byte, error) {
+func documents(all []*framework.Manifest, public func(string) string) ([]byte, error) {
 	var b bytes.Buffer
 	for _, m := range all {
 		b.WriteString("---\n")
@@ -42,7 +42,7 @@ func documents(all []*frame.Manifest, public func(string) string) ([]byte, error
 func node(value any, public func(string) string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode}
 	switch value := value.(type) {
-	case frame.Map:
+	case framework.Map:
 		n.Kind = yaml.MappingNode
 		order := strings.Fields(firstKeys)
 		rank := func(key string) uint { return uint(slices.Index(order, key)) } // -1 becomes the highest
@@ -79,7 +79,7 @@ func node(value any, public func(string) string) *yaml.Node {
 // mapTexts changes each text in what JSON has decoded.
 func mapTexts(value any, change func(string) string) any {
 	switch value := value.(type) {
-	case frame.Map:
+	case framework.Map:
 		for key, inner := range value {
 			value[key] = mapTexts(inner, change)
 		}

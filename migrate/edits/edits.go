@@ -18,8 +18,8 @@ import (
 	k8syaml "k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/yaml"
 
-	"headgate/gateway/textfile"
-	"headgate/migrate/frame"
+	"headgate/internal/textfile"
+	"headgate/migrate/framework"
 )
 
 // Result is the outcome of Keep.
@@ -124,13 +124,13 @@ func (d document) source() string {
 	object, _ := d.value.(map[string]any)
 	metadata, _ := object["metadata"].(map[string]any)
 	annotations, _ := metadata["annotations"].(map[string]any)
-	name, _ := annotations[frame.FromAnnotation].(string)
+	name, _ := annotations[framework.FromAnnotation].(string)
 	return name
 }
 
 // opens reports whether an edited object has fewer closed rules than the generated one. Comments do not count.
 func (d document) opens(generated document) bool {
-	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), frame.ClosedPolicy) }
+	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), framework.ClosedPolicy) }
 	return d.value != nil && closedRules(d.value) < closedRules(generated.value)
 }
 

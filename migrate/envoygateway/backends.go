@@ -10,11 +10,11 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
-func (c conversion) filters(r *frame.Route, rule *frame.Rule) {
+func (c conversion) filters(r *framework.Route, rule *framework.Rule) {
 	for _, e := range rule.Extensions {
 		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
 		if o == nil || e.Kind != "HTTPRouteFilter" {
@@ -23,7 +23,7 @@ func (c conversion) filters(r *frame.Route, rule *frame.Rule) {
 		e.Field.Use()
 		rule.From = append(rule.From, o.Field)
 		if f := o.Get("spec.directResponse"); f.Exists() {
-			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, frame.Map{"respond": withoutEmpty(frame.Map{
+			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, framework.Map{"respond": withoutEmpty(framework.Map{
 				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": c.body(f.Key("body")), "contentType": f.Key("contentType").Text(),
 			})}))
 		}
@@ -33,16 +33,16 @@ func (c conversion) filters(r *frame.Route, rule *frame.Rule) {
 // variable finds the command operators that Envoy replaces in the values of headers.
 var variable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 
-func listVariables(r *frame.Route, rule *frame.Rule) {
+func listVariables(r *framework.Route, rule *framework.Rule) {
 	if found := variable.FindString(report.Compact(rule.Filters)); found != "" {
 		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
 	}
 }
 
-func (c conversion) body(f frame.Field) string { return c.text(f, "response.body") }
+func (c conversion) body(f framework.Field) string { return c.text(f, "response.body") }
 
 // text reads one that is inline, or under a key of a ConfigMap.
-func (c conversion) text(f frame.Field, key string) string {
+func (c conversion) text(f framework.Field, key string) string {
 	f.Key("type").Use()
 	ref := f.Key("valueRef")
 	if !ref.Exists() {
@@ -60,7 +60,7 @@ func (c conversion) text(f frame.Field, key string) string {
 }
 
 // backend replaces a reference to a Backend that the route may name. The frame closes any other.
-func (c conversion) backend(r *frame.Route, rule *frame.Rule, ref *gatewayv1.BackendObjectReference) {
+func (c conversion) backend(r *framework.Route, rule *framework.Rule, ref *gatewayv1.BackendObjectReference) {
 	namespace := r.NamespaceOf(*ref)
 	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
 		return
@@ -71,7 +71,7 @@ func (c conversion) backend(r *frame.Route, rule *frame.Rule, ref *gatewayv1.Bac
 }
 
 // serviceFor makes a Service from a Backend with one endpoint.
-func (c conversion) serviceFor(rule *frame.Rule, namespace, name string) (ref gatewayv1.BackendObjectReference, ok bool) {
+func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (ref gatewayv1.BackendObjectReference, ok bool) {
 	o := c.Find("Backend", namespace, name)
 	if o == nil || len(o.Get("spec.endpoints").Items()) != 1 {
 		return ref, false
@@ -83,28 +83,28 @@ func (c conversion) serviceFor(rule *frame.Rule, namespace, name string) (ref ga
 	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
 		f.Use()
 	}
-	port := withoutEmpty(frame.Map{"port": number, "appProtocol": appProtocol(o.Key("spec"))})
-	spec := frame.Map{"ports": []frame.Map{port}}
+	port := withoutEmpty(framework.Map{"port": number, "appProtocol": appProtocol(o.Key("spec"))})
+	spec := framework.Map{"ports": []framework.Map{port}}
 	address, err := netip.ParseAddr(host)
 	if err != nil {
 		spec["type"], spec["externalName"] = "ExternalName", host
 	}
-	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", frame.Map{"spec": spec})}
+	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", framework.Map{"spec": spec})}
 	if err == nil {
 		family := "IPv6"
 		if address.Is4() {
 			family = "IPv4"
 		}
-		c.Add(o, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, frame.Map{
-			"labels": frame.Map{"kubernetes.io/service-name": service.Name}, "addressType": family,
-			"ports": spec["ports"], "endpoints": []frame.Map{{"addresses": []string{host}}},
+		c.Add(o, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, framework.Map{
+			"labels": framework.Map{"kubernetes.io/service-name": service.Name}, "addressType": family,
+			"ports": spec["ports"], "endpoints": []framework.Map{{"addresses": []string{host}}},
 		})
 	}
 	c.verify(o, service, number, endpoint.Get("fqdn.hostname").Text())
 	return c.Backend(namespace, service.Name, number).BackendObjectReference, true
 }
 
-func appProtocol(spec frame.Field) string {
+func appProtocol(spec framework.Field) string {
 	h2c := slices.Contains(spec.Key("appProtocols").Texts(), "gateway.envoyproxy.io/h2c")
 	if f := spec.Get("tls.insecureSkipVerify"); spec.Key("tls").Exists() && f.Bool() {
 		if sni := spec.Get("tls.sni"); sni.Exists() || h2c {
@@ -119,13 +119,13 @@ func appProtocol(spec frame.Field) string {
 }
 
 // verify gives the new Service the BackendTLSPolicy that names the Backend, or else one made from its tls.
-func (c conversion) verify(backend *frame.Object, service snapshot.Key, port int, host string) {
+func (c conversion) verify(backend *framework.Object, service snapshot.Key, port int, host string) {
 	for _, p := range c.Objects("BackendTLSPolicy") {
-		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t frame.Field) bool {
+		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
 			return t.Key("kind").Peek() == "Backend" && t.Key("name").Peek() == backend.Name
 		}) {
-			c.Add(backend, p.APIVersion, p.Kind, p.Namespace, service.Name, frame.Map{"spec": frame.Map{
-				"targetRefs": []frame.Map{{"group": "", "kind": "Service", "name": service.Name}}, "validation": p.Get("spec.validation").Peek(),
+			c.Add(backend, p.APIVersion, p.Kind, p.Namespace, service.Name, framework.Map{"spec": framework.Map{
+				"targetRefs": []framework.Map{{"group": "", "kind": "Service", "name": service.Name}}, "validation": p.Get("spec.validation").Peek(),
 			}})
 			return
 		}
@@ -149,7 +149,7 @@ func (c conversion) verify(backend *frame.Object, service snapshot.Key, port int
 }
 
 // listBackendTLS lists backendTLS of an EnvoyProxy, as a difference for the rules that may speak TLS to a backend or to a filter's server.
-func (c conversion) listBackendTLS(r *frame.Route, rule *frame.Rule) {
+func (c conversion) listBackendTLS(r *framework.Route, rule *framework.Rule) {
 	for _, g := range r.Gateways {
 		for _, from := range g.From {
 			if f := from.Get("spec.backendTLS"); f.Exists() {
@@ -162,10 +162,10 @@ func (c conversion) listBackendTLS(r *frame.Route, rule *frame.Rule) {
 }
 
 // maySpeakTLS reports whether a rule has a Backend, or a name that a BackendTLSPolicy has among its targets.
-func (c conversion) maySpeakTLS(rule *frame.Rule) bool {
+func (c conversion) maySpeakTLS(rule *framework.Rule) bool {
 	written := report.Compact(rule.HTTPRouteRule)
-	return slices.ContainsFunc(rule.From, func(f frame.Field) bool { return f.Object().Kind == "Backend" }) ||
-		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *frame.Object) bool {
-			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t frame.Field) bool { return strings.Contains(written, report.Compact(t.Key("name").Peek())) })
+	return slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) ||
+		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *framework.Object) bool {
+			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool { return strings.Contains(written, report.Compact(t.Key("name").Peek())) })
 		})
 }

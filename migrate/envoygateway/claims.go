@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // tokens returns the policy for oidc and jwt, or nil.
-func (c conversion) tokens(spec frame.Field, r *frame.Route) frame.Map {
-	var methods []frame.Map
+func (c conversion) tokens(spec framework.Field, r *framework.Route) framework.Map {
+	var methods []framework.Map
 	login := spec.Key("oidc")
-	forward := frame.Map{}
+	forward := framework.Map{}
 	if login.Exists() {
 		methods = append(methods, c.oidc(login))
 	}
@@ -30,7 +30,7 @@ func (c conversion) tokens(spec frame.Field, r *frame.Route) frame.Map {
 		} else {
 			methods = append(methods, c.jwt(p)...)
 		}
-		own := frame.Map{}
+		own := framework.Map{}
 		for _, pair := range p.Key("claimToHeaders").Items() {
 			own[pair.Key("header").Text()] = pair.Key("claim").Text()
 		}
@@ -44,17 +44,17 @@ func (c conversion) tokens(spec frame.Field, r *frame.Route) frame.Map {
 		return nil
 	}
 	if len(forward) == 0 {
-		return frame.Map{"authenticate": methods}
+		return framework.Map{"authenticate": methods}
 	}
-	return frame.Map{"authenticate": methods, "forward": forward}
+	return framework.Map{"authenticate": methods, "forward": forward}
 }
 
-func (c conversion) oidc(f frame.Field) frame.Map {
-	id := []frame.Value{{Text: f.Key("clientID").Text()}}
+func (c conversion) oidc(f framework.Field) framework.Map {
+	id := []framework.Value{{Text: f.Key("clientID").Text()}}
 	if ref := f.Key("clientIDRef"); ref.Exists() {
 		id = c.secretKey(ref, "client-id")
 	}
-	secret := c.secret(f, "-oidc", map[string][]frame.Value{"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret")})
+	secret := c.secret(f, "-oidc", map[string][]framework.Value{"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret")})
 	f.Key("redirectURL").Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
 	f.Key("logoutPath").Use()
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
@@ -71,18 +71,18 @@ func (c conversion) oidc(f frame.Field) frame.Map {
 			endpoint.Note("headgate finds it by discovery at the issuer")
 		}
 	}
-	login := withoutEmpty(frame.Map{
+	login := withoutEmpty(framework.Map{
 		"issuer": f.Get("provider.issuer").Text(), "secret": secret, "scopes": f.Key("scopes").Texts(),
 		"cookieDomain": f.Key("cookieDomain").Text(),
 	})
 	if f.Key("forwardAccessToken").Bool() {
-		login["forwardTokens"] = frame.Map{"accessToken": "Authorization"}
+		login["forwardTokens"] = framework.Map{"accessToken": "Authorization"}
 	}
-	return frame.Map{"oidc": login}
+	return framework.Map{"oidc": login}
 }
 
 // acceptIDToken covers a provider that only reads the ID token of the login, whose claims the method oidc has anyway.
-func acceptIDToken(p, login frame.Field) {
+func acceptIDToken(p, login framework.Field) {
 	cookies := p.Get("extractFrom.cookies").Texts()
 	audiences := p.Key("audiences").Texts()
 	p.Key("remoteJWKS").Use()
@@ -93,33 +93,33 @@ func acceptIDToken(p, login frame.Field) {
 }
 
 // keySetValue lets the reports show a JSON Web Key Set only if it certainly holds nothing but public keys.
-func keySetValue(text string) frame.Value {
+func keySetValue(text string) framework.Value {
 	var set map[string][]map[string]any
 	if err := json.Unmarshal([]byte(text), &set); err != nil {
-		return frame.Value{Hidden: text}
+		return framework.Value{Hidden: text}
 	}
 	public := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u")
 	for _, key := range slices.Concat(slices.Collect(maps.Values(set))...) {
 		for member := range key {
 			if !slices.Contains(public, member) {
-				return frame.Value{Hidden: text}
+				return framework.Value{Hidden: text}
 			}
 		}
 	}
-	return frame.Value{Text: text}
+	return framework.Value{Text: text}
 }
 
 // jwt returns a method for each place of the token. Envoy demands neither an expiry nor a subject.
-func (c conversion) jwt(p frame.Field) (methods []frame.Map) {
+func (c conversion) jwt(p framework.Field) (methods []framework.Map) {
 	audiences := p.Key("audiences").Texts()
 	optional := []string{"exp", "sub"}
 	if audiences == nil {
 		optional = append([]string{"aud"}, optional...)
 	}
-	method := withoutEmpty(frame.Map{"issuer": p.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional, "jwksURL": p.Get("remoteJWKS.uri").Text()})
+	method := withoutEmpty(framework.Map{"issuer": p.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional, "jwksURL": p.Get("remoteJWKS.uri").Text()})
 	leaveOut(p, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
 	if keys := c.text(p.Key("localJWKS"), "jwks"); keys != "" {
-		method["secret"] = c.secret(p, "-keys", map[string][]frame.Value{"jwks.json": {keySetValue(keys)}})
+		method["secret"] = c.secret(p, "-keys", map[string][]framework.Value{"jwks.json": {keySetValue(keys)}})
 	}
 	if method["issuer"] == nil || method["jwksURL"] == nil && method["secret"] == nil {
 		p.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
@@ -152,19 +152,19 @@ func (c conversion) jwt(p frame.Field) (methods []frame.Map) {
 		from.Close("headgate reads tokens from headers and cookies; name one")
 	}
 	if len(places) == 0 {
-		return []frame.Map{{"jwt": method}}
+		return []framework.Map{{"jwt": method}}
 	}
 	for _, place := range places {
 		method["from"] = place
-		methods = append(methods, frame.Map{"jwt": maps.Clone(method)})
+		methods = append(methods, framework.Map{"jwt": maps.Clone(method)})
 	}
 	return methods
 }
 
 // authorization adds the blocks clients and allow to a policy. Denials come first there, which never admits more than the order of rules.
-func (c conversion) authorization(f frame.Field, r *frame.Route, out frame.Map) {
+func (c conversion) authorization(f framework.Field, r *framework.Route, out framework.Map) {
 	var deny, networks []string
-	var allow []frame.Map
+	var allow []framework.Map
 	onlyNetworks := true
 	for _, rule := range f.Key("rules").Items() {
 		rule.Key("name").Use()
@@ -194,18 +194,18 @@ func (c conversion) authorization(f frame.Field, r *frame.Route, out frame.Map) 
 		out["allow"] = allow
 		networks = nil
 	}
-	if clients := withoutEmpty(frame.Map{"allow": networks, "deny": deny}); len(clients) > 0 {
+	if clients := withoutEmpty(framework.Map{"allow": networks, "deny": deny}); len(clients) > 0 {
 		out["clients"] = clients
 	}
 }
 
 // admission returns an entry of the block allow.
-func admission(rule frame.Field, networks []string) frame.Map {
+func admission(rule framework.Field, networks []string) framework.Map {
 	methods := rule.Get("operation.methods").Texts()
 	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
 		rule.Get("operation.methods").Differs("headgate takes GET to include HEAD")
 	}
-	entry := withoutEmpty(frame.Map{"clients": networks, "methods": methods})
+	entry := withoutEmpty(framework.Map{"clients": networks, "methods": methods})
 	if f := rule.Get("principal.jwt"); f.Exists() {
 		entry["claims"] = claims(f)
 	} else if len(entry) == 0 {
@@ -215,10 +215,10 @@ func admission(rule frame.Field, networks []string) frame.Map {
 }
 
 // claims tells the providers of a policy apart by issuer and audiences.
-func claims(f frame.Field) map[string][]string {
+func claims(f framework.Field) map[string][]string {
 	all := map[string][]string{}
 	providers := f.Object().Get("spec.jwt.providers").Items()
-	at := slices.IndexFunc(providers, func(p frame.Field) bool { return p.Key("name").Text() == f.Key("provider").Text() })
+	at := slices.IndexFunc(providers, func(p framework.Field) bool { return p.Key("name").Text() == f.Key("provider").Text() })
 	if at < 0 {
 		f.Close("jwt.providers of this policy lacks its provider")
 		return all

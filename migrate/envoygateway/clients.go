@@ -7,7 +7,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
@@ -18,7 +18,7 @@ const (
 )
 
 // clientTraffic converts a ClientTrafficPolicy for one of its targets.
-func (c conversion) clientTraffic(spec frame.Field, t frame.Target) {
+func (c conversion) clientTraffic(spec framework.Field, t framework.Target) {
 	leaveOut(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
 	if f := spec.Key("http3"); f.Exists() {
 		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
@@ -45,7 +45,7 @@ func (c conversion) clientTraffic(spec frame.Field, t frame.Target) {
 }
 
 // usualRequests reads the settings that ask for requests as headgate passes them on.
-func usualRequests(spec frame.Field, g *frame.Gateway) {
+func usualRequests(spec framework.Field, g *framework.Gateway) {
 	for path := range strings.FieldsSeq("http1.enableTrailers http1.preserveHeaderCase headers.enableEnvoyHeaders headers.disableRateLimitHeaders") {
 		asUsual(spec.Get(path), false)
 	}
@@ -72,7 +72,7 @@ func isRealIP(name string, value any) bool {
 }
 
 // dropRealIP removes that header from a rule's filter, and the filter if it does nothing else.
-func dropRealIP(rule *frame.Rule) {
+func dropRealIP(rule *framework.Rule) {
 	rule.Filters = slices.DeleteFunc(rule.Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
 		f := filter.RequestHeaderModifier
 		if f == nil {
@@ -83,7 +83,7 @@ func dropRealIP(rule *frame.Rule) {
 	})
 }
 
-func (c conversion) clientTimeouts(http frame.Field) {
+func (c conversion) clientTimeouts(http framework.Field) {
 	c.setTimeout(http.Key("idleTimeout"), longestTimeout, "http.keepAliveTimeout")
 	c.setTimeout(http.Key("streamIdleTimeout"), longestTimeout, "upstreams.readTimeout", "upstreams.sendTimeout")
 	if f := http.Key("requestHeadersReceivedTimeout"); f.Duration() > 0 {
@@ -99,7 +99,7 @@ func (c conversion) clientTimeouts(http frame.Field) {
 const longestTimeout = 576 * time.Hour
 
 // setTimeout asks for keys of headgate.yaml, in whole seconds. To Envoy, 0 means no limit.
-func (c conversion) setTimeout(f frame.Field, longest time.Duration, keys ...string) {
+func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ...string) {
 	if f.Text() == "" {
 		return
 	}
@@ -108,14 +108,14 @@ func (c conversion) setTimeout(f frame.Field, longest time.Duration, keys ...str
 		d = longest
 	}
 	for _, key := range keys {
-		c.Set(f, key, string(*frame.Duration(d)))
+		c.Set(f, key, string(*framework.Duration(d)))
 	}
 }
 
 // trustedProxies returns the networks for headgate.yaml, which has one list for all Gateways. Envoy's one trusted hop is any sender.
 // The private networks stand in for it, unless that would cost another Gateway or product its rules on addresses.
 func (c conversion) trustedProxies() []string {
-	var behindOne []*frame.Gateway
+	var behindOne []*framework.Gateway
 	for _, o := range c.Objects("ClientTrafficPolicy") {
 		for _, t := range c.Targets(o) {
 			if f := o.Key("spec").Get(trustedCIDRs); f.Exists() {
@@ -127,9 +127,9 @@ func (c conversion) trustedProxies() []string {
 		}
 	}
 	uses := func(kind, field string) bool {
-		return slices.ContainsFunc(c.Objects(kind), func(o *frame.Object) bool { return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`) })
+		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool { return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`) })
 	}
-	others := slices.ContainsFunc(c.Gateways(), func(g *frame.Gateway) bool { return !slices.Contains(behindOne, g) })
+	others := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(behindOne, g) })
 	if len(behindOne) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") || others && uses("SecurityPolicy", "clientCIDRs") {
 		return nil
 	}
@@ -137,7 +137,7 @@ func (c conversion) trustedProxies() []string {
 }
 
 // trust converts the way in which Envoy finds the address of a client.
-func (c conversion) trust(spec frame.Field) {
+func (c conversion) trust(spec framework.Field) {
 	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
 		networks := c.trusted
 		switch {
@@ -161,7 +161,7 @@ func (c conversion) trust(spec frame.Field) {
 }
 
 // otherDetections returns the ways to find a client's address that name no trusted networks.
-func otherDetections(spec frame.Field) (all []frame.Field) {
+func otherDetections(spec framework.Field) (all []framework.Field) {
 	for _, path := range []string{trustedHops, "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
 		if f := spec.Get(path); f.Peek() == false || f.Peek() == 0.0 {
 			f.Use()
@@ -173,7 +173,7 @@ func otherDetections(spec frame.Field) (all []frame.Field) {
 }
 
 // misjudges reports whether headgate may find other addresses for the clients of a Gateway than Envoy did.
-func (c conversion) misjudges(g *frame.Gateway) bool {
+func (c conversion) misjudges(g *framework.Gateway) bool {
 	agrees := c.trusted == nil
 	for _, f := range g.From {
 		if f.Object().Kind != "ClientTrafficPolicy" {
@@ -189,12 +189,12 @@ func (c conversion) misjudges(g *frame.Gateway) bool {
 }
 
 // lateHeaders changes the headers of a rule's answers after its own filter has.
-func lateHeaders(f frame.Field, rule *frame.Rule) {
+func lateHeaders(f framework.Field, rule *framework.Rule) {
 	for _, name := range f.Key("remove").Texts() {
-		frame.SetHeader(rule.ResponseHeaders(), name, "")
+		framework.SetHeader(rule.ResponseHeaders(), name, "")
 	}
 	for _, header := range f.Key("set").Items() {
-		frame.SetHeader(rule.ResponseHeaders(), header.Key("name").Text(), header.Key("value").Text())
+		framework.SetHeader(rule.ResponseHeaders(), header.Key("name").Text(), header.Key("value").Text())
 	}
 	for _, header := range f.Key("add").Items() {
 		filter := rule.ResponseHeaders()

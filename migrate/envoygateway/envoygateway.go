@@ -1,5 +1,5 @@
 // Package envoygateway converts the policies, filters and backends of Envoy Gateway. Its Gateways and routes are already Gateway API
-// objects, so migrate/frame only copies them.
+// objects, so migrate/framework only copies them.
 package envoygateway
 
 import (
@@ -7,18 +7,18 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
 // Product describes Envoy Gateway.
-func Product() frame.Product {
-	kind := func(name, resource, tunes string) frame.Kind {
-		return frame.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tunes)}
+func Product() framework.Product {
+	kind := func(name, resource, tunes string) framework.Kind {
+		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tunes)}
 	}
-	return frame.Product{
+	return framework.Product{
 		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"}, Classes: []string{"eg", "envoy"}, Convert: convert,
-		Kinds: []frame.Kind{
+		Kinds: []framework.Kind{
 			kind("EnvoyProxy", "envoyproxies", "spec.backendTLS spec.ipFamily spec.extraArgs"),
 			kind("BackendTrafficPolicy", "backendtrafficpolicies", "spec"),
 			kind("ClientTrafficPolicy", "clienttrafficpolicies", `spec.timeout spec.connection spec.http1 spec.healthCheck spec.tls.ciphers spec.tls.ecdhCurves spec.tls.session
@@ -28,7 +28,7 @@ func Product() frame.Product {
 			kind("HTTPRouteFilter", "httproutefilters", ""), kind("Backend", "backends", "spec.appProtocols"),
 			kind("EnvoyExtensionPolicy", "envoyextensionpolicies", ""), kind("EnvoyPatchPolicy", "envoypatchpolicies", ""),
 		},
-		Table: []frame.Row{
+		Table: []framework.Row{
 			{From: "Gateway, routes", To: "copies of headgate's class", Note: "a policy's reference to another namespace closes unless the input has its ReferenceGrant"},
 			{From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`", Note: "pods, logs and telemetry are left out. One that is named, but not in the input, closes"},
 			{
@@ -56,17 +56,17 @@ func Product() frame.Product {
 }
 
 type conversion struct {
-	*frame.Conversion
+	*framework.Conversion
 	// trusted is the value of trustedProxies in headgate.yaml.
 	trusted []string
 	// applied has the policies that are in force for a rule.
-	applied map[*frame.Object]bool
+	applied map[*framework.Object]bool
 	// installations has one for each Gateway, because each has its own proxies.
-	installations map[*frame.Gateway]*frame.Installation
+	installations map[*framework.Gateway]*framework.Installation
 }
 
-func convert(all *frame.Conversion) {
-	c := conversion{Conversion: all, applied: map[*frame.Object]bool{}, installations: map[*frame.Gateway]*frame.Installation{}}
+func convert(all *framework.Conversion) {
+	c := conversion{Conversion: all, applied: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
 	c.trusted = c.trustedProxies()
 	for _, o := range c.Objects("EnvoyProxy") {
 		leaveOutOperation(o.Key("spec"))
@@ -78,7 +78,7 @@ func convert(all *frame.Conversion) {
 		compressorPatches(o.Key("spec"))
 	}
 	for _, g := range c.Gateways() {
-		c.installations[g] = c.AddInstallation(&frame.Installation{From: g.Source.Field, Gateways: []*frame.Gateway{g}})
+		c.installations[g] = c.AddInstallation(&framework.Installation{From: g.Source.Field, Gateways: []*framework.Gateway{g}})
 		c.proxy(g)
 	}
 	traffic := c.attach("BackendTrafficPolicy")
@@ -114,7 +114,7 @@ func convert(all *frame.Conversion) {
 
 // attachment is a policy that reaches a rule. The lower its distance, the more exactly it names the rule.
 type attachment struct {
-	spec     frame.Field
+	spec     framework.Field
 	distance int
 }
 
@@ -128,8 +128,8 @@ const (
 )
 
 // attach returns the policies of a kind that reach each rule: the nearest first, and then the oldest.
-func (c conversion) attach(kind string) map[*frame.Rule][]attachment {
-	all := map[*frame.Rule][]attachment{}
+func (c conversion) attach(kind string) map[*framework.Rule][]attachment {
+	all := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
 		targets := c.Targets(o)
 		if len(targets) == 0 {
@@ -160,10 +160,10 @@ func (c conversion) attach(kind string) map[*frame.Rule][]attachment {
 }
 
 // reach returns the rules of a route that lie within a target of a policy.
-func reach(policy *frame.Object, t frame.Target, r *frame.Route) (rules []*frame.Rule, distance int) {
+func reach(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	const wider = "it holds for all of %s, and not only for the section %s"
 	if r == t.Route {
-		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *frame.Rule) bool { return rule.Name == nil || string(*rule.Name) != t.Section })
+		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *framework.Rule) bool { return rule.Name == nil || string(*rule.Name) != t.Section })
 		if len(rules) > 0 {
 			return rules, onRule
 		}
@@ -189,7 +189,7 @@ func reach(policy *frame.Object, t frame.Target, r *frame.Route) (rules []*frame
 }
 
 // layers are the specs of the policies that are in force for a rule, the nearest first.
-type layers []frame.Field
+type layers []framework.Field
 
 // inForce leaves out what Envoy Gateway does: the nearest policy replaces all others, unless it merges with that of its Gateway.
 func inForce(all []attachment) (specs layers) {
@@ -205,12 +205,12 @@ func inForce(all []attachment) (specs layers) {
 }
 
 // get returns a field of the nearest policy that has it.
-func (l layers) get(path string) frame.Field {
-	return l[max(0, slices.IndexFunc(l, func(spec frame.Field) bool { return spec.Get(path).Exists() }))].Get(path)
+func (l layers) get(path string) framework.Field {
+	return l[max(0, slices.IndexFunc(l, func(spec framework.Field) bool { return spec.Get(path).Exists() }))].Get(path)
 }
 
 // granted returns the namespace of a reference. If Envoy Gateway refuses the reference, it closes and reports false.
-func (c conversion) granted(ref frame.Field, kind string) (namespace string, ok bool) {
+func (c conversion) granted(ref framework.Field, kind string) (namespace string, ok bool) {
 	from := ref.Object()
 	name := ref.Key("name").Text()
 	ref.Key("group").Use()
@@ -223,14 +223,14 @@ func (c conversion) granted(ref frame.Field, kind string) (namespace string, ok 
 }
 
 // secretKey copies nothing from a Secret that the policy may not read.
-func (c conversion) secretKey(ref frame.Field, key string) []frame.Value {
+func (c conversion) secretKey(ref framework.Field, key string) []framework.Value {
 	if namespace, ok := c.granted(ref, "Secret"); ok {
-		return []frame.Value{{Namespace: namespace, Secret: ref.Key("name").Text(), Key: key}}
+		return []framework.Value{{Namespace: namespace, Secret: ref.Key("name").Text(), Key: key}}
 	}
 	return nil
 }
 
-func withoutEmpty(m frame.Map) frame.Map {
+func withoutEmpty(m framework.Map) framework.Map {
 	for name, value := range m {
 		if list, is := value.([]string); value == "" || is && len(list) == 0 {
 			delete(m, name)
@@ -240,14 +240,14 @@ func withoutEmpty(m frame.Map) frame.Map {
 }
 
 // asUsual marks a field as converted if its value asks for what headgate does anyway.
-func asUsual(f frame.Field, values ...any) {
+func asUsual(f framework.Field, values ...any) {
 	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
 		f.Use()
 	}
 }
 
 // leaveOut notes the fields that only tune Envoy's connections.
-func leaveOut(spec frame.Field, paths string) {
+func leaveOut(spec framework.Field, paths string) {
 	for path := range strings.FieldsSeq(paths) {
 		if f := spec.Get(path); f.Exists() {
 			f.Note("it tunes the connections of Envoy, and is left out")

@@ -8,10 +8,10 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
-func (c conversion) clientValidation(f frame.Field, t frame.Target) {
+func (c conversion) clientValidation(f framework.Field, t framework.Target) {
 	spec := &t.Gateway.Spec
 	validation := &gatewayv1.FrontendTLSValidation{}
 	if asUsual(f.Key("mode"), "RequireAndVerify"); f.Key("optional").Bool() {
@@ -25,7 +25,7 @@ func (c conversion) clientValidation(f frame.Field, t frame.Target) {
 			return
 		case namespace == t.Gateway.Namespace:
 		case kind == "Secret": // a grant for Gateways would also give them its private key
-			name = c.Secret(ref, t.Gateway.Namespace, name, map[string][]frame.Value{"ca.crt": c.secretKey(ref, "ca.crt")})
+			name = c.Secret(ref, t.Gateway.Namespace, name, map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")})
 		default:
 			ref.Close("copy this %s into the namespace of the Gateway", kind)
 			return
@@ -53,7 +53,7 @@ func (c conversion) clientValidation(f frame.Field, t frame.Target) {
 }
 
 // leaveOutOperation accepts the fields of an EnvoyProxy that only say how Envoy is run. The frame reports all others.
-func leaveOutOperation(spec frame.Field) {
+func leaveOutOperation(spec framework.Field) {
 	for name := range strings.FieldsSeq(`provider logging telemetry concurrency shutdown routingType mergeBackends mergeType
 		lua luaValidation dynamicModules geoIP`) {
 		if spec.Key(name).Exists() {
@@ -71,8 +71,8 @@ func leaveOutOperation(spec frame.Field) {
 }
 
 // proxiesOf returns the specs of the EnvoyProxy of a Gateway, and of that of its class. The frame closes for one that is missing.
-func (c conversion) proxiesOf(g *frame.Gateway) (specs layers) {
-	add := func(ref frame.Field, namespace string) {
+func (c conversion) proxiesOf(g *framework.Gateway) (specs layers) {
+	add := func(ref framework.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
 			specs = append(specs, o.Key("spec"))
 		}
@@ -85,7 +85,7 @@ func (c conversion) proxiesOf(g *frame.Gateway) (specs layers) {
 }
 
 // proxy converts the Service that the EnvoyProxy of a Gateway, or else that of its class, describes.
-func (c conversion) proxy(g *frame.Gateway) {
+func (c conversion) proxy(g *framework.Gateway) {
 	specs := c.proxiesOf(g)
 	if len(specs) == 0 {
 		return
@@ -94,8 +94,8 @@ func (c conversion) proxy(g *frame.Gateway) {
 		g.From = append(g.From, spec.Object().Field)
 	}
 	const service = "provider.kubernetes.envoyService."
-	if frame.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" || specs.get(service+"loadBalancerClass").Text() == "tailscale" {
-		c.installations[g].Exposure = frame.Private
+	if framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" || specs.get(service+"loadBalancerClass").Text() == "tailscale" {
+		c.installations[g].Exposure = framework.Private
 		// Other Gateways may override the same EnvoyProxy, so the finding belongs to this one.
 		g.Source.Get("spec.listeners").Close("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
 			"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the input, and convert again")
@@ -106,8 +106,8 @@ func (c conversion) proxy(g *frame.Gateway) {
 	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.sourceRanges(f, g)
 	}
-	if len(frame.ListInternal(specs.get(service+"annotations"))) > 0 {
-		c.installations[g].Exposure = max(c.installations[g].Exposure, frame.Internal)
+	if len(framework.ListInternal(specs.get(service+"annotations"))) > 0 {
+		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
 	}
 	addresses := specs.get(service+"loadBalancerIP").Text() + "," + annotate(g, specs.get(service+"annotations"))
 	if len(g.Spec.Addresses) > 0 {
@@ -121,12 +121,12 @@ func (c conversion) proxy(g *frame.Gateway) {
 }
 
 // annotate keeps the annotations of external-dns, and returns the values of those that choose an address.
-func annotate(g *frame.Gateway, annotations frame.Field) (addresses string) {
+func annotate(g *framework.Gateway, annotations framework.Field) (addresses string) {
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
 		case strings.HasSuffix(name, "source-ranges"):
 			f.Close("it restricts access; write loadBalancerSourceRanges in envoyService")
-		case frame.AsksForAddress(name):
+		case framework.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):
 			in := cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
@@ -141,12 +141,12 @@ func annotate(g *frame.Gateway, annotations frame.Field) (addresses string) {
 }
 
 // sourceRanges are about the connection, while clients is about the address that a trusted proxy names.
-func (c conversion) sourceRanges(f frame.Field, g *frame.Gateway) {
+func (c conversion) sourceRanges(f framework.Field, g *framework.Gateway) {
 	if c.trusted != nil {
 		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
 		return
 	}
-	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, frame.Map{"clients": frame.Map{"allow": f.Texts()}})
+	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, framework.Map{"clients": framework.Map{"allow": f.Texts()}})
 	g.Policies = append(g.Policies, policy)
 	for _, r := range c.Routes() {
 		if !r.HTTP() && slices.Contains(r.Gateways, g) {

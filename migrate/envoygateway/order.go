@@ -5,18 +5,18 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/traefik/rule"
 )
 
 // preserveOrder converts preserveRouteOrder of an EnvoyProxy. With it, the first rule that matches gets a request. In Gateway API the
 // most specific match gets it, which may belong to a rule without the checks of the first.
 func (c conversion) preserveOrder() {
-	ordered := func(g *frame.Gateway) bool {
+	ordered := func(g *framework.Gateway) bool {
 		specs := c.proxiesOf(g)
 		return len(specs) > 0 && specs.get("preserveRouteOrder").Bool()
 	}
-	routes := slices.DeleteFunc(c.Routes(), func(r *frame.Route) bool {
+	routes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
 		return r.Kind != "HTTPRoute" || !slices.ContainsFunc(r.Gateways, ordered)
 	})
 	for _, r := range routes {
@@ -27,7 +27,7 @@ func (c conversion) preserveOrder() {
 		}
 	}
 	for _, r := range routes {
-		if len(r.Rules) > 1 && slices.ContainsFunc(r.Gateways, func(g *frame.Gateway) bool { return !ordered(g) }) {
+		if len(r.Rules) > 1 && slices.ContainsFunc(r.Gateways, func(g *framework.Gateway) bool { return !ordered(g) }) {
 			r.Source.Get("spec.parentRefs").Close("only some of its Gateways have preserveRouteOrder; write a route for each Gateway")
 		} else if len(r.Rules) > 1 {
 			orderRules(r)
@@ -36,39 +36,39 @@ func (c conversion) preserveOrder() {
 }
 
 // claimsOf lists the matches of a route in the order in which they are written.
-func claimsOf(r *frame.Route) (claims []rule.Claim[*frame.Rule]) {
+func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 	for _, own := range r.Rules {
 		matches := own.Matches
 		if len(matches) == 0 {
-			matches = []gatewayv1.HTTPRouteMatch{frame.Prefix("/")}
+			matches = []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}
 		}
 		for _, written := range matches {
 			m, err := rule.Read(written)
 			if err != nil {
 				r.Source.Get("spec.rules").Close("the order of its rules cannot be kept: %v; correct the regular expression", err)
 			}
-			claims = append(claims, rule.Claim[*frame.Rule]{Match: m, Target: own})
+			claims = append(claims, rule.Claim[*framework.Rule]{Match: m, Target: own})
 		}
 	}
 	return claims
 }
 
 // orderRules rewrites the matches so that each request goes to the same rule under the precedence of Gateway API.
-func orderRules(r *frame.Route) {
-	matches := map[*frame.Rule][]gatewayv1.HTTPRouteMatch{}
-	for _, claim := range rule.Order(claimsOf(r), func(first, second *frame.Rule) bool { return first == second }) {
+func orderRules(r *framework.Route) {
+	matches := map[*framework.Rule][]gatewayv1.HTTPRouteMatch{}
+	for _, claim := range rule.Order(claimsOf(r), func(first, second *framework.Rule) bool { return first == second }) {
 		if claim.Takes != nil {
 			claim.Target.From[0].Close("it would take requests of an earlier rule; make the matches of the two rules disjoint")
 		}
 		matches[claim.Target] = append(matches[claim.Target], claim.Written())
 	}
-	r.Rules = slices.DeleteFunc(r.Rules, func(own *frame.Rule) bool {
+	r.Rules = slices.DeleteFunc(r.Rules, func(own *framework.Rule) bool {
 		if len(matches[own]) == 0 {
 			own.From[0].Note("it is left out, because earlier rules get all its requests")
 			return true
 		}
 		own.Matches = matches[own]
-		if kind, _ := frame.PathOf(own.Matches[0]); replacesPrefix(own) && (len(own.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
+		if kind, _ := framework.PathOf(own.Matches[0]); replacesPrefix(own) && (len(own.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
 			own.From[0].Close("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
 			own.Filters = nil // the API server would refuse the route
 		}
@@ -76,7 +76,7 @@ func orderRules(r *frame.Route) {
 	})
 }
 
-func replacesPrefix(own *frame.Rule) bool {
+func replacesPrefix(own *framework.Rule) bool {
 	replaces := func(path *gatewayv1.HTTPPathModifier) bool { return path != nil && path.ReplacePrefixMatch != nil }
 	return slices.ContainsFunc(own.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
 		return f.URLRewrite != nil && replaces(f.URLRewrite.Path) || f.RequestRedirect != nil && replaces(f.RequestRedirect.Path)
@@ -84,7 +84,7 @@ func replacesPrefix(own *frame.Rule) bool {
 }
 
 // competes reports whether two routes may match the same request on one listener.
-func competes(a, b *frame.Route) bool {
+func competes(a, b *framework.Route) bool {
 	sameListener := false
 	for i, own := range a.Parents {
 		for j, other := range b.Parents {
@@ -92,11 +92,11 @@ func competes(a, b *frame.Route) bool {
 			sameListener = sameListener || a.Gateways[i] == b.Gateways[j] && sameSection
 		}
 	}
-	if !sameListener || !frame.ShareHost(a.Hostnames, b.Hostnames) {
+	if !sameListener || !framework.ShareHost(a.Hostnames, b.Hostnames) {
 		return false
 	}
-	return slices.ContainsFunc(claimsOf(a), func(own rule.Claim[*frame.Rule]) bool {
-		return slices.ContainsFunc(claimsOf(b), func(other rule.Claim[*frame.Rule]) bool {
+	return slices.ContainsFunc(claimsOf(a), func(own rule.Claim[*framework.Rule]) bool {
+		return slices.ContainsFunc(claimsOf(b), func(other rule.Claim[*framework.Rule]) bool {
 			_, overlaps := own.Meet(other.Match)
 			return overlaps
 		})
@@ -104,13 +104,13 @@ func competes(a, b *frame.Route) bool {
 }
 
 // reportCompetitor handles two routes whose order the input does not show.
-func reportCompetitor(r, other *frame.Route) {
+func reportCompetitor(r, other *framework.Route) {
 	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
 		"put the rules of both into one route, and convert again"
-	lacksCheck := func(guarded *frame.Rule) bool {
-		return slices.ContainsFunc(r.Rules, func(own *frame.Rule) bool {
+	lacksCheck := func(guarded *framework.Rule) bool {
+		return slices.ContainsFunc(r.Rules, func(own *framework.Rule) bool {
 			asks := guarded.Has(gatewayv1.HTTPRouteFilterExternalAuth) && !own.Has(gatewayv1.HTTPRouteFilterExternalAuth)
-			missing := func(p *frame.Policy) bool { return p.Checks() && !slices.Contains(own.Policies, p) }
+			missing := func(p *framework.Policy) bool { return p.Checks() && !slices.Contains(own.Policies, p) }
 			return asks || slices.ContainsFunc(guarded.Policies, missing)
 		})
 	}

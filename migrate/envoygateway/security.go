@@ -9,15 +9,15 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // secure applies the policies that are in force for a rule. Where that depends on the listener or on their age, which files do not
 // show, the checks of all add up.
-func (c conversion) secure(all []attachment, r *frame.Route, rule *frame.Rule) {
+func (c conversion) secure(all []attachment, r *framework.Route, rule *framework.Rule) {
 	specs := inForce(all)
 	for i, a := range slices.Backward(all) {
-		merged := slices.ContainsFunc(specs, func(spec frame.Field) bool { return spec.Object() == a.spec.Object() })
+		merged := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
 		if !merged && len(specs) == 1 && all[0].distance < min(a.distance, onListener) {
 			continue
 		}
@@ -47,26 +47,26 @@ func (c conversion) guardGateways() {
 				continue
 			}
 			spec, in := o.Key("spec"), c.installations[t.Gateway]
-			laterRoute := &frame.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*frame.Gateway{t.Gateway}}
+			laterRoute := &framework.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*framework.Gateway{t.Gateway}}
 			for _, block := range c.checks(spec, laterRoute) {
-				in.Guard(&frame.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
+				in.Guard(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
 			if server := spec.Key("extAuth"); server.Exists() { // only a rule can have the filter ExternalAuth
 				if !c.applied[o] {
 					server.Use()
 				}
-				in.Guard(&frame.Check{From: server})
+				in.Guard(&framework.Check{From: server})
 			}
 		}
 	}
 }
 
 // checks returns a policy for each method of authentication, because a client must pass all of them.
-func (c conversion) checks(spec frame.Field, r *frame.Route) (policies []frame.Map) {
+func (c conversion) checks(spec framework.Field, r *framework.Route) (policies []framework.Map) {
 	if f := spec.Key("basicAuth"); f.Exists() {
-		secret := c.secret(f, "-users", map[string][]frame.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
-		basic := frame.Map{"secret": secret, "forwardPassword": true} // Envoy leaves the header in the request
-		policies = append(policies, identify([]frame.Map{{"basic": basic}}, f.Key("forwardUsernameHeader")))
+		secret := c.secret(f, "-users", map[string][]framework.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
+		basic := framework.Map{"secret": secret, "forwardPassword": true} // Envoy leaves the header in the request
+		policies = append(policies, identify([]framework.Map{{"basic": basic}}, f.Key("forwardUsernameHeader")))
 	}
 	if f := spec.Key("apiKeyAuth"); f.Exists() {
 		policies = append(policies, identify(c.apiKeys(f), f.Key("forwardClientIDHeader")))
@@ -74,38 +74,38 @@ func (c conversion) checks(spec frame.Field, r *frame.Route) (policies []frame.M
 	if token := c.tokens(spec, r); token != nil {
 		policies = append(policies, token)
 	}
-	policies = slices.DeleteFunc(policies, func(p frame.Map) bool { return p == nil })
+	policies = slices.DeleteFunc(policies, func(p framework.Map) bool { return p == nil })
 	if f := spec.Key("authorization"); f.Exists() {
 		if len(policies) == 0 {
-			policies = []frame.Map{{}}
+			policies = []framework.Map{{}}
 		}
 		c.authorization(f, r, policies[len(policies)-1])
 	}
-	return slices.DeleteFunc(policies, func(p frame.Map) bool { return len(p) == 0 })
+	return slices.DeleteFunc(policies, func(p framework.Map) bool { return len(p) == 0 })
 }
 
 // secret makes no Secret if a reference was refused, which has closed.
-func (c conversion) secret(f frame.Field, ending string, keys map[string][]frame.Value) string {
+func (c conversion) secret(f framework.Field, ending string, keys map[string][]framework.Value) string {
 	for _, values := range keys {
 		if values == nil {
-			return frame.ClosedPolicy
+			return framework.ClosedPolicy
 		}
 	}
 	return c.Secret(f, f.Object().Namespace, f.Object().Name+ending, keys)
 }
 
-func identify(methods []frame.Map, header frame.Field) frame.Map {
+func identify(methods []framework.Map, header framework.Field) framework.Map {
 	if len(methods) == 0 {
 		return nil
 	}
-	out := frame.Map{"authenticate": methods}
+	out := framework.Map{"authenticate": methods}
 	if name := header.Text(); name != "" {
-		out["forward"] = frame.Map{name: "sub"}
+		out["forward"] = framework.Map{name: "sub"}
 	}
 	return out
 }
 
-func (c conversion) apiKeys(f frame.Field) (methods []frame.Map) {
+func (c conversion) apiKeys(f framework.Field) (methods []framework.Map) {
 	var headers []string
 	for _, from := range f.Key("extractFrom").Items() {
 		headers = append(headers, from.Key("headers").Texts()...)
@@ -131,7 +131,7 @@ func (c conversion) apiKeys(f frame.Field) (methods []frame.Map) {
 		}
 		clients = append(clients, own...)
 		for _, header := range headers {
-			methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": ref.Key("name").Text(), "from": header}})
+			methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": ref.Key("name").Text(), "from": header}})
 		}
 	}
 	if len(methods) == 0 {
@@ -140,15 +140,15 @@ func (c conversion) apiKeys(f frame.Field) (methods []frame.Map) {
 	return methods
 }
 
-func cors(f frame.Field, r *frame.Route, rule *frame.Rule) {
+func cors(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	if r.Kind != "HTTPRoute" {
 		r.Source.Get("metadata.name").Differs("only an HTTPRoute has the filter CORS, so that of %s is left out", f.Object())
 		return
 	}
 	f.Key("allowOrigins").Note("preflight requests get 204 instead of 200")
 	filter := &gatewayv1.HTTPCORSFilter{
-		AllowOrigins: frame.As[gatewayv1.CORSOrigin](f.Key("allowOrigins").Texts()), AllowMethods: frame.As[gatewayv1.HTTPMethodWithWildcard](f.Key("allowMethods").Texts()),
-		AllowHeaders: frame.As[gatewayv1.HTTPHeaderName](f.Key("allowHeaders").Texts()), ExposeHeaders: frame.As[gatewayv1.HTTPHeaderName](f.Key("exposeHeaders").Texts()),
+		AllowOrigins: framework.As[gatewayv1.CORSOrigin](f.Key("allowOrigins").Texts()), AllowMethods: framework.As[gatewayv1.HTTPMethodWithWildcard](f.Key("allowMethods").Texts()),
+		AllowHeaders: framework.As[gatewayv1.HTTPHeaderName](f.Key("allowHeaders").Texts()), ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](f.Key("exposeHeaders").Texts()),
 		MaxAge: int32(f.Key("maxAge").Duration().Seconds()),
 	}
 	if f.Key("allowCredentials").Bool() {
@@ -159,7 +159,7 @@ func cors(f frame.Field, r *frame.Route, rule *frame.Rule) {
 	}
 }
 
-func (c conversion) external(f frame.Field, r *frame.Route, rule *frame.Rule) {
+func (c conversion) external(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	server := f.Key("http")
 	headers := f.Key("headersToExtAuth").Texts()
 	filter := &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: &gatewayv1.HTTPAuthConfig{
@@ -173,7 +173,7 @@ func (c conversion) external(f frame.Field, r *frame.Route, rule *frame.Rule) {
 	}
 	if http := filter.HTTPAuthConfig; http != nil {
 		c.recompute(f, r, http.AllowedResponseHeaders)
-		http.AllowedResponseHeaders = frame.OnlyHeaders(http.AllowedResponseHeaders)
+		http.AllowedResponseHeaders = framework.OnlyHeaders(http.AllowedResponseHeaders)
 	} else if field := f.Key("recomputeRoute"); field.Bool() {
 		field.Close("headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
 	}
@@ -221,13 +221,13 @@ const authTimeout = 10 * time.Second
 
 // recompute reads recomputeRoute below f. Envoy then matches the request again, which changes nothing unless a route of the same
 // Gateway matches one of the new headers.
-func (c conversion) recompute(f frame.Field, r *frame.Route, headers []string) {
+func (c conversion) recompute(f framework.Field, r *framework.Route, headers []string) {
 	field := f.Key("recomputeRoute")
 	if !field.Bool() {
 		return
 	}
 	for _, other := range c.Routes() {
-		if !slices.ContainsFunc(other.Gateways, func(g *frame.Gateway) bool { return slices.Contains(r.Gateways, g) }) && len(other.Gateways)*len(r.Gateways) > 0 {
+		if !slices.ContainsFunc(other.Gateways, func(g *framework.Gateway) bool { return slices.Contains(r.Gateways, g) }) && len(other.Gateways)*len(r.Gateways) > 0 {
 			continue
 		}
 		for _, name := range append(matchedHeaders(other.Source), "Host") {
@@ -238,7 +238,7 @@ func (c conversion) recompute(f frame.Field, r *frame.Route, headers []string) {
 	}
 }
 
-func matchedHeaders(route *frame.Object) (names []string) {
+func matchedHeaders(route *framework.Object) (names []string) {
 	for _, rule := range route.Get("spec.rules").Items() {
 		for _, match := range rule.Key("matches").Items() {
 			for _, header := range match.Key("headers").Items() {

@@ -12,19 +12,19 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/gateway/units"
-	"headgate/migrate/frame"
+	"headgate/internal/units"
+	"headgate/migrate/framework"
 )
 
-func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rule) {
+func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
 		c.applied[spec.Object()] = true
 		leaveOut(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
 		asUsual(spec.Key("useClientProtocol"), false)
 	}
 	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
-	annotate := func(from frame.Field, name, value string) {
-		if slices.ContainsFunc(rule.From, func(f frame.Field) bool { return f.Object().Kind == "Backend" }) {
+	annotate := func(from framework.Field, name, value string) {
+		if slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) {
 			rule.From[0].Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
 			return
 		}
@@ -48,7 +48,7 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 			f.Close("it refuses all requests; write respond in an EdgePolicy")
 		}
 	}
-	out := frame.Map{}
+	out := framework.Map{}
 	for _, name := range []string{"compression", "compressor"} {
 		if f := specs.get(name); len(f.Items()) > 0 {
 			f.Note("answers are compressed with gzip")
@@ -61,11 +61,11 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 	nearest := specs[0].Object()
 	if all := append(limits(specs.get("rateLimit.local"), ""), limits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
 		// Each route counts for itself, and so needs a policy of its own.
-		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", frame.Map{"limits": all}))
+		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": all}))
 	}
 	if f := specs.get("responseOverride"); f.Exists() {
 		if pages := c.pages(f); len(pages) > 0 {
-			out["pages"] = frame.Map{"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", frame.Map{"data": pages})}
+			out["pages"] = framework.Map{"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages})}
 		}
 	}
 	if len(out) > 0 {
@@ -77,7 +77,7 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 var ofCompressor = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
 
 // compressorPatches reads the patches of an EnvoyPatchPolicy that only tune compression. The frame closes for any other.
-func compressorPatches(spec frame.Field) {
+func compressorPatches(spec framework.Field) {
 	asUsual(spec.Key("type"), "JSONPatch")
 	spec.Key("priority").Use()
 	for _, patch := range spec.Key("jsonPatches").Items() {
@@ -90,8 +90,8 @@ func compressorPatches(spec frame.Field) {
 	}
 }
 
-func proxyBlock(specs layers) frame.Map {
-	proxy := frame.Map{}
+func proxyBlock(specs layers) framework.Map {
+	proxy := framework.Map{}
 	if f := specs.get("requestBuffer.limit"); f.Exists() {
 		if size, err := resource.ParseQuantity(f.Text()); err == nil && size.Value() > 0 {
 			proxy["maxBodySize"], proxy["bufferRequests"] = units.Size(size.Value()), true
@@ -106,10 +106,10 @@ func proxyBlock(specs layers) frame.Map {
 	return proxy
 }
 
-func timing(specs layers, rule *frame.Rule) {
+func timing(specs layers, rule *framework.Rule) {
 	if f := specs.get("timeout.http.requestTimeout"); f.Text() != "" {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
-		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, frame.Duration(f.Duration()))
+		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, framework.Duration(f.Duration()))
 	}
 	asUsual(specs.get("timeout.http.maxStreamDuration"), "0s")
 	if f := specs.get("retry"); f.Exists() {
@@ -118,7 +118,7 @@ func timing(specs layers, rule *frame.Rule) {
 }
 
 // retry spells out the defaults of Envoy Gateway. The rule's own retry goes first.
-func retry(f frame.Field, rule *frame.Rule) {
+func retry(f framework.Field, rule *framework.Rule) {
 	codes := retriedStatuses(f.Key("retryOn"))
 	attempts := 2
 	if f.Key("numRetries").Exists() {
@@ -135,16 +135,16 @@ func retry(f frame.Field, rule *frame.Rule) {
 		f.Note("headgate retries failed connections by default, and no statuses")
 	default:
 		if rule.SetRetry(f.Key("numRetries"), attempts, codes); backoff > 0 {
-			rule.Retry.Backoff = frame.Duration(backoff)
+			rule.Retry.Backoff = framework.Duration(backoff)
 		}
 		if timeout > 0 {
 			rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
-			rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, frame.Duration(timeout))
+			rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, framework.Duration(timeout))
 		}
 	}
 }
 
-func retriedStatuses(on frame.Field) (codes []int) {
+func retriedStatuses(on framework.Field) (codes []int) {
 	var listed []int
 	if !on.Key("httpStatusCodes").Decode(&listed) {
 		listed = []int{503}
@@ -161,9 +161,9 @@ func retriedStatuses(on frame.Field) (codes []int) {
 }
 
 // annotator gives the Services of a rule an annotation of headgate.
-type annotator func(from frame.Field, name, value string)
+type annotator func(from framework.Field, name, value string)
 
-func balance(f frame.Field, r *frame.Route, rule *frame.Rule, annotate annotator) {
+func balance(f framework.Field, r *framework.Route, rule *framework.Rule, annotate annotator) {
 	if !f.Exists() {
 		return
 	}
@@ -183,14 +183,14 @@ func balance(f frame.Field, r *frame.Route, rule *frame.Rule, annotate annotator
 }
 
 // healthCheck spells out the defaults of Envoy Gateway.
-func healthCheck(f frame.Field, annotate annotator) {
+func healthCheck(f framework.Field, annotate annotator) {
 	if kind := f.Key("type").Peek(); kind != "HTTP" && kind != "TCP" {
 		return
 	}
 	annotate(f, "health-check", strings.ToLower(f.Key("type").Text()))
 	interval := max(time.Second, cmp.Or(f.Key("interval").Duration(), 3*time.Second).Truncate(time.Second))
 	annotate(f, "health-check-interval", fmt.Sprint(interval.Seconds(), "s"))
-	annotate(f, "health-check-timeout", string(*frame.Duration(min(interval, time.Minute, cmp.Or(f.Key("timeout").Duration(), time.Second)))))
+	annotate(f, "health-check-timeout", string(*framework.Duration(min(interval, time.Minute, cmp.Or(f.Key("timeout").Duration(), time.Second)))))
 	annotate(f, "health-check-fall", strconv.Itoa(cmp.Or(f.Key("unhealthyThreshold").Int(), 3)))
 	annotate(f, "health-check-rise", strconv.Itoa(cmp.Or(f.Key("healthyThreshold").Int(), 1)))
 	if http := f.Key("http"); http.Exists() {
@@ -205,7 +205,7 @@ func healthCheck(f frame.Field, annotate annotator) {
 	}
 }
 
-func limits(f frame.Field, scope string) (all []frame.Map) {
+func limits(f framework.Field, scope string) (all []framework.Map) {
 	for _, rule := range f.Key("rules").Items() {
 		f.Object().Get("spec.rateLimit.type").Use()
 		selectors := rule.Key("clientSelectors").Items()
@@ -221,17 +221,17 @@ func limits(f frame.Field, scope string) (all []frame.Map) {
 		case len(selectors) == 0:
 			rule.Key("limit").Differs("each address gets this many requests, and not all clients together")
 		}
-		all = append(all, withoutEmpty(frame.Map{"requests": requests, "per": per, "scope": scope}))
+		all = append(all, withoutEmpty(framework.Map{"requests": requests, "per": per, "scope": scope}))
 	}
 	return all
 }
 
-func eachAddress(selector frame.Field) bool {
+func eachAddress(selector framework.Field) bool {
 	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
 }
 
 // pages returns the keys of the ConfigMap for the block pages. The first override of a status counts.
-func (c conversion) pages(f frame.Field) map[string]string {
+func (c conversion) pages(f framework.Field) map[string]string {
 	pages := map[string]string{}
 	for _, item := range f.Items() {
 		response := item.Key("response")

@@ -1,4 +1,4 @@
-package frame
+package framework
 
 import (
 	"bytes"
@@ -12,7 +12,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 	"headgate/migrate/report"
 )
 

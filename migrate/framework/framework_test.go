@@ -1,4 +1,4 @@
-package frame_test
+package framework_test
 
 import (
 	"fmt"
@@ -10,23 +10,23 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
 // product is a made-up gateway. A Site has a host and rules, each with a path, a Service, and perhaps a list of clients or a Secret.
-func product() frame.Product {
-	return frame.Product{
+func product() framework.Product {
+	return framework.Product{
 		Name: "Acme", Command: "acme", Classes: []string{"acme"}, Annotations: []string{"acme.test/"}, Tunes: []string{"acme.test/buffer-*"},
-		Kinds: []frame.Kind{{Group: "acme.test", Kind: "Site", Routes: true, Tunes: []string{"spec.rules.colour"}}},
-		Convert: func(c *frame.Conversion) {
+		Kinds: []framework.Kind{{Group: "acme.test", Kind: "Site", Routes: true, Tunes: []string{"spec.rules.colour"}}},
+		Convert: func(c *framework.Conversion) {
 			if settings := c.Find("ConfigMap", "shop", "acme"); settings != nil {
 				settings.Get("data.mode").Text()
 			}
 			for _, site := range c.Objects("Site") {
-				r := c.AddRoute(&frame.Route{Source: site, Hostnames: site.Get("spec.hosts").Texts(), On: []frame.Listener{frame.HTTP()}})
+				r := c.AddRoute(&framework.Route{Source: site, Hostnames: site.Get("spec.hosts").Texts(), On: []framework.Listener{framework.HTTP()}})
 				if name := site.Get("spec.certificate").Text(); name != "" {
-					r.On = []frame.Listener{frame.HTTPS(site.Namespace, name)}
+					r.On = []framework.Listener{framework.HTTPS(site.Namespace, name)}
 				}
 				for _, f := range site.Get("spec.rules").Items() {
 					r.Rules = append(r.Rules, ruleOf(c, f))
@@ -36,12 +36,12 @@ func product() frame.Product {
 	}
 }
 
-func ruleOf(c *frame.Conversion, f frame.Field) *frame.Rule {
-	rule, namespace := &frame.Rule{From: []frame.Field{f}}, f.Object().Namespace
-	rule.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix(f.Get("path").Text())}
+func ruleOf(c *framework.Conversion, f framework.Field) *framework.Rule {
+	rule, namespace := &framework.Rule{From: []framework.Field{f}}, f.Object().Namespace
+	rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix(f.Get("path").Text())}
 	rule.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(namespace+f.Get("suffix").Text(), "web", 80)}
 	if clients := f.Get("clients").Texts(); clients != nil {
-		rule.Policies = append(rule.Policies, c.Policy(f, "clients", frame.Map{"clients": frame.Map{"allow": clients}}))
+		rule.Policies = append(rule.Policies, c.Policy(f, "clients", framework.Map{"clients": framework.Map{"allow": clients}}))
 	}
 	if name := f.Get("secret").Text(); name != "" {
 		c.SecretData(namespace, name)
@@ -59,30 +59,30 @@ func gatewayAPI(kind, name, metadata, spec string) string {
 
 // outcome is a conversion with its input.
 type outcome struct {
-	*frame.Result
+	*framework.Result
 	t  *testing.T
-	in *frame.Input
+	in *framework.Input
 }
 
-func convert(t *testing.T, options frame.Options, manifests ...string) outcome {
+func convert(t *testing.T, options framework.Options, manifests ...string) outcome {
 	t.Helper()
-	products := []frame.Product{product()}
-	in := frame.NewInput(products)
+	products := []framework.Product{product()}
+	in := framework.NewInput(products)
 	for i, text := range manifests {
-		var manifest frame.Map
+		var manifest framework.Map
 		if err := yaml.Unmarshal([]byte(text), &manifest); err != nil {
 			t.Fatalf("%v: %s", err, text)
 		}
-		in.Add(frame.NewObject(fmt.Sprint("file-", i), manifest, "shop"))
+		in.Add(framework.NewObject(fmt.Sprint("file-", i), manifest, "shop"))
 	}
 	options.Gateway, options.GatewayClass = snapshot.Key{Namespace: "edge"}, "headgate"
-	return outcome{frame.Convert(in, products, options), t, in}
+	return outcome{framework.Convert(in, products, options), t, in}
 }
 
 // object returns the JSON of an object of the output.
 func (o outcome) object(kind, name string) string {
 	o.t.Helper()
-	at := slices.IndexFunc(o.Manifests, func(m *frame.Manifest) bool { return m.Kind == kind && m.Name == name })
+	at := slices.IndexFunc(o.Manifests, func(m *framework.Manifest) bool { return m.Kind == kind && m.Name == name })
 	if at < 0 {
 		o.t.Fatalf("the output has no %s %s:\n%s", kind, name, o.all())
 	}
@@ -115,7 +115,7 @@ func (o outcome) closed(name string) (marks string) {
 	}
 	for _, rule := range route.Spec.Rules {
 		mark := "-"
-		if strings.Contains(report.Compact(rule.Filters), frame.ClosedPolicy) {
+		if strings.Contains(report.Compact(rule.Filters), framework.ClosedPolicy) {
 			mark = "x"
 		}
 		marks += mark
@@ -147,7 +147,7 @@ func TestAnUnreadFieldIsListedAndClosesUnlessItOnlyTunes(t *testing.T) {
 		{"acme.test/buffer-size: x", "rules: [{path: /}, {path: /a}]", "--", "different metadata.annotations[acme.test/buffer-size]"},
 		{"nginx.ingress.kubernetes.io/auth-url: x", "rules: [{path: /}, {path: /a}]", "xx", "may restrict access"},
 	} {
-		o := convert(t, frame.Options{}, site("a", c.annotations, c.spec))
+		o := convert(t, framework.Options{}, site("a", c.annotations, c.spec))
 		if got := o.closed("a"); got != c.closed {
 			t.Errorf("%s %s: the closed rules are %s, want %s", c.annotations, c.spec, got, c.closed)
 		}
@@ -157,7 +157,7 @@ func TestAnUnreadFieldIsListedAndClosesUnlessItOnlyTunes(t *testing.T) {
 
 func TestAnOpenTwinOfAProtectedRuleIsClosed(t *testing.T) {
 	for path, want := range map[string]string{"/admin": "x", "/admin/": "x", "/admin/public": "-"} {
-		o := convert(t, frame.Options{}, site("a", "", "rules: [{path: "+path+"}]"), site("b", "", "rules: [{path: /admin, clients: [10.0.0.0/8]}]"))
+		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"), site("b", "", "rules: [{path: /admin, clients: [10.0.0.0/8]}]"))
 		if got := o.closed("a") + o.closed("b"); got != want+"-" {
 			t.Errorf("%s beside a protected /admin: the closed rules are %s", path, got)
 		}
@@ -166,14 +166,14 @@ func TestAnOpenTwinOfAProtectedRuleIsClosed(t *testing.T) {
 
 func TestASecondVersionOfAnObjectClosesIt(t *testing.T) {
 	open := site("a", "", "rules: [{path: /}]")
-	expect(t, convert(t, frame.Options{}, open, open).verdict("a"), "is alike")
-	expect(t, convert(t, frame.Options{}, open, site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")).verdict("a"), "is closed", "also in file-1")
+	expect(t, convert(t, framework.Options{}, open, open).verdict("a"), "is alike")
+	expect(t, convert(t, framework.Options{}, open, site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")).verdict("a"), "is closed", "also in file-1")
 }
 
 func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
 	for name, want := range map[string]string{"acme": "also in file-1", "other": "!also in"} {
 		version := "{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}, data: {mode: %s}}"
-		o := convert(t, frame.Options{}, fmt.Sprintf(version, "open"), fmt.Sprintf(version, "strict"), site("a", "", "rules: [{path: /}]"))
+		o := convert(t, framework.Options{}, fmt.Sprintf(version, "open"), fmt.Sprintf(version, "strict"), site("a", "", "rules: [{path: /}]"))
 		expect(t, fmt.Sprint(o.Findings), want)
 	}
 }
@@ -186,26 +186,26 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 			"parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
 		gatewayAPI("HTTPRoute", "web-headgate", "", "parentRefs: [{name: mesh, kind: Service}]"),
 	}
-	o := convert(t, frame.Options{}, input...)
+	o := convert(t, framework.Options{}, input...)
 	expect(t, o.object("Gateway", "main-headgate"), `"gatewayClassName":"headgate"`, "cert-manager.io/issuer", "!192.0.2.50", "!metallb.io")
 	expect(t, o.object("HTTPRoute", "web-headgate-2"), `"namespace":"shop"`, `"parentRefs":[{"name":"main-headgate"}]`, `"team":"a"`, "external-dns.alpha.kubernetes.io/ttl",
 		`external-dns.alpha.kubernetes.io/controller":"none"`, "!app.kubernetes.io/instance", "!helm.sh")
 
-	o = convert(t, frame.Options{TakeOver: true}, input...)
+	o = convert(t, framework.Options{TakeOver: true}, input...)
 	expect(t, o.object("Gateway", "main-headgate"), "192.0.2.50", "metallb.io/address-pool")
 	expect(t, o.object("HTTPRoute", "web-headgate-2"), "external-dns.alpha.kubernetes.io/ttl", "!/controller")
 }
 
 func TestSeveralGatewaysShareNoAddress(t *testing.T) {
 	private := gatewayAPI("Gateway", "private", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]")
-	expect(t, convert(t, frame.Options{}, private).all(), "!"+frame.PoolAnnotation)
-	o := convert(t, frame.Options{}, private, site("a", "", "rules: [{path: /}]"))
-	expect(t, o.object("Gateway", "private-headgate"), frame.PoolAnnotation)
-	expect(t, o.object("Gateway", "acme"), frame.PoolAnnotation)
+	expect(t, convert(t, framework.Options{}, private).all(), "!"+framework.PoolAnnotation)
+	o := convert(t, framework.Options{}, private, site("a", "", "rules: [{path: /}]"))
+	expect(t, o.object("Gateway", "private-headgate"), framework.PoolAnnotation)
+	expect(t, o.object("Gateway", "acme"), framework.PoolAnnotation)
 }
 
 func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
-	o := convert(t, frame.Options{},
+	o := convert(t, framework.Options{},
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
 		gatewayAPI("HTTPRoute", "web", "", "parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
 		"{apiVersion: kuadrant.io/v1, kind: AuthPolicy, metadata: {name: login}, spec: {targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: main}, rules: {a: b}}}")
@@ -213,7 +213,7 @@ func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
 }
 
 func TestOnlyWhatTheProductReachedIsGranted(t *testing.T) {
-	o := convert(t, frame.Options{}, site("a", "", "rules: [{path: /, suffix: -shared}]"),
+	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /, suffix: -shared}]"),
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
 		gatewayAPI("HTTPRoute", "web", "", "parentRefs: [{name: main}], rules: [{backendRefs: [{name: db, namespace: vault, port: 80}]}]"))
 	expect(t, o.object("ReferenceGrant", "routes-of-shop"), `"namespace":"shop-shared"`, `"name":"web"`)
@@ -223,18 +223,18 @@ func TestOnlyWhatTheProductReachedIsGranted(t *testing.T) {
 }
 
 func TestASecondCertificateOfAHostIsListed(t *testing.T) {
-	o := convert(t, frame.Options{}, site("a", "", "certificate: one, rules: [{path: /a}]"), site("b", "", "certificate: two, rules: [{path: /b}]"))
+	o := convert(t, framework.Options{}, site("a", "", "certificate: one, rules: [{path: /a}]"), site("b", "", "certificate: two, rules: [{path: /b}]"))
 	expect(t, o.object("Gateway", "acme"), `"name":"one"`, `!"name":"two"`)
 	expect(t, o.verdict("b"), "Secret shop/two is not used")
 }
 
 func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
 	var rules []string
-	for i := range frame.MaxRules + 1 {
+	for i := range framework.MaxRules + 1 {
 		rules = append(rules, fmt.Sprintf("{path: /%d, clients: [10.0.0.0/8]}", i))
 	}
-	o := convert(t, frame.Options{}, site("a", "", "rules: ["+strings.Join(rules, ", ")+"]"))
-	if got := o.closed("a") + " " + o.closed("a-2"); got != strings.Repeat("-", frame.MaxRules)+" -" {
+	o := convert(t, framework.Options{}, site("a", "", "rules: ["+strings.Join(rules, ", ")+"]"))
+	if got := o.closed("a") + " " + o.closed("a-2"); got != strings.Repeat("-", framework.MaxRules)+" -" {
 		t.Errorf("the rules are %s", got)
 	}
 	expect(t, o.object("HTTPRoute", "a-2"), `"headgate.io/policies":"clients"`)
@@ -242,15 +242,15 @@ func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
 
 func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {
 	input := []string{site("a", "", "rules: [{path: /a, clients: [10.0.0.1]}]"), site("b", "", "rules: [{path: /b, clients: [10.0.0.2], suffix: -b}]")}
-	first := convert(t, frame.Options{}, input...).all()
+	first := convert(t, framework.Options{}, input...).all()
 	slices.Reverse(input)
-	if second := convert(t, frame.Options{}, append(input, strings.Split(strings.TrimSpace(first), "\n")...)...).all(); second != first {
+	if second := convert(t, framework.Options{}, append(input, strings.Split(strings.TrimSpace(first), "\n")...)...).all(); second != first {
 		t.Errorf("first:\n%s\nsecond:\n%s", first, second)
 	}
 }
 
 func TestValuesOfSecretsAreHidden(t *testing.T) {
-	o := convert(t, frame.Options{}, site("a", "", "rules: [{path: /public-name, secret: keys}]"),
+	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /public-name, secret: keys}]"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: keys}, data: {a: Zmlyc3QtbGluZQpzZWNvbmQtbGluZQ==}, stringData: {b: public-name}}`)
 	if got, want := o.in.Hider().Replace("second-line, first-line and public-name"), "HIDDEN, HIDDEN and public-name"; got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -1,11 +1,11 @@
-package frame
+package framework
 
 import (
 	"fmt"
 	"net/netip"
 	"slices"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // A migration in place starts like any other: the product converts every object into routes. Those routes say what each object means

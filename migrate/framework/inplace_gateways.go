@@ -1,4 +1,4 @@
-package frame
+package framework
 
 import (
 	"fmt"
@@ -7,11 +7,11 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
-	"headgate/sync/config"
 )
 
 // describeGatewayAPI returns a text for each copied Gateway and route. The text leaves out the policies. So if it is the same after the

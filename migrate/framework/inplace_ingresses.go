@@ -1,4 +1,4 @@
-package frame
+package framework
 
 import (
 	"cmp"
@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // unusedPrefix is an annotation prefix that no chart writes. With it, headgate ignores the annotations of ingress-nginx, as the old

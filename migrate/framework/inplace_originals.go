@@ -1,12 +1,12 @@
-package frame
+package framework
 
 import (
 	"slices"
 
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // originals reads the input as the daemon will read the cluster.

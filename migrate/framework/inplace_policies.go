@@ -1,14 +1,14 @@
-package frame
+package framework
 
 import (
 	"cmp"
 	"reflect"
 	"slices"
 
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // attachment is what an object, or one of its rules, needs from the key policies of headgate.yaml.

@@ -1,4 +1,4 @@
-// Package frame is the framework of the converters behind `headgate migrate`. It turns the objects of another gateway, such as
+// Package framework is the framework of the converters behind `headgate migrate`. It turns the objects of another gateway, such as
 // Traefik, into Gateway API objects and EdgePolicies. It only computes: cmd/headgate reads the input and writes the files.
 //
 // Each converter is a [Product], which reads the input through [Field] and describes routes and policies. The framework then enforces
@@ -10,7 +10,7 @@
 //
 // Start with run.go. unread.go finds the unread fields, account.go decides which routes fail closed, and write.go creates the output.
 // installation.go describes what surrounds the routes, and checks.go moves gateway-wide checks onto the Gateways.
-package frame
+package framework
 
 import (
 	"slices"

@@ -1,4 +1,4 @@
-package frame
+package framework
 
 // nameWriter reports that Helm or a controller writes an object that is copied. The copy is frozen: it follows neither the next
 // `helm upgrade` nor, for example, the weights of a Flagger canary.

@@ -16,7 +16,7 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/openapi"
 	"sigs.k8s.io/yaml"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/sync/source/manifests"
 )
@@ -35,7 +35,7 @@ type build struct {
 // object is a manifest before or after Kustomize has run. Flux has not yet substituted its variables.
 type object struct {
 	kind     string
-	manifest frame.Map
+	manifest framework.Map
 	// file is the absolute path of the file that defines it, and origin the name and line for the report.
 	file, origin string
 	// namespace is the one that its kustomizations set. It is used only if the build fails.
@@ -115,7 +115,7 @@ func (s *stage) run(top *stagedFolder) (err error) {
 		if err != nil {
 			return err
 		}
-		manifest := frame.Map{}
+		manifest := framework.Map{}
 		if err := json.Unmarshal(text, &manifest); err != nil {
 			return err
 		}
@@ -130,10 +130,10 @@ func (s *stage) run(top *stagedFolder) (err error) {
 }
 
 // sourceOf removes the sourceAnnotation from a built manifest, and returns the manifest with its origin.
-func (s *stage) sourceOf(manifest frame.Map, top *stagedFolder) object {
+func (s *stage) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	o := object{file: top.file, origin: s.shown(top.file)}
-	metadata, _ := manifest["metadata"].(frame.Map)
-	annotations, _ := metadata["annotations"].(frame.Map)
+	metadata, _ := manifest["metadata"].(framework.Map)
+	annotations, _ := metadata["annotations"].(framework.Map)
 	if index, err := strconv.Atoi(fmt.Sprint(annotations[sourceAnnotation])); err == nil && index >= 0 && index < len(s.inputs) {
 		o = s.inputs[index]
 	}
@@ -150,7 +150,7 @@ func (s *stage) sourceOf(manifest frame.Map, top *stagedFolder) object {
 // reportUnknownHashes reports references to generated objects whose data could not be read. Their names end with a hash of that data.
 func (s *stage) reportUnknownHashes(lacking []object) {
 	for _, generated := range lacking {
-		name := frame.NewObject("", generated.manifest, "").Name
+		name := framework.NewObject("", generated.manifest, "").Name
 		for _, o := range s.objects {
 			if name != generated.generator && s.routes(o.kind) && strings.Contains(report.Compact(o.manifest), name) {
 				s.notes.add(report.Different, o.origin, "it references the generated %s %s, whose data is missing or encrypted, "+
@@ -195,7 +195,7 @@ func withoutContent(text string) string {
 // finish applies what follows the build: the variables of Flux, and the default namespace. The result has at most one document.
 func (f *Files) finish(b *build, o object, found *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
-	meta := frame.NewObject("", o.manifest, "")
+	meta := framework.NewObject("", o.manifest, "")
 	const optOut = fluxGroup + "/substitute"
 	if b.By == byFlux && meta.Labels[optOut] != "disabled" && meta.Annotation(optOut).Peek() != "disabled" {
 		text = f.substitute(text, b.Variables)

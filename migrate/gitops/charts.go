@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 	"sigs.k8s.io/yaml"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
@@ -33,27 +33,27 @@ func (s *stage) charts(at *stagedFolder, k *types.Kustomization) {
 type release struct {
 	chart, version, name, namespace string
 	files                           []string
-	values                          frame.Map
+	values                          framework.Map
 }
 
 // manifest returns the release in the form of Flux. A file that cannot be read stays in valuesFrom.
-func (r release) manifest(read func(file string) []byte) frame.Map {
-	chart := frame.Map{"spec": frame.Map{"chart": r.chart, "version": r.version}}
-	spec := frame.Plain(frame.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.files, "values": r.values})
+func (r release) manifest(read func(file string) []byte) framework.Map {
+	chart := framework.Map{"spec": framework.Map{"chart": r.chart, "version": r.version}}
+	spec := framework.Plain(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.files, "values": r.values})
 	inline(spec, "valuesFrom", "values", func(ref any) []byte {
 		file, _ := ref.(string)
 		return read(file)
 	})
-	metadata := frame.Map{"name": r.name}
+	metadata := framework.Map{"name": r.name}
 	if r.namespace != "" {
 		metadata["namespace"] = r.namespace
 	}
-	return frame.Map{"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": metadata, "spec": spec}
+	return framework.Map{"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": metadata, "spec": spec}
 }
 
 // AddLoneValues reads files such as traefik/values.yaml or kong-values.yaml, which are given to Helm by hand or belong to a chart that
 // wraps the product's. It does so for the products that the input has in no other form, since the values may restrict all routes.
-func (f *Files) AddLoneValues(in *frame.Input, products []frame.Product) {
+func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product) {
 	for _, p := range products {
 		if len(p.Charts) == 0 || in.Installs(p) {
 			continue
@@ -79,13 +79,13 @@ func (f *Files) AddLoneValues(in *frame.Input, products []frame.Product) {
 		}
 		f.say(level, strings.Join(files, ", "), "nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
 		manifest := release{chart: name, name: name, namespace: name, files: files}.manifest(func(file string) []byte {
-			var values frame.Map
+			var values framework.Map
 			text := f.substitute(content[file], nil)
 			if yaml.Unmarshal(text, &values) == nil && (values[name] != nil || values == nil) {
-				return []byte(report.Compact(frame.Plain(values[name])))
+				return []byte(report.Compact(framework.Plain(values[name])))
 			}
 			return text
 		})
-		in.Add(frame.NewObject(files[0], manifest, name))
+		in.Add(framework.NewObject(files[0], manifest, name))
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/spelling"
-	"headgate/migrate/frame"
+	"headgate/internal/spelling"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/sync/source/manifests"
 )
@@ -131,12 +131,12 @@ func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fa
 
 // reportMissingKind reports a manifest in which the key itself is misspelt, as in "Kind: Ingress".
 func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
-	var fields frame.Map
+	var fields framework.Map
 	if !bytes.Contains(text, []byte("apiVersion")) || yaml.Unmarshal(text, &fields) != nil || fields["kind"] != nil {
 		return
 	}
-	o := frame.NewObject(origin, fields, "")
-	if o.Name != "" && slices.ContainsFunc(f.in.Kinds(), func(k frame.Kind) bool { return k.Group == o.Group }) {
+	o := framework.NewObject(origin, fields, "")
+	if o.Name != "" && slices.ContainsFunc(f.in.Kinds(), func(k framework.Kind) bool { return k.Group == o.Group }) {
 		found.add(report.NotServed, origin,
 			"the object %q has no field kind, so it is left out; add the field, or correct its spelling", o.Name)
 		for _, value := range fields {
@@ -154,11 +154,11 @@ func (f *Files) isMisspelt(d Document, found *notes) bool {
 	if !grouped {
 		group = ""
 	}
-	kinds := append(f.in.Kinds(), frame.Kind{Kind: "Secret"})
-	if slices.ContainsFunc(kinds, func(k frame.Kind) bool { return k.Group == group && k.Kind == d.Kind }) {
+	kinds := append(f.in.Kinds(), framework.Kind{Kind: "Secret"})
+	if slices.ContainsFunc(kinds, func(k framework.Kind) bool { return k.Group == group && k.Kind == d.Kind }) {
 		return false
 	}
-	var meant frame.Kind
+	var meant framework.Kind
 	fewest := mostTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)

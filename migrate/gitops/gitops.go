@@ -14,7 +14,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/sync/source/manifests"
 )
@@ -41,10 +41,10 @@ type Files struct {
 	order   []string
 	names   map[string]string
 
-	in        *frame.Input
+	in        *framework.Input
 	documents []Document
 	// sources has the document from which each object of in was made.
-	sources map[*frame.Object]Document
+	sources map[*framework.Object]Document
 
 	// known are the variables of the ConfigMaps that Flux references, and standIns replace the variables that have no value.
 	known, standIns map[string]string
@@ -84,7 +84,7 @@ func (f *Files) Add(name string, content []byte) {
 }
 
 // Read adds the objects to in. Variables without a value get stand-ins, and the result replaces those by the variables again.
-func (f *Files) Read(in *frame.Input) *strings.Replacer {
+func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.in = in
 	for _, folder := range f.SkippedFolders {
 		f.say(report.Different, folder, "this folder is hidden or a symbolic link, so it is not searched; "+
@@ -92,7 +92,7 @@ func (f *Files) Read(in *frame.Input) *strings.Replacer {
 	}
 	f.used = map[string]bool{}
 	f.standIns = map[string]string{}
-	f.sources = map[*frame.Object]Document{}
+	f.sources = map[*framework.Object]Document{}
 	f.flux = slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
 
 	builds := f.buildAll()
@@ -152,16 +152,16 @@ func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
 
 // addObject adds a document to the input. An unreliable object fails closed, because the missing part may restrict access.
 func (f *Files) addObject(d Document) {
-	manifest := frame.Map{}
+	manifest := framework.Map{}
 	if d.Kind != "Secret" && !f.in.Reads(d.Kind) || json.Unmarshal(d.JSON, &manifest) != nil {
 		return
 	}
-	if spec, found := manifest["spec"].(frame.Map); found && d.Unreliable != "" && d.Kind == "HelmRelease" {
+	if spec, found := manifest["spec"].(framework.Map); found && d.Unreliable != "" && d.Kind == "HelmRelease" {
 		// A source of values that cannot be found makes the routes of the release's gateway fail closed.
 		sources, _ := spec["valuesFrom"].([]any)
 		spec["valuesFrom"] = append(sources, d.Unreliable)
 	}
-	o := frame.NewObject(d.Origin, manifest, d.Key.Namespace)
+	o := framework.NewObject(d.Origin, manifest, d.Key.Namespace)
 	o.Namespace = d.Key.Namespace
 	switch {
 	case d.Unreliable == "":
@@ -170,7 +170,7 @@ func (f *Files) addObject(d Document) {
 	default:
 		o.Doubt = d.Unreliable
 	}
-	if !o.Annotation(frame.FromAnnotation).Exists() && f.routes(o.Kind) {
+	if !o.Annotation(framework.FromAnnotation).Exists() && f.routes(o.Kind) {
 		f.noteStandIns(string(d.JSON))
 	}
 	f.sources[o] = d

@@ -10,7 +10,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/migrate/products"
 )
@@ -21,7 +21,7 @@ func read(archive string) string {
 	for _, file := range txtar.Parse([]byte(archive)).Files {
 		files.Add(file.Name, file.Data)
 	}
-	in := frame.NewInput(products.All())
+	in := framework.NewInput(products.All())
 	restore := files.Read(in)
 	var out strings.Builder
 	for _, f := range in.Findings {

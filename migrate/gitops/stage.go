@@ -15,7 +15,7 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 	"sigs.k8s.io/yaml"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
@@ -234,7 +234,7 @@ func (s *stage) copyManifests(at *stagedFolder, file string, content []byte, as 
 	}
 	var text []byte
 	for _, raw := range objects {
-		manifest := frame.Map{}
+		manifest := framework.Map{}
 		if json.Unmarshal(raw.JSON, &manifest) == nil && (as == listed || raw.Key.Name != "") {
 			text = append(text, s.object(at, file, raw.Origin, manifest)...)
 		}
@@ -243,14 +243,14 @@ func (s *stage) copyManifests(at *stagedFolder, file string, content []byte, as 
 }
 
 // object records a manifest in inputs, and returns it as a YAML document with the sourceAnnotation.
-func (s *stage) object(at *stagedFolder, file, origin string, manifest frame.Map) []byte {
+func (s *stage) object(at *stagedFolder, file, origin string, manifest framework.Map) []byte {
 	kind, _ := manifest["kind"].(string)
-	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: at.namespace, manifest: frame.Plain(manifest)})
-	if metadata, found := manifest["metadata"].(frame.Map); found {
+	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: at.namespace, manifest: framework.Plain(manifest)})
+	if metadata, found := manifest["metadata"].(framework.Map); found {
 		if metadata["annotations"] == nil {
-			metadata["annotations"] = frame.Map{}
+			metadata["annotations"] = framework.Map{}
 		}
-		if annotations, valid := metadata["annotations"].(frame.Map); valid {
+		if annotations, valid := metadata["annotations"].(framework.Map); valid {
 			annotations[sourceAnnotation] = index
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"sigs.k8s.io/kustomize/api/types"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/sync/source/manifests"
 )
@@ -163,7 +163,7 @@ func (s *stage) copyPlugins(at *stagedFolder, entry string) (name, refused strin
 	}
 	var text []byte
 	for _, raw := range configs {
-		config := frame.Map{}
+		config := framework.Map{}
 		if raw.APIVersion != "builtin" || !slices.Contains(strings.Fields(builtIn), raw.Kind) || json.Unmarshal(raw.JSON, &config) != nil {
 			return "", raw.Kind
 		}
@@ -174,7 +174,7 @@ func (s *stage) copyPlugins(at *stagedFolder, entry string) (name, refused strin
 }
 
 // copyPluginFiles rewrites every field in which a built-in plugin takes a path. Kustomize ignores the case of these names.
-func (s *stage) copyPluginFiles(at *stagedFolder, config frame.Map) {
+func (s *stage) copyPluginFiles(at *stagedFolder, config framework.Map) {
 	for _, key := range sortedKeys(config) {
 		is := func(name string) bool { return strings.EqualFold(key, name) }
 		if (is("path") || is("env")) && config[key] != nil && config[key] != "" {
@@ -191,7 +191,7 @@ func (s *stage) copyPluginFiles(at *stagedFolder, config frame.Map) {
 				dataKey, name := keyAndFile(entry)
 				items[i] = dataKey + "=" + s.copyFile(at, name)
 			case is("replacements"):
-				replacement, _ := item.(frame.Map)
+				replacement, _ := item.(framework.Map)
 				s.copyPluginFiles(at, replacement)
 			}
 		}

@@ -9,30 +9,30 @@ import (
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	"sigs.k8s.io/yaml"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
 // InlineValues moves the Helm values that releases take from files and ConfigMaps into their manifests. References that it cannot follow
 // stay. Call it when the input is whole, also that of a cluster.
-func (f *Files) InlineValues(in *frame.Input) {
+func (f *Files) InlineValues(in *framework.Input) {
 	for _, o := range in.Objects("HelmRelease") {
-		spec, _ := o.Key("spec").Peek().(frame.Map)
+		spec, _ := o.Key("spec").Peek().(framework.Map)
 		inline(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
 	}
 	for _, o := range in.Objects("Application") {
-		spec, _ := o.Key("spec").Peek().(frame.Map)
+		spec, _ := o.Key("spec").Peek().(framework.Map)
 		sources, _ := spec["sources"].([]any)
 		for _, source := range sources {
-			fields, _ := source.(frame.Map)
-			helm, _ := fields["helm"].(frame.Map)
+			fields, _ := source.(framework.Map)
+			helm, _ := fields["helm"].(framework.Map)
 			inline(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.sources[o].file, ref) })
 		}
 	}
 }
 
 // inline merges the texts behind the list holder[from] into holder[to], as Helm does. Later ones win, and the holder's own over all.
-func inline(holder frame.Map, from, to string, find func(ref any) []byte) {
+func inline(holder framework.Map, from, to string, find func(ref any) []byte) {
 	refs, _ := holder[from].([]any)
 	if len(refs) == 0 {
 		return
@@ -59,7 +59,7 @@ func inline(holder frame.Map, from, to string, find func(ref any) []byte) {
 		own = text
 	}
 	if merge([]byte(own)) || own == "null" || own == "" {
-		holder[from], holder[to] = missing, frame.Plain(json.RawMessage(merged))
+		holder[from], holder[to] = missing, framework.Plain(json.RawMessage(merged))
 	}
 }
 
@@ -76,7 +76,7 @@ func (f *Files) valueFile(file string, ref any) []byte {
 }
 
 // valuesInConfigMap finds an entry of Flux's valuesFrom beside its release, or else anywhere in the input.
-func (f *Files) valuesInConfigMap(in *frame.Input, release *frame.Object, entry any) []byte {
+func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object, entry any) []byte {
 	var ref struct{ Kind, Name, ValuesKey, TargetPath string }
 	if json.Unmarshal([]byte(report.Compact(entry)), &ref) != nil || ref.Kind != "ConfigMap" || ref.TargetPath != "" {
 		return nil

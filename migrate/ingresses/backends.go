@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // maxWeight is the limit of the CRD.
@@ -83,7 +83,7 @@ func (t *translation) secure(p path) {
 			Hostname: gatewayv1.PreciseHostname(name), CACertificateRefs: []gatewayv1.LocalObjectReference{{Kind: "ConfigMap", Name: gatewayv1.ObjectName(ca)}},
 		},
 	}
-	t.out.Add(t.source(p.of), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, frame.Map{"spec": spec})
+	t.out.Add(t.source(p.of), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
 }
 
 func (t *translation) session(p path) *gatewayv1.SessionPersistence {

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/gateways"
 	verdict "headgate/migrate/report"
 )
@@ -18,9 +18,9 @@ func (h *host) label() string { return gateways.Label(string(h.name)) }
 
 // convert has the frame write the Gateway, the routes and the policies.
 func (t *translation) convert(claims []*claim.Claim) {
-	products := []frame.Product{{
+	products := []framework.Product{{
 		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix}, ReadsSourceRanges: true,
-		Convert: func(c *frame.Conversion) {
+		Convert: func(c *framework.Conversion) {
 			t.out = c
 			hosts := t.hosts(claims)
 			for _, h := range hosts {
@@ -29,13 +29,13 @@ func (t *translation) convert(claims []*claim.Claim) {
 		},
 	}}
 	// The daemon's reader has read the fields, and listUntranslated accounts for them. The frame needs only the names.
-	in := frame.NewInput(products)
+	in := framework.NewInput(products)
 	for _, c := range claims {
-		manifest := frame.Map{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": frame.Map{"name": c.Meta.Name}}
-		in.Add(frame.NewObject("", manifest, c.Meta.Namespace))
+		manifest := framework.Map{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": framework.Map{"name": c.Meta.Name}}
+		in.Add(framework.NewObject("", manifest, c.Meta.Namespace))
 	}
 	// TakeOver leaves the routes visible to external-dns. This command writes no configuration file.
-	result := frame.Convert(in, products, frame.Options{
+	result := framework.Convert(in, products, framework.Options{
 		Gateway: t.Gateway, GatewayClass: t.GatewayClass, TakeOver: true, Set: func(string, string, ...string) bool { return false },
 	})
 	for _, m := range result.Manifests {
@@ -49,7 +49,7 @@ func (t *translation) convert(claims []*claim.Claim) {
 }
 
 // source returns the frame's object for an Ingress.
-func (t *translation) source(c *claim.Claim) *frame.Object {
+func (t *translation) source(c *claim.Claim) *framework.Object {
 	return t.out.Find("Ingress", c.Meta.Namespace, c.Meta.Name)
 }
 
@@ -58,7 +58,7 @@ const closedField = "closedRules"
 
 // closeRule returns a field that makes the rule that is made from it fail closed. A rule may have no field of its own in the Ingress,
 // such as the rule of a server-alias, so each one gets a new field.
-func (t *translation) closeRule(c *claim.Claim, why string) frame.Field {
+func (t *translation) closeRule(c *claim.Claim, why string) framework.Field {
 	t.closedRules++
 	field := t.source(c).Key(closedField).Key("rule" + strconv.Itoa(t.closedRules))
 	field.Close("%s", why)
@@ -66,7 +66,7 @@ func (t *translation) closeRule(c *claim.Claim, why string) frame.Field {
 }
 
 // listFindings adds what the frame itself has found to the lists.
-func (t *translation) listFindings(result *frame.Result) {
+func (t *translation) listFindings(result *framework.Result) {
 	for source, v := range result.Verdicts {
 		for _, f := range v.Findings {
 			line := source.String() + ": " + f.Message
@@ -83,7 +83,7 @@ func (t *translation) listFindings(result *frame.Result) {
 
 // secureListener returns the HTTPS listener of a host, or nil. A host without TLS shares the listener of a wildcard that covers it,
 // because the wildcard's rules would otherwise serve it there.
-func (t *translation) secureListener(h *host, all []*host) *frame.Listener {
+func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
 	covers := func(other *host) bool {
 		suffix, isWildcard := strings.CutPrefix(string(other.name), "*")
 		matches := other.name == model.AnyHost || isWildcard && strings.HasSuffix(string(h.name), suffix)
@@ -93,7 +93,7 @@ func (t *translation) secureListener(h *host, all []*host) *frame.Listener {
 	case h.passed != nil:
 		return nil
 	case h.tls == nil && slices.ContainsFunc(all, covers):
-		return new(frame.HTTPS("", ""))
+		return new(framework.HTTPS("", ""))
 	case h.tls == nil:
 		return nil
 	}
@@ -102,5 +102,5 @@ func (t *translation) secureListener(h *host, all []*host) *frame.Listener {
 		report(&t.Lost, h.tls, "a listener has no default certificate; create Secret %s", h.secret)
 	}
 	t.Notes = append(t.Notes, "routes send no Strict-Transport-Security header; a ResponseHeaderModifier can set it")
-	return new(frame.HTTPS(h.secret.Namespace, h.secret.Name))
+	return new(framework.HTTPS(h.secret.Namespace, h.secret.Name))
 }

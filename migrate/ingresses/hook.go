@@ -6,12 +6,12 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // Convert adds a route for each host of an Ingress of another product, and hands each to hook, which reads the annotations.
 // From[0] of a rule is the field of its path, or spec.defaultBackend.
-func Convert(c *frame.Conversion, o *frame.Object, hook func(*frame.Route)) {
+func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.Route)) {
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}}
 	o.Key("spec").Decode(&in.Spec)
 	t := &translation{}
@@ -26,7 +26,7 @@ func Convert(c *frame.Conversion, o *frame.Object, hook func(*frame.Route)) {
 	})
 	hosts := t.hosts(claims)
 	for _, h := range hosts {
-		r := &frame.Route{Source: o, On: []frame.Listener{frame.HTTP()}}
+		r := &framework.Route{Source: o, On: []framework.Listener{framework.HTTP()}}
 		if len(hosts) > 1 {
 			r.Name = o.Name + "-" + h.label()
 		}
@@ -34,7 +34,7 @@ func Convert(c *frame.Conversion, o *frame.Object, hook func(*frame.Route)) {
 			r.Hostnames = []string{string(h.name)}
 		}
 		if h.tls != nil {
-			r.On = append(r.On, frame.HTTPS(o.Namespace, h.secret.Name))
+			r.On = append(r.On, framework.HTTPS(o.Namespace, h.secret.Name))
 		}
 		for _, p := range h.paths {
 			if rule := t.plainRule(c, o, p); rule != nil {
@@ -46,7 +46,7 @@ func Convert(c *frame.Conversion, o *frame.Object, hook func(*frame.Route)) {
 }
 
 // plainRule gives nil for a path that no request has.
-func (t *translation) plainRule(c *frame.Conversion, o *frame.Object, p path) *frame.Rule {
+func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p path) *framework.Rule {
 	at := o.Get("spec.defaultBackend")
 	backend := o.Get("spec.defaultBackend")
 	if !p.IsFallback() {
@@ -58,7 +58,7 @@ func (t *translation) plainRule(c *frame.Conversion, o *frame.Object, p path) *f
 		at.Note("it is left out, because no request matches it")
 		return nil
 	}
-	rule := &frame.Rule{From: []frame.Field{at}}
+	rule := &framework.Rule{From: []framework.Field{at}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{{Path: match}}
 	if p.Backend.Invalid == "" {
 		port := int(p.Backend.PortNumber)

@@ -1,5 +1,5 @@
 // Package ingresses translates Ingresses into Gateway API objects and EdgePolicies, for `headgate migrate ingress`. It reads them as the
-// daemon does, and writes the result through migrate/frame. It lists whatever it cannot translate. A path with access control never
+// daemon does, and writes the result through migrate/framework. It lists whatever it cannot translate. A path with access control never
 // becomes an open rule. The package does no I/O.
 package ingresses
 
@@ -16,8 +16,8 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
-	"headgate/migrate/frame"
+	"headgate/gateway/translate/ingress"
+	"headgate/migrate/framework"
 )
 
 // Options say what to read and what to write.
@@ -90,7 +90,7 @@ type translation struct {
 	// access has the access control of each Ingress.
 	access map[*claim.Claim]*access
 
-	out *frame.Conversion
+	out *framework.Conversion
 	// closedRules counts the rules that fail closed.
 	closedRules int
 }

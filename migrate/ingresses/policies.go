@@ -10,14 +10,14 @@ import (
 	"headgate/gateway/filter/ratelimit"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // access is the part of an Ingress that becomes EdgePolicies: source ranges, basic authentication, rate limits and named policies.
 type access struct {
 	// checks and limits are the specs of two EdgePolicies, and may be empty. They are separate because limit-allowlist must exempt
 	// a client only from the limits.
-	checks, limits frame.Map
+	checks, limits framework.Map
 	// named are the policies that the Ingress references.
 	named []string
 	// converted are the annotations that the fields above replace, without their prefix.
@@ -31,7 +31,7 @@ func (a *access) converts(annotation string) bool { return slices.Contains(a.con
 // readAccess converts what an EdgePolicy can express. It then reads the Ingress again without these annotations, so that any other
 // access control is found in the same way as the daemon finds it.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
-	a := &access{checks: frame.Map{}, limits: frame.Map{}, rest: c}
+	a := &access{checks: framework.Map{}, limits: framework.Map{}, rest: c}
 	if c.Invalid != "" || c.Withheld != "" {
 		return a
 	}
@@ -81,11 +81,11 @@ func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 	}
 	switch allowed := networks(c.Clients); {
 	case len(allowed) == 0: // an empty allow list would admit everyone
-		a.checks["clients"] = frame.Map{"deny": []string{"0.0.0.0/0", "::/0"}}
+		a.checks["clients"] = framework.Map{"deny": []string{"0.0.0.0/0", "::/0"}}
 	case c.OnlyDenyList && len(denyLists) == 1: // easier to read than the list of all other networks
-		a.checks["clients"] = frame.Map{"deny": strings.Fields(strings.ReplaceAll(denyLists[0], ",", " "))}
+		a.checks["clients"] = framework.Map{"deny": strings.Fields(strings.ReplaceAll(denyLists[0], ",", " "))}
 	default:
-		a.checks["clients"] = frame.Map{"allow": allowed}
+		a.checks["clients"] = framework.Map{"allow": allowed}
 	}
 }
 
@@ -107,21 +107,21 @@ func (a *access) readPassword(c *claim.Claim, p *claim.Path) {
 		return
 	}
 	a.converted = append(a.converted, "auth-type", "auth-secret", "auth-secret-type", "auth-realm", "satisfy")
-	basic := frame.Map{"secret": password.Secret.Name}
+	basic := framework.Map{"secret": password.Secret.Name}
 	if password.Realm != "" {
 		basic["realm"] = password.Realm
 	}
-	a.checks["authenticate"] = []frame.Map{{"basic": basic}}
+	a.checks["authenticate"] = []framework.Map{{"basic": basic}}
 }
 
 func (a *access) readLimits(p *claim.Path) {
 	f, _ := model.FilterOf[ratelimit.Filter](p.Filters.List)
-	var limits []frame.Map
+	var limits []framework.Map
 	add := func(requests int, per string) {
 		if requests == 0 {
 			return
 		}
-		limit := frame.Map{"requests": requests, "per": per}
+		limit := framework.Map{"requests": requests, "per": per}
 		if f.Group {
 			limit["scope"] = "group"
 		}
@@ -135,7 +135,7 @@ func (a *access) readLimits(p *claim.Path) {
 	a.converted = append(a.converted, "limit-rps", "limit-rpm", "limit-burst-multiplier", "limit-allowlist", "limit-whitelist")
 	a.limits["limits"] = limits
 	if f.Allowlist != nil && len(networks(f.Allowlist)) > 0 {
-		a.limits["except"] = []frame.Map{{"clients": networks(f.Allowlist)}}
+		a.limits["except"] = []framework.Map{{"clients": networks(f.Allowlist)}}
 	}
 }
 
@@ -161,7 +161,7 @@ func (a *access) annotations() map[string]string {
 }
 
 // policies returns the EdgePolicies for the rules of an Ingress.
-func (t *translation) policies(c *claim.Claim) (all []*frame.Policy) {
+func (t *translation) policies(c *claim.Claim) (all []*framework.Policy) {
 	a := t.access[c]
 	from := t.source(c).Get("metadata.annotations")
 	if len(a.checks) > 0 {

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const permanentRedirect = 308
@@ -18,12 +18,12 @@ const permanentRedirect = 308
 type route struct {
 	of        *claim.Claim
 	onlyHTTPS bool
-	rules     []*frame.Rule
-	redirects []*frame.Rule
+	rules     []*framework.Rule
+	redirects []*framework.Rule
 }
 
 // addRoutes adds the routes of a host. secure is the listener that serves it on port 443, or nil.
-func (t *translation) addRoutes(h *host, secure *frame.Listener) {
+func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 	var names []string
 	if h.name != model.AnyHost {
 		names = []string{string(h.name)}
@@ -34,7 +34,7 @@ func (t *translation) addRoutes(h *host, secure *frame.Listener) {
 		kind = "GRPCRoute"
 	}
 	for _, r := range routes {
-		out := &frame.Route{
+		out := &framework.Route{
 			Source: t.source(r.of), Kind: kind, Name: r.of.Meta.Name, Hostnames: names, Rules: r.rules,
 			Annotations: t.access[r.of].annotations(),
 		}
@@ -42,15 +42,15 @@ func (t *translation) addRoutes(h *host, secure *frame.Listener) {
 			out.Name += "-" + h.label()
 		}
 		if !r.onlyHTTPS {
-			out.On = append(out.On, frame.HTTP())
+			out.On = append(out.On, framework.HTTP())
 		}
 		if secure != nil {
 			out.On = append(out.On, *secure)
 		}
 		t.out.AddRoute(out)
 		if r.onlyHTTPS {
-			t.out.AddRoute(&frame.Route{
-				Source: out.Source, Name: out.Name + "-to-https", Hostnames: names, On: []frame.Listener{frame.HTTP()}, Rules: r.redirects,
+			t.out.AddRoute(&framework.Route{
+				Source: out.Source, Name: out.Name + "-to-https", Hostnames: names, On: []framework.Listener{framework.HTTP()}, Rules: r.redirects,
 			})
 		}
 	}
@@ -66,10 +66,10 @@ func (t *translation) addPassthrough(h *host, names []string) {
 		report(&t.Lost, p.of, "host %s gets no TLSRoute: %s", h.name, why)
 		return
 	}
-	t.out.AddRoute(&frame.Route{
+	t.out.AddRoute(&framework.Route{
 		Source: t.source(p.of), Kind: "TLSRoute", Hostnames: names,
-		On:    []frame.Listener{{Port: 443, Protocol: gatewayv1.TLSProtocolType, Passthrough: true}},
-		Rules: []*frame.Rule{{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: []gatewayv1.HTTPBackendRef{backend}}}},
+		On:    []framework.Listener{{Port: 443, Protocol: gatewayv1.TLSProtocolType, Passthrough: true}},
+		Rules: []*framework.Rule{{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: []gatewayv1.HTTPBackendRef{backend}}}},
 	})
 }
 
@@ -84,7 +84,7 @@ func (t *translation) routesOf(h *host) []*route {
 		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !answers
 		// The rules of a path stay together: their order counts.
 		at := slices.IndexFunc(routes, func(r *route) bool {
-			return r.of == p.of && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= frame.MaxRules
+			return r.of == p.of && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= framework.MaxRules
 		})
 		if at < 0 {
 			at = len(routes)
@@ -93,9 +93,9 @@ func (t *translation) routesOf(h *host) []*route {
 		r := routes[at]
 		r.rules = append(r.rules, rules...)
 		toHTTPS := gatewayv1.HTTPRouteRule{
-			Matches: rules[len(rules)-1].Matches, Filters: []gatewayv1.HTTPRouteFilter{frame.ToHTTPS(permanentRedirect)},
+			Matches: rules[len(rules)-1].Matches, Filters: []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(permanentRedirect)},
 		}
-		r.redirects = append(r.redirects, &frame.Rule{HTTPRouteRule: toHTTPS})
+		r.redirects = append(r.redirects, &framework.Rule{HTTPRouteRule: toHTTPS})
 	}
 	return routes
 }
@@ -108,7 +108,7 @@ func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 		for _, rule := range r.rules {
 			rules = append(rules, rule.HTTPRouteRule)
 		}
-		fits = fits && frame.GRPCRules(rules) != nil && r.onlyHTTPS == routes[0].onlyHTTPS
+		fits = fits && framework.GRPCRules(rules) != nil && r.onlyHTTPS == routes[0].onlyHTTPS
 	}
 	for _, p := range h.paths {
 		if !fits && p.speaks(model.ProtocolGRPC, model.ProtocolGRPCS) {

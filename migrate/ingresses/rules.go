@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const requestURI = "${request_uri}"
@@ -31,7 +31,7 @@ func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/
 func encoded(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
 // rules translates a path. Its own rule is the last, behind those of canaries.
-func (t *translation) rules(h *host, p path) (rules []*frame.Rule) {
+func (t *translation) rules(h *host, p path) (rules []*framework.Rule) {
 	match := t.match(p)
 	if *match.Type != gatewayv1.PathMatchRegularExpression && unmatchable.MatchString(*match.Value) {
 		report(&t.Notes, p.of, "path %s is left out: no request matches it", p.Value)
@@ -39,7 +39,7 @@ func (t *translation) rules(h *host, p path) (rules []*frame.Rule) {
 	}
 	rule := gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{{Path: match}}, Filters: t.cors(p)}
 	var closed string
-	var policies []*frame.Policy
+	var policies []*framework.Policy
 	if to, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
 		closed = t.redirect(p, to, &rule) // it comes before access control
 	} else {
@@ -48,10 +48,10 @@ func (t *translation) rules(h *host, p path) (rules []*frame.Rule) {
 	}
 	if closed != "" {
 		report(&t.Closed, p.of, "%s%s: %s", string(h.name), p.Value, closed)
-		return []*frame.Rule{{HTTPRouteRule: rule, Policies: policies, From: []frame.Field{t.closeRule(p.of, closed)}}}
+		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{t.closeRule(p.of, closed)}}}
 	}
 	for _, one := range t.withCanaries(h, p, rule) {
-		rules = append(rules, &frame.Rule{HTTPRouteRule: one, Policies: policies})
+		rules = append(rules, &framework.Rule{HTTPRouteRule: one, Policies: policies})
 	}
 	return rules
 }

@@ -8,13 +8,13 @@ import (
 	"strconv"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
 // chart derives the objects of the official Helm chart from its values. It covers the parts that a migration reads, and does not run Helm.
 type chart struct {
-	frame.Release
+	framework.Release
 	namespace string
 	// fullName begins the names of all objects, and name is that of the controller's workload, ConfigMap and Service.
 	fullName, name string
@@ -23,7 +23,7 @@ type chart struct {
 // Since version 4.10, version 4.N.P of the chart installs version 1.N of the controller.
 var chartVersion = regexp.MustCompile(`^v?4\.([1-9]\d\.\d+)$`)
 
-func newChart(r frame.Release) *chart {
+func newChart(r framework.Release) *chart {
 	c := &chart{Release: r}
 	c.namespace = c.text("namespaceOverride", r.Namespace)
 	c.fullName = r.Name
@@ -41,14 +41,14 @@ func asLabel(name string) string {
 }
 
 // textOf writes a value as a template of Helm would.
-func textOf(f frame.Field) string {
+func textOf(f framework.Field) string {
 	if text, isText := f.Peek().(string); isText || !f.Exists() {
 		return text
 	}
 	return report.Compact(f.Peek())
 }
 
-func textsOf(f frame.Field) map[string]string {
+func textsOf(f framework.Field) map[string]string {
 	texts := map[string]string{}
 	for _, key := range f.Keys() {
 		texts[key] = textOf(f.Key(key))
@@ -78,17 +78,17 @@ func (c *chart) controllerClass() string {
 	return c.text("controller.ingressClassResource.controllerValue", defaultController)
 }
 
-func (c *chart) labels() frame.Map {
-	return frame.Map{
+func (c *chart) labels() framework.Map {
+	return framework.Map{
 		"app.kubernetes.io/name":      c.text("nameOverride", "ingress-nginx"),
 		"app.kubernetes.io/instance":  c.Name,
 		"app.kubernetes.io/component": "controller",
 	}
 }
 
-func (c *chart) object(apiVersion, kind, name string, annotations map[string]string, body frame.Map) frame.Map {
-	manifest := frame.Map{"apiVersion": apiVersion, "kind": kind}
-	metadata := frame.Map{"name": name, "annotations": annotations}
+func (c *chart) object(apiVersion, kind, name string, annotations map[string]string, body framework.Map) framework.Map {
+	manifest := framework.Map{"apiVersion": apiVersion, "kind": kind}
+	metadata := framework.Map{"name": name, "annotations": annotations}
 	if kind != "IngressClass" && kind != "ValidatingWebhookConfiguration" {
 		metadata["namespace"] = c.namespace
 	}
@@ -97,28 +97,28 @@ func (c *chart) object(apiVersion, kind, name string, annotations map[string]str
 	return manifest
 }
 
-func (c *chart) manifests() []frame.Map {
+func (c *chart) manifests() []framework.Map {
 	all := append(c.configMaps(), c.workload())
 	all = append(all, c.services()...)
 	all = append(all, c.ingressClasses()...)
 	if !c.off("controller.admissionWebhooks.enabled") {
 		service := c.name + "-admission"
-		port := frame.Map{"name": "https-webhook", "port": 443, "targetPort": "webhook"}
-		hook := frame.Map{
+		port := framework.Map{"name": "https-webhook", "port": 443, "targetPort": "webhook"}
+		hook := framework.Map{
 			"name":         "validate.nginx.ingress.kubernetes.io",
-			"clientConfig": frame.Map{"service": frame.Map{"namespace": c.namespace, "name": service}},
+			"clientConfig": framework.Map{"service": framework.Map{"namespace": c.namespace, "name": service}},
 		}
 		all = append(all,
-			c.object("v1", "Service", service, nil, frame.Map{"spec": frame.Map{"selector": c.labels(), "ports": []frame.Map{port}}}),
+			c.object("v1", "Service", service, nil, framework.Map{"spec": framework.Map{"selector": c.labels(), "ports": []framework.Map{port}}}),
 			c.object("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", c.fullName+"-admission", nil,
-				frame.Map{"webhooks": []frame.Map{hook}}))
+				framework.Map{"webhooks": []framework.Map{hook}}))
 	}
 	return all
 }
 
-func (c *chart) configMaps() (all []frame.Map) {
+func (c *chart) configMaps() (all []framework.Map) {
 	add := func(name string, data map[string]string) {
-		all = append(all, c.object("v1", "ConfigMap", name, nil, frame.Map{"data": data}))
+		all = append(all, c.object("v1", "ConfigMap", name, nil, framework.Map{"data": data}))
 	}
 	settings := map[string]string{}
 	if allow := c.text("controller.allowSnippetAnnotations", ""); allow != "" {
@@ -215,10 +215,10 @@ func (c *chart) ports() (all []chartPort) {
 	return all
 }
 
-func (c *chart) workload() frame.Map {
-	ports := []frame.Map{{"name": "webhook", "containerPort": number(c.text("controller.admissionWebhooks.port", "8443"))}}
+func (c *chart) workload() framework.Map {
+	ports := []framework.Map{{"name": "webhook", "containerPort": number(c.text("controller.admissionWebhooks.port", "8443"))}}
 	for _, p := range c.ports() {
-		port := frame.Map{"name": p.name, "protocol": p.protocol, "containerPort": number(p.container)}
+		port := framework.Map{"name": p.name, "protocol": p.protocol, "containerPort": number(p.container)}
 		if c.on("controller.hostPort.enabled") {
 			port["hostPort"] = number(p.host)
 		}
@@ -230,18 +230,18 @@ func (c *chart) workload() frame.Map {
 	} else if found := chartVersion.FindStringSubmatch(c.Version); found != nil {
 		image += fmt.Sprintf(":v1.%s", found[1])
 	}
-	env := []any{frame.Map{"name": "POD_NAMESPACE", "value": c.namespace}}
+	env := []any{framework.Map{"name": "POD_NAMESPACE", "value": c.namespace}}
 	for _, variable := range c.Values.Get("controller.extraEnvs").Items() {
 		env = append(env, variable.Peek())
 	}
-	containers := []any{frame.Map{
+	containers := []any{framework.Map{
 		"name": "controller", "image": image, "args": c.args(), "ports": ports, "env": env,
 		"volumeMounts": c.Values.Get("controller.extraVolumeMounts").Peek(),
 	}}
 	if c.text("controller.customTemplate.configMapName", "") != "" {
-		container, _ := containers[0].(frame.Map)
+		container, _ := containers[0].(framework.Map)
 		mounts, _ := container["volumeMounts"].([]any)
-		container["volumeMounts"] = append(mounts, frame.Map{"name": "template", "mountPath": "/etc/nginx/template"})
+		container["volumeMounts"] = append(mounts, framework.Map{"name": "template", "mountPath": "/etc/nginx/template"})
 	}
 	for _, sidecar := range c.Values.Get("controller.extraContainers").Items() {
 		containers = append(containers, sidecar.Peek())
@@ -250,19 +250,19 @@ func (c *chart) workload() frame.Map {
 	for name, value := range textsOf(c.Values.Get("controller.podLabels")) {
 		labels[name] = value
 	}
-	pod := frame.Map{"hostNetwork": c.on("controller.hostNetwork"), "containers": containers}
-	spec := frame.Map{
+	pod := framework.Map{"hostNetwork": c.on("controller.hostNetwork"), "containers": containers}
+	spec := framework.Map{
 		"replicas": number(c.text("controller.replicaCount", "1")),
-		"template": frame.Map{"metadata": frame.Map{"labels": labels}, "spec": pod},
+		"template": framework.Map{"metadata": framework.Map{"labels": labels}, "spec": pod},
 	}
 	kind := "Deployment"
 	if c.text("controller.kind", kind) == "DaemonSet" {
 		kind = "DaemonSet"
 	}
-	return c.object("apps/v1", kind, c.name, nil, frame.Map{"spec": spec})
+	return c.object("apps/v1", kind, c.name, nil, framework.Map{"spec": spec})
 }
 
-func (c *chart) services() (all []frame.Map) {
+func (c *chart) services() (all []framework.Map) {
 	if c.off("controller.service.enabled") {
 		return nil
 	}
@@ -276,34 +276,34 @@ func (c *chart) services() (all []frame.Map) {
 }
 
 // service makes one Service from the values below a path.
-func (c *chart) service(name, path string) frame.Map {
-	var ports []frame.Map
+func (c *chart) service(name, path string) framework.Map {
+	var ports []framework.Map
 	for _, p := range c.ports() {
 		if p.name == "http" && c.off("controller.service.enableHttp") || p.name == "https" && c.off("controller.service.enableHttps") {
 			continue
 		}
-		port := frame.Map{"name": p.name, "protocol": p.protocol, "port": number(p.outer), "targetPort": number(p.target)}
+		port := framework.Map{"name": p.name, "protocol": p.protocol, "port": number(p.outer), "targetPort": number(p.target)}
 		if nodePort := c.text(path+".nodePorts."+p.name, ""); nodePort != "" {
 			port["nodePort"] = number(nodePort)
 		}
 		ports = append(ports, port)
 	}
 	serviceType := c.text(path+".type", c.text("controller.service.type", "LoadBalancer"))
-	spec := frame.Map{"type": serviceType, "selector": c.labels(), "ports": ports}
+	spec := framework.Map{"type": serviceType, "selector": c.labels(), "ports": ports}
 	for _, key := range strings.Fields("externalIPs externalTrafficPolicy loadBalancerClass loadBalancerIP loadBalancerSourceRanges") {
 		if value := c.Values.Get(path).Key(key).Peek(); value != nil && value != "" {
 			spec[key] = value
 		}
 	}
-	return c.object("v1", "Service", name, textsOf(c.Values.Get(path+".annotations")), frame.Map{"spec": spec})
+	return c.object("v1", "Service", name, textsOf(c.Values.Get(path+".annotations")), framework.Map{"spec": spec})
 }
 
-func (c *chart) ingressClasses() (all []frame.Map) {
+func (c *chart) ingressClasses() (all []framework.Map) {
 	const path = "controller.ingressClassResource"
 	if c.off(path + ".enabled") {
 		return nil
 	}
-	body := frame.Map{"spec": frame.Map{"controller": c.controllerClass()}}
+	body := framework.Map{"spec": framework.Map{"controller": c.controllerClass()}}
 	annotations := map[string]string{}
 	if c.on(path + ".default") {
 		annotations["ingressclass.kubernetes.io/is-default-class"] = "true"

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
-	"headgate/sync/config"
 )
 
 // group is the migration of several controllers to one group of edge hosts. Each controller becomes an entry of ingressClasses.

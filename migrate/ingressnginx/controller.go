@@ -11,9 +11,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
-	"headgate/sync/config"
 )
 
 const program = "nginx-ingress-controller"

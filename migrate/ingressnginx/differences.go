@@ -8,6 +8,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	filters "headgate/gateway/filter/all"
@@ -16,7 +17,6 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
-	"headgate/sync/config"
 )
 
 // comparison finds the differences that headgate does not report as problems, because to it they are none.

@@ -7,18 +7,18 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/migrate/report"
 	"headgate/sync/source/manifests"
 )
 
 // product tells the frame which kinds and which chart belong to ingress-nginx.
-func product() frame.Product {
-	p := frame.Product{Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", program}}
-	common := append(frame.Kinds(nil), frame.SecretKind())
+func product() framework.Product {
+	p := framework.Product{Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", program}}
+	common := append(framework.Kinds(nil), framework.SecretKind())
 	for _, own := range allKinds() {
-		if !slices.ContainsFunc(common, func(k frame.Kind) bool { return k.Kind == own.Kind }) {
+		if !slices.ContainsFunc(common, func(k framework.Kind) bool { return k.Kind == own.Kind }) {
 			p.Kinds = append(p.Kinds, own)
 		}
 	}
@@ -27,17 +27,17 @@ func product() frame.Product {
 
 // AddFiles adds the objects that Kustomize, Flux and Argo CD would deploy from some files. It returns the Helm releases of ingress-nginx
 // among them, for AddReleases.
-func (in *Input) AddFiles(files *gitops.Files) []frame.Release {
+func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	files.KeepVariables = true
 	files.ReportAllSyntaxErrors = true
-	shared := frame.NewInput([]frame.Product{product()})
+	shared := framework.NewInput([]framework.Product{product()})
 	in.restore = files.Read(shared)
 	files.InlineValues(shared)
 	for _, d := range files.Documents() {
 		in.addDocument(d)
 	}
 	if len(in.controllers) == 0 {
-		files.AddLoneValues(shared, []frame.Product{product()})
+		files.AddLoneValues(shared, []framework.Product{product()})
 	}
 	in.findings = append(in.findings, shared.Findings...)
 	return shared.Releases(product())
@@ -61,7 +61,7 @@ func (in *Input) addDocument(d gitops.Document) {
 
 // AddReleases adds the objects that the chart would create for each release, unless the input already has its controller.
 // Do not call it if a cluster is read, because the cluster has the real objects.
-func (in *Input) AddReleases(releases []frame.Release) {
+func (in *Input) AddReleases(releases []framework.Release) {
 	written := slices.Clone(in.controllers)
 	for _, r := range releases {
 		c := newChart(r)

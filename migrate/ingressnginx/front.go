@@ -12,13 +12,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/services"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
-	"headgate/sync/config"
 )
 
 // front is how clients reach the controller.

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
-	"headgate/sync/config"
 	"headgate/sync/source/rbac"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rogpeppe/go-internal/txtar"
 
+	"headgate/config"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
-	"headgate/sync/config"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected parts of testdata")

@@ -14,21 +14,21 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
-	"headgate/migrate/frame"
+	"headgate/internal/textfile"
+	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/migrate/netpol"
-	"headgate/sync/config"
 	"headgate/sync/source/manifests"
 )
 
 // ListedKinds returns the kinds whose objects are listed in a cluster. Wanted names the ConfigMaps and the remaining Secrets.
-func ListedKinds() []frame.Kind {
+func ListedKinds() []framework.Kind {
 	const controllers = "controllers of this kind are not found"
-	certificates := frame.SecretKind()
+	certificates := framework.SecretKind()
 	certificates.FieldSelector = "type=kubernetes.io/tls"
-	return append([]frame.Kind{
+	return append([]framework.Kind{
 		{Kind: "Ingress", Group: "networking.k8s.io", Resource: "ingresses"},
 		{Kind: "IngressClass", Group: "networking.k8s.io", Resource: "ingressclasses"},
 		{Kind: "Service", Resource: "services"},
@@ -41,19 +41,19 @@ func ListedKinds() []frame.Kind {
 			LabelSelector: "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io"},
 		{Kind: "ValidatingWebhookConfiguration", Group: "admissionregistration.k8s.io", Resource: "validatingwebhookconfigurations",
 			IfUnreadable: "the plan lacks the step that turns the webhook of ingress-nginx off"},
-	}, frame.NetworkPolicyKinds()...)
+	}, framework.NetworkPolicyKinds()...)
 }
 
 // allKinds returns every kind that the migration reads.
-func allKinds() []frame.Kind {
-	configMaps := frame.Kind{Kind: "ConfigMap", Resource: "configmaps", IfUnreadable: "the settings and headers in them are not checked"}
+func allKinds() []framework.Kind {
+	configMaps := framework.Kind{Kind: "ConfigMap", Resource: "configmaps", IfUnreadable: "the settings and headers in them are not checked"}
 	return append(ListedKinds(), configMaps)
 }
 
 // KindOf returns the kind of an object that Wanted has named.
-func KindOf(ref Ref) frame.Kind {
+func KindOf(ref Ref) framework.Kind {
 	kinds := allKinds()
-	return kinds[slices.IndexFunc(kinds, func(k frame.Kind) bool { return k.Kind == ref.Kind })]
+	return kinds[slices.IndexFunc(kinds, func(k framework.Kind) bool { return k.Kind == ref.Kind })]
 }
 
 // Ref names an object.
@@ -136,7 +136,7 @@ func (in *Input) repeats(ref Ref, raw manifests.Raw) bool {
 // isRead leaves out the kinds of other products that have a familiar name, such as the Service of Knative.
 func isRead(raw manifests.Raw) bool {
 	group, _, grouped := strings.Cut(raw.APIVersion, "/")
-	return slices.ContainsFunc(allKinds(), func(k frame.Kind) bool {
+	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
 			return false // only the package netpol reads it, because a Ref cannot tell Calico's NetworkPolicy from that of Kubernetes
 		}
@@ -145,7 +145,7 @@ func isRead(raw manifests.Raw) bool {
 }
 
 // AddLive adds an object that an API server has sent, unless the files have an object of the same kind and name.
-func (in *Input) AddLive(k frame.Kind, key snapshot.Key, content []byte) error {
+func (in *Input) AddLive(k framework.Kind, key snapshot.Key, content []byte) error {
 	in.live = true
 	if !in.policies.Has(k.Group, k.Kind, key) {
 		in.policies.Add(key.Namespace, content)
@@ -169,7 +169,7 @@ func (in *Input) AddLive(k frame.Kind, key snapshot.Key, content []byte) error {
 }
 
 // AddUnreadable records that a kind could not be read from the cluster, with the finding that tells the user.
-func (in *Input) AddUnreadable(k frame.Kind, finding Finding) {
+func (in *Input) AddUnreadable(k framework.Kind, finding Finding) {
 	in.unread[k.Kind] = true
 	in.findings = append(in.findings, finding)
 }

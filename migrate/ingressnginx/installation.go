@@ -5,25 +5,25 @@ import (
 	"maps"
 	"slices"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
-	"headgate/sync/config"
+	"headgate/migrate/framework"
 )
 
 // installation describes the controller as the other products' installations are described. It has neither checks nor issuers to move:
 // headgate reads the controller's ConfigMap and serves its class, so both also apply to the Ingresses that are added later.
-func (m *migration) installation() *frame.Installation {
-	var services []*frame.Object
+func (m *migration) installation() *framework.Installation {
+	var services []*framework.Object
 	for _, key := range slices.SortedFunc(maps.Keys(m.in.services), snapshot.Key.Compare) {
 		if s := m.in.services[key]; m.old.selectedBy(s) || s == m.front.service {
-			services = append(services, frame.NewObject("", frame.Plain(s), s.Namespace))
+			services = append(services, framework.NewObject("", framework.Plain(s), s.Namespace))
 		}
 	}
-	pods := frame.NewObject("", frame.Plain(m.old.pod), m.old.Namespace)
-	exposure, _ := frame.ExposureOf(services, pods.Field)
-	return &frame.Installation{
+	pods := framework.NewObject("", framework.Plain(m.old.pod), m.old.Namespace)
+	exposure, _ := framework.ExposureOf(services, pods.Field)
+	return &framework.Installation{
 		Product: "ingress-nginx", Name: m.old.Name, Exposure: exposure,
-		Scope: frame.Scope{Classes: []string{m.old.class()}, Namespaces: m.file.Namespaces},
+		Scope: framework.Scope{Classes: []string{m.old.class()}, Namespaces: m.file.Namespaces},
 	}
 }
 
@@ -31,7 +31,7 @@ func (m *migration) installation() *frame.Installation {
 func (m *migration) keepPrivate() {
 	const key = "block.cidrs"
 	switch in := m.installation(); in.Exposure {
-	case frame.Private:
+	case framework.Private:
 		if m.class != nil {
 			m.closeClass()
 			return
@@ -40,9 +40,9 @@ func (m *migration) keepPrivate() {
 		m.askFor(key, NotServed, m.old.String(), fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
 			"is on the edge, so %[2]s gives all HTTP clients 403; restrict the edge hosts in their firewall, also for TCP, UDP and TLS "+
 			"passthrough, and then give --set %[2]s=", in.Scope.Classes[0], key))
-	case frame.Internal:
+	case framework.Internal:
 		m.say(Different, m.old.String(), "its load balancer may be an internal one; give headgate an address that is as private")
-	case frame.Public:
+	case framework.Public:
 	}
 }
 

@@ -9,10 +9,10 @@ import (
 	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"headgate/gateway/shell"
+	"headgate/config"
 	"headgate/gateway/snapshot"
+	"headgate/internal/shell"
 	"headgate/migrate/report"
-	"headgate/sync/config"
 )
 
 type object = map[string]any

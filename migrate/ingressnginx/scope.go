@@ -7,9 +7,9 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // What ingress-nginx answers to by default, and what takeOverIngressNginx stands for.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
-	"headgate/sync/config"
 )
 
 // configure decides on the keys of headgate.yaml.

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 )
 
 // judge builds what the daemon would serve with the written configuration, and gives each Ingress its verdict.
@@ -86,7 +86,7 @@ func (m *migration) build() *compose.Result {
 		s.Ingresses = slices.DeleteFunc(slices.Clone(s.Ingresses), func(o *snapshot.Ingress) bool { return !slices.Contains(namespaces, o.Namespace) })
 		s.Services = slices.DeleteFunc(slices.Clone(s.Services), func(o *snapshot.Service) bool { return !slices.Contains(namespaces, o.Namespace) })
 	}
-	applied := compat.Apply(m.file.Config, &s, compat.Kept{}, nil)
+	applied := configmap.Apply(m.file.Config, &s, configmap.Kept{}, nil)
 	m.effective = applied.Config
 	if m.class != nil && applied.Config.OfClass[m.class.Name] != nil {
 		m.effective = *applied.Config.OfClass[m.class.Name]

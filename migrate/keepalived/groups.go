@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // group becomes an entry of vip.groups: addresses on one interface that move together.
@@ -25,7 +25,7 @@ func (g *group) main() *instance {
 	})
 }
 
-// The limits for VIPs, as in sync/config.
+// The limits for VIPs, as in config.
 const (
 	maxGroups    = 64
 	maxAddresses = 2000

@@ -10,7 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // instance is a vrrp_instance.

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Source is one file.

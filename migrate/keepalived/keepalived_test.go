@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected files")

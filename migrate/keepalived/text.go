@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // text writes the keys of gossip and vip that differ from the defaults. origins names the source of each group.

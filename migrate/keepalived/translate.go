@@ -206,5 +206,5 @@ func (t *translator) hook(s *statement, of string) {
 	}
 }
 
-// safeProgram matches the program paths that sync/config allows for vip.notify.
+// safeProgram matches the program paths that config allows for vip.notify.
 var safeProgram = regexp.MustCompile(`^/[A-Za-z0-9/._+-]*$`)

@@ -8,21 +8,21 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // consumer is a KongConsumer with its credentials.
 type consumer struct {
-	*frame.Object
+	*framework.Object
 	// name is its username, unless that cannot be the key of a Secret.
 	name    string
-	keys    []frame.Value
+	keys    []framework.Value
 	groups  []string
 	signers []signer
 	// lost are the Secrets of the jwt credentials that cannot be used.
 	lost []string
 	// logins are lines of htpasswd. alias is set if one has another name than the consumer.
-	logins []frame.Value
+	logins []framework.Value
 	alias  bool
 }
 
@@ -37,7 +37,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 	}
 	var all []*consumer
 	for _, o := range c.Objects(kindConsumer) {
-		if frame.ClassOf(o) != class {
+		if framework.ClassOf(o) != class {
 			continue
 		}
 		user := &consumer{Object: o, name: o.Key("username").Text()}
@@ -65,20 +65,20 @@ func (c *converter) consumersOf(class string) []*consumer {
 }
 
 // readCredential reports whether the Secret is usable. The type decides, because the key of a jwt credential is public.
-func (c *converter) readCredential(user *consumer, field frame.Field) bool {
+func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	secret := field.Text()
 	data, known := c.SecretData(user.Namespace, secret)
 	switch kind := cmp.Or(c.SecretLabel(user.Namespace, secret, prefix+"credential"), data["kongCredType"]); kind {
 	case keyAuth:
-		user.keys = append(user.keys, frame.Value{Namespace: user.Namespace, Secret: secret, Key: "key"})
+		user.keys = append(user.keys, framework.Value{Namespace: user.Namespace, Secret: secret, Key: "key"})
 		return data["key"] != "" && !strings.ContainsAny(data["key"], "\r\n") && data["ttl"] == ""
 	case basicAuth:
 		sum := sha1.Sum([]byte(data["password"])) // a salt would change the output with each run
-		user.logins = append(user.logins, frame.Value{Hidden: data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])})
+		user.logins = append(user.logins, framework.Value{Hidden: data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])})
 		user.alias = user.alias || data["username"] != user.name
 		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
 	case jwt:
-		if s, usable := readSigner(data, frame.Value{Namespace: user.Namespace, Secret: secret}); usable {
+		if s, usable := readSigner(data, framework.Value{Namespace: user.Namespace, Secret: secret}); usable {
 			user.signers = append(user.signers, s)
 		} else {
 			user.lost = append(user.lost, secret)
@@ -105,7 +105,7 @@ func (r *rule) admits(user *consumer) bool {
 }
 
 // admitGroups only checks the plugin. Those that authenticate apply it.
-func (r *rule) admitGroups(config frame.Field) {
+func (r *rule) admitGroups(config framework.Field) {
 	r.admits(&consumer{})
 	if hide := config.Key("hide_groups_header"); !hide.Bool() {
 		hide.Differs("backends do not get X-Consumer-Groups")
@@ -140,14 +140,14 @@ func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) 
 }
 
 // readPreflight needs no conversion beside cors, whose filter answers preflights before any check.
-func (r *rule) readPreflight(config frame.Field) {
+func (r *rule) readPreflight(config framework.Field) {
 	if field := config.Key("run_on_preflight"); field.Exists() && !field.Bool() && r.plugins["cors"] == nil {
 		field.Differs("requests with the method OPTIONS need credentials, too; write except in the EdgePolicy")
 	}
 }
 
-func (r *rule) askKey(config frame.Field) {
-	keys := map[string][]frame.Value{}
+func (r *rule) askKey(config framework.Field) {
+	keys := map[string][]framework.Value{}
 	admitted := []string{}
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.keys) > 0 }) {
 		if keys[user.name] = user.keys; r.admits(user) {
@@ -176,21 +176,21 @@ func (r *rule) askKey(config frame.Field) {
 		return
 	}
 	secret := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys)
-	methods := []frame.Map{}
+	methods := []framework.Map{}
 	for _, header := range headers {
-		if methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": secret, "from": header}}); strings.EqualFold(header, "Authorization") {
+		if methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": secret, "from": header}}); strings.EqualFold(header, "Authorization") {
 			config.Key("key_names").Differs("in Authorization, the key must follow the word Bearer")
 		}
 	}
-	r.spec["authenticate"], r.spec["forward"] = methods, frame.Map{usernameHeader: "sub"}
+	r.spec["authenticate"], r.spec["forward"] = methods, framework.Map{usernameHeader: "sub"}
 	if r.plugins[acl] != nil {
-		r.spec["allow"] = []frame.Map{{"claims": frame.Map{"sub": admitted}}}
+		r.spec["allow"] = []framework.Map{{"claims": framework.Map{"sub": admitted}}}
 	}
 }
 
 // askPassword puts only those users into the Secret whom the acl admits, because their names are values of Secrets.
-func (r *rule) askPassword(config frame.Field) {
-	var logins []frame.Value
+func (r *rule) askPassword(config framework.Field) {
+	var logins []framework.Value
 	alias := false
 	name := r.class + "-users"
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.logins) > 0 }) {
@@ -199,7 +199,7 @@ func (r *rule) askPassword(config frame.Field) {
 			alias = alias || user.alias
 		}
 	}
-	basic := frame.Map{"realm": cmp.Or(config.Key("realm").Text(), "service")}
+	basic := framework.Map{"realm": cmp.Or(config.Key("realm").Text(), "service")}
 	if !config.Key("hide_credentials").Bool() {
 		basic["forwardPassword"] = true
 	}
@@ -210,18 +210,18 @@ func (r *rule) askPassword(config frame.Field) {
 		name += "-" + groups.Name
 		groups.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
 	}
-	basic["secret"] = r.Secret(config, r.Gateway("").Namespace, name, map[string][]frame.Value{"auth": logins})
-	r.spec["authenticate"] = []frame.Map{{"basic": basic}}
+	basic["secret"] = r.Secret(config, r.Gateway("").Namespace, name, map[string][]framework.Value{"auth": logins})
+	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
 	if alias {
 		r.loseUsernames(config)
 	} else {
-		r.spec["forward"] = frame.Map{usernameHeader: "sub"}
+		r.spec["forward"] = framework.Map{usernameHeader: "sub"}
 	}
 }
 
-func (r *rule) loseUsernames(config frame.Field) {
+func (r *rule) loseUsernames(config framework.Field) {
 	config.Object().Key("plugin").Differs("some credentials have other names than their consumers; backends get no %s, and a consumer's own limit misses them", usernameHeader)
-	frame.SetHeader(r.RequestHeaders(), usernameHeader, "")
+	framework.SetHeader(r.RequestHeaders(), usernameHeader, "")
 }
 
 // consumerClaim is the claim that has the name of the consumer.
@@ -243,7 +243,7 @@ func (r *rule) identifies(admitted int) bool {
 	default:
 		for name := range strings.FieldsSeq("X-Consumer-ID X-Consumer-Custom-ID X-Consumer-Groups X-Credential-Identifier X-Anonymous-Consumer X-Authenticated-Groups") {
 			if name != "X-Credential-Identifier" || r.plugins[jwt] == nil { // forward sets it
-				frame.SetHeader(r.RequestHeaders(), name, "")
+				framework.SetHeader(r.RequestHeaders(), name, "")
 			}
 		}
 		r.at.Note("backends get no X-Consumer-ID")
@@ -264,7 +264,7 @@ func (r *rule) applyOwnPlugins(user *consumer) {
 		case slices.Contains(r.attached[r.class], o) && !slices.Contains(r.named, o):
 		case o.Key("plugin").Text() == rateLimiting:
 			r.From = append(r.From, o.Field)
-			r.addLimits(o.Key("config"), frame.Map{"claims": frame.Map{r.consumerClaim(): []string{user.name}}})
+			r.addLimits(o.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
 			if listRest(o); r.plugins[rateLimiting] != nil {
 				field.Differs("the limit of a route applies beside this one, and is not replaced")
 			}
@@ -276,8 +276,8 @@ func (r *rule) applyOwnPlugins(user *consumer) {
 	}
 }
 
-func (r *rule) admitAddresses(config frame.Field) {
-	clients := frame.Map{}
+func (r *rule) admitAddresses(config framework.Field) {
+	clients := framework.Map{}
 	for _, key := range []string{"allow", "deny"} {
 		if addresses := config.Key(key).Texts(); addresses != nil {
 			clients[key] = addresses

@@ -5,18 +5,18 @@ import (
 	"maps"
 	"slices"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // guardGateways makes gateway-wide checks of the load balancer's source ranges, and of the global plugins that may refuse clients.
 func (c *converter) guardGateways(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
 		class := cmp.Or(cmp.Or(c.classes...), usualClass)
-		c.AddInstallation(&frame.Installation{Name: class, Scope: frame.Scope{Classes: []string{class}}})
+		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
 	for _, in := range c.OwnInstallations() {
 		for _, policy := range c.sourceRanges {
-			in.Guard(&frame.Check{From: policy.From(), Policy: policy})
+			in.Guard(&framework.Check{From: policy.From(), Policy: policy})
 		}
 		c.guardByPlugins(in, rules)
 	}
@@ -24,33 +24,33 @@ func (c *converter) guardGateways(rules []*rule) {
 
 // guardByPlugins converts the global plugins once more, for a route that does not exist yet. The rules of the input keep their own
 // policies, which combine these plugins with those of the route, such as a global key-auth with the route's acl.
-func (c *converter) guardByPlugins(in *frame.Installation, rules []*rule) {
+func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
 	// The findings on the later route itself are not reported, because this object is not in the input.
-	source := frame.NewObject("", frame.Map{}, "")
+	source := framework.NewObject("", framework.Map{}, "")
 	later := &rule{
-		converter: c, Rule: &frame.Rule{}, route: &frame.Route{Source: source}, class: cmp.Or(in.Scope.Classes...), at: source.Field,
-		plugins: map[string]*frame.Object{}, spec: frame.Map{}, proxy: frame.Map{},
+		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(in.Scope.Classes...), at: source.Field,
+		plugins: map[string]*framework.Object{}, spec: framework.Map{}, proxy: framework.Map{},
 	}
-	global := slices.DeleteFunc(later.globalPlugins(), func(o *frame.Object) bool { return !mayRestrict(o) })
+	global := slices.DeleteFunc(later.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
 	if len(global) == 0 {
 		return
 	}
 	later.choose(later.at, global)
 	later.applyPlugins()
-	if at := slices.IndexFunc(global, func(o *frame.Object) bool { return o.Closes() }); at >= 0 {
-		in.Guard(&frame.Check{From: global[at].Field})
+	if at := slices.IndexFunc(global, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
+		in.Guard(&framework.Check{From: global[at].Field})
 		return
 	}
 	// A redirect is a filter, and a route's own respond would replace that of its Gateway.
 	if source.Closes() || later.plugins["redirect"] != nil || later.spec["respond"] != nil {
-		in.Guard(&frame.Check{From: global[0].Field})
+		in.Guard(&framework.Check{From: global[0].Field})
 		return
 	}
 	delete(later.spec, "limits") // a consumer's limits stay with the rules, so that no request is counted twice
 	if len(later.spec) == 0 {
 		return
 	}
-	check := &frame.Check{From: global[0].Field}
+	check := &framework.Check{From: global[0].Field}
 	for _, o := range global { // each call returns the same policy, and ties the findings on one more plugin to it
 		check.Policy = c.PolicyIn("", o.Field, "kong-global", later.spec)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
@@ -33,13 +33,13 @@ func (c *converter) readControllers() {
 			if !strings.Contains(peek(container.Key("image")), controllerImage) {
 				continue
 			}
-			options := frame.Settings{}
+			options := framework.Settings{}
 			for _, variable := range container.Key("env").Items() {
 				if name, is := strings.CutPrefix(peek(variable.Key("name")), "CONTROLLER_"); is {
-					options[flagOf(name)] = frame.Setting{Value: peek(variable.Key("value")), From: variable}
+					options[flagOf(name)] = framework.Setting{Value: peek(variable.Key("value")), From: variable}
 				}
 			}
-			maps.Copy(options, frame.Flags(container.Key("args")))
+			maps.Copy(options, framework.Flags(container.Key("args")))
 			c.addController(container, options)
 		}
 	}
@@ -51,15 +51,15 @@ func (c *converter) readControllers() {
 		if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() { // the chart "ingress"
 			controller = wrapped
 		}
-		options := frame.Flags(controller.Key("args"))
+		options := framework.Flags(controller.Key("args"))
 		for _, name := range controller.Key("env").Keys() {
-			options[flagOf(name)] = frame.Setting{Value: peek(controller.Key("env").Key(name)), From: controller.Key("env").Key(name)}
+			options[flagOf(name)] = framework.Setting{Value: peek(controller.Key("env").Key(name)), From: controller.Key("env").Key(name)}
 		}
 		if class := controller.Key("ingressClass"); class.Exists() {
-			options["ingress-class"] = frame.Setting{Value: peek(class), From: class}
+			options["ingress-class"] = framework.Setting{Value: peek(class), From: class}
 		}
 		if watched := controller.Key("watchNamespaces"); len(watched.Items()) > 0 {
-			options["watch-namespace"] = frame.Setting{Value: strings.Join(watched.Texts(), ","), From: watched}
+			options["watch-namespace"] = framework.Setting{Value: strings.Join(watched.Texts(), ","), From: watched}
 		}
 		if controller.Key("enabled").Peek() != false {
 			c.addController(values, options)
@@ -67,8 +67,8 @@ func (c *converter) readControllers() {
 	}
 }
 
-func (c *converter) addController(from frame.Field, options frame.Settings) {
-	c.AddInstallation(&frame.Installation{From: from, Scope: frame.Scope{
+func (c *converter) addController(from framework.Field, options framework.Settings) {
+	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, usualClass)},
 		Namespaces: options.Take("watch-namespace").Namespaces(),
 	}})
@@ -79,7 +79,7 @@ func (c *converter) addController(from frame.Field, options frame.Settings) {
 func (c *converter) readInstallations() {
 	for _, o := range append(c.Objects("Deployment"), c.Objects("DaemonSet")...) {
 		pod := o.Get("spec.template")
-		settings := map[string]frame.Field{}
+		settings := map[string]framework.Field{}
 		for _, container := range pod.Get("spec.containers").Items() {
 			for _, variable := range container.Key("env").Items() {
 				if name, is := strings.CutPrefix(peek(variable.Key("name")), "KONG_"); is {
@@ -98,7 +98,7 @@ func (c *converter) readInstallations() {
 		return
 	}
 	for _, values := range c.Values() {
-		settings := map[string]frame.Field{}
+		settings := map[string]framework.Field{}
 		for _, name := range values.Key("env").Keys() {
 			settings[strings.ToLower(name)] = values.Key("env").Key(name)
 		}
@@ -116,13 +116,13 @@ func (c *converter) readInstallations() {
 }
 
 // readSettings takes those of kong.conf. One whose value comes from elsewhere is there without a text.
-func (c *converter) readSettings(at frame.Field, settings map[string]frame.Field) {
-	rest := frame.Settings{}
+func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
+	rest := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if guardingDirective.MatchString(name) {
 			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input", name)
 		} else {
-			rest[name] = frame.Setting{}
+			rest[name] = framework.Setting{}
 		}
 	}
 	c.ListUnknown(at, rest, harmlessSetting)
@@ -144,12 +144,12 @@ func (c *converter) readSettings(at frame.Field, settings map[string]frame.Field
 }
 
 // readSourceRanges takes the proxy's Service, or the values that describe it.
-func (c *converter) readSourceRanges(service frame.Field) {
-	for _, ranges := range frame.SourceRangesIn(service) {
+func (c *converter) readSourceRanges(service framework.Field) {
+	for _, ranges := range framework.SourceRangesIn(service) {
 		if c.trustsProxy || len(c.sourceRanges) > 0 {
 			c.CloseAll(ranges, "it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")
 			return
 		}
-		c.sourceRanges = []*frame.Policy{c.Policy(ranges, "kong-clients", frame.Map{"clients": frame.Map{"allow": frame.NetworksOf(ranges)}})}
+		c.sourceRanges = []*framework.Policy{c.Policy(ranges, "kong-clients", framework.Map{"clients": framework.Map{"allow": framework.NetworksOf(ranges)}})}
 	}
 }

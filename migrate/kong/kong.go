@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/ingresses"
 )
 
@@ -24,10 +24,10 @@ const (
 )
 
 // Product describes the controller.
-func Product() frame.Product {
-	return frame.Product{
+func Product() framework.Product {
+	return framework.Product{
 		Name: "Kong", Command: "kong",
-		Kinds: []frame.Kind{
+		Kinds: []framework.Kind{
 			{Group: group, Kind: kindPlugin, Resource: "kongplugins"},
 			{Group: group, Kind: kindClusterPlugin, Resource: "kongclusterplugins", Cluster: true},
 			{Group: group, Kind: kindConsumer, Resource: "kongconsumers"},
@@ -46,24 +46,24 @@ func Product() frame.Product {
 
 // converter is the work on all installations of Kong.
 type converter struct {
-	*frame.Conversion
+	*framework.Conversion
 	// attached has the plugins that a route or its Service names, by class.
-	attached map[string][]*frame.Object
+	attached map[string][]*framework.Object
 	// consumers are by class, and are read when a route needs them.
 	consumers map[string][]*consumer
 	// counters has the first route for each limit, by the plugin and the Service that names it.
-	counters map[[2]*frame.Object]*frame.Object
+	counters map[[2]*framework.Object]*framework.Object
 	// classes are those of the installations, as far as the input shows them.
 	classes []string
 	// sourceRanges is the policy for the load balancer's list, if it has one.
-	sourceRanges []*frame.Policy
+	sourceRanges []*framework.Policy
 	// With trustsProxy, headgate learns the addresses of clients from a proxy, as Kong does. With seesOnlyProxy, only Kong does.
 	trustsProxy, seesOnlyProxy bool
 }
 
-func convert(conversion *frame.Conversion) {
+func convert(conversion *framework.Conversion) {
 	c := &converter{
-		Conversion: conversion, attached: map[string][]*frame.Object{}, consumers: map[string][]*consumer{}, counters: map[[2]*frame.Object]*frame.Object{},
+		Conversion: conversion, attached: map[string][]*framework.Object{}, consumers: map[string][]*consumer{}, counters: map[[2]*framework.Object]*framework.Object{},
 	}
 	for _, g := range c.Gateways() {
 		for _, name := range []string{"gateway-unmanaged", "publish-service"} { // the controller's own records
@@ -101,12 +101,12 @@ func (c *converter) findClasses() {
 			c.classes = append(c.classes, o.Name)
 		}
 	}
-	for _, objects := range [][]*frame.Object{c.Ingresses(), c.Objects(kindConsumer)} {
+	for _, objects := range [][]*framework.Object{c.Ingresses(), c.Objects(kindConsumer)} {
 		if len(c.classes) > 0 {
 			break
 		}
 		for _, o := range objects {
-			if class := frame.ClassOf(o); class != "" && !slices.Contains(c.classes, class) {
+			if class := framework.ClassOf(o); class != "" && !slices.Contains(c.classes, class) {
 				c.classes = append(c.classes, class)
 			}
 		}
@@ -114,15 +114,15 @@ func (c *converter) findClasses() {
 }
 
 // classOf gives "" for a route that names none of several classes. Those of Gateway API never do.
-func (c *converter) classOf(r *frame.Route) string {
-	if own := frame.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
+func (c *converter) classOf(r *framework.Route) string {
+	if own := framework.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
 		return own
 	}
 	return cmp.Or(cmp.Or(c.classes...), usualClass)
 }
 
 // prepare converts what holds for a whole route. Each class gets a Gateway of its own, because one of them may be private.
-func (c *converter) prepare(r *frame.Route) {
+func (c *converter) prepare(r *framework.Route) {
 	class, label := c.classOf(r), ""
 	if len(c.classes) > 1 && class != usualClass {
 		label = cmp.Or(class, "default")
@@ -144,7 +144,7 @@ func (c *converter) prepare(r *frame.Route) {
 }
 
 // noteIgnored takes the annotations that Kong does not read on an object of this kind.
-func noteIgnored(o *frame.Object, names string) {
+func noteIgnored(o *framework.Object, names string) {
 	o.Annotation(prefix + "tags").Use() // they label the entities of the admin API
 	for name := range strings.FieldsSeq(names) {
 		if field := o.Annotation(prefix + name); field.Exists() {
@@ -156,8 +156,8 @@ func noteIgnored(o *frame.Object, names string) {
 // list splits an annotation at its commas.
 func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
-func table() []frame.Row {
-	return []frame.Row{
+func table() []framework.Row {
+	return []framework.Row{
 		{From: "`plugins` on Ingresses, routes and Services; `ExtensionRef` filters; global KongClusterPlugins", To: "an EdgePolicy and filters for each rule", Note: "Of each type the most specific plugin counts. One that is missing or unknown, that Kong may not load, or that has `configFrom`, `configPatches` or `ordering` closes"},
 		{From: "`key-auth`, `basic-auth`, KongConsumer", To: "`authenticate`, with a Secret in the namespace of `--gateway`", Note: "Keys in the query are not read. Passwords need `--with-secrets`. A consumer with a Secret that the input lacks is left out. `anonymous`, `consumerGroups` and several methods on one route close"},
 		{From: "`jwt`", To: "`authenticate`, with a method for each credential", Note: "At most 16. The `key` of a credential stands in the policy, which needs `--with-secrets`. Tokens in the query are not read. A secret has at least 32 bytes. `key_claim_name`, `secret_is_base64` and `maximum_expiration` close"},

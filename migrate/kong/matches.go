@@ -9,7 +9,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 var (
@@ -20,14 +20,14 @@ var (
 
 // startsWith is the match for one of Kong's regular expressions, which it anchors only at the start.
 func startsWith(pattern string) *gatewayv1.HTTPPathMatch {
-	return frame.Regex("(?:" + pattern + ")(?s).*").Path
+	return framework.Regex("(?:" + pattern + ")(?s).*").Path
 }
 
 // contains is the same for the value of a header.
 func contains(pattern string) string { return ".*(?:" + pattern + ").*" }
 
 // marker is what a path begins with if it is a regular expression.
-func marker(ingress *frame.Object) string {
+func marker(ingress *framework.Object) string {
 	if field := ingress.Annotation(prefix + "regex-prefix"); field.Exists() {
 		return field.Text()
 	}
@@ -35,7 +35,7 @@ func marker(ingress *frame.Object) string {
 }
 
 // matchIngress gives the rules of an Ingress the matches that Kong makes of its paths and annotations.
-func matchIngress(r *frame.Route) {
+func matchIngress(r *framework.Route) {
 	closeLostPatterns(r, marker(r.Source))
 	headers := headerMatches(r.Source)
 	methods := methodsOf(r.Source)
@@ -56,7 +56,7 @@ func matchIngress(r *frame.Route) {
 }
 
 // pathMatch follows the controller, which makes an Exact or Prefix path a part of a regular expression without quoting it.
-func pathMatch(rule *frame.Rule) *gatewayv1.HTTPPathMatch {
+func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	at := rule.From[0]
 	plain := rule.Matches[0].Path
 	path := at.Key("path").Text()
@@ -87,20 +87,20 @@ func pathMatch(rule *frame.Rule) *gatewayv1.HTTPPathMatch {
 var percentEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 
 // closeLostPatterns adds a closed rule for each regular expression that was left out because no plain path can look like it.
-func closeLostPatterns(r *frame.Route, marker string) {
+func closeLostPatterns(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, at := range entry.Get("http.paths").Items() {
 			if peek(entry.Key("host")) == strings.Join(r.Hostnames, "") && strings.HasPrefix(peek(at.Key("path")), marker) &&
-				!slices.ContainsFunc(r.Rules, func(rule *frame.Rule) bool { return rule.From[0].Path() == at.Path() }) {
+				!slices.ContainsFunc(r.Rules, func(rule *framework.Rule) bool { return rule.From[0].Path() == at.Path() }) {
 				at.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
-				r.Rules = append(r.Rules, &frame.Rule{From: []frame.Field{at}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{frame.Prefix("/")}}})
+				r.Rules = append(r.Rules, &framework.Rule{From: []framework.Field{at}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}}})
 			}
 		}
 	}
 }
 
 // methodsOf gives nil for all methods. An API server would refuse the whole route for one that Gateway API lacks.
-func methodsOf(ingress *frame.Object) []string {
+func methodsOf(ingress *framework.Object) []string {
 	field := ingress.Annotation(prefix + "methods")
 	methods := list(strings.ToUpper(field.Text()))
 	for _, method := range methods {
@@ -113,7 +113,7 @@ func methodsOf(ingress *frame.Object) []string {
 }
 
 // headerMatches admits any of the values of a header, in any case.
-func headerMatches(o *frame.Object) (all []gatewayv1.HTTPHeaderMatch) {
+func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
 	separator := cmp.Or(o.Annotation(prefix+"headers-separator").Text(), ",")
 	for _, name := range o.Annotations(prefix + "headers.") {
 		text := o.Annotation(name).Text()
@@ -137,10 +137,10 @@ func headerMatches(o *frame.Object) (all []gatewayv1.HTTPHeaderMatch) {
 }
 
 // widenPatterns makes the regular expressions of an HTTPRoute match what they match in Kong.
-func widenPatterns(r *frame.Route) {
+func widenPatterns(r *framework.Route) {
 	for _, rule := range r.Rules {
 		for i, m := range rule.Matches {
-			if kind, value := frame.PathOf(m); kind == gatewayv1.PathMatchRegularExpression {
+			if kind, value := framework.PathOf(m); kind == gatewayv1.PathMatchRegularExpression {
 				rule.Matches[i].Path = startsWith(value)
 			}
 			for j, header := range m.Headers {
@@ -153,7 +153,7 @@ func widenPatterns(r *frame.Route) {
 }
 
 // addAliases also limits a route without a host to its aliases, as Kong does.
-func addAliases(r *frame.Route) {
+func addAliases(r *framework.Route) {
 	field := r.Source.Annotation(prefix + "host-aliases")
 	for _, alias := range list(strings.ToLower(field.Text())) {
 		if !hostName.MatchString(alias) {

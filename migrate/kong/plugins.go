@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const (
@@ -22,13 +22,13 @@ func onlyTunes(kind string) bool {
 }
 
 // peek reads a text, and marks nothing.
-func peek(field frame.Field) string {
+func peek(field framework.Field) string {
 	text, _ := field.Peek().(string)
 	return text
 }
 
 // findPlugin takes NAME or NAMESPACE:NAME, and returns nil for one that is missing or not granted.
-func (c *converter) findPlugin(from *frame.Object, name string) *frame.Object {
+func (c *converter) findPlugin(from *framework.Object, name string) *framework.Object {
 	namespace := from.Namespace
 	if other, rest, is := strings.Cut(name, ":"); is {
 		namespace = other
@@ -41,7 +41,7 @@ func (c *converter) findPlugin(from *frame.Object, name string) *frame.Object {
 }
 
 // pluginsOf has nil for each plugin that is missing. It marks nothing.
-func (c *converter) pluginsOf(o *frame.Object) (all []*frame.Object) {
+func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
 	for _, name := range list(peek(o.Annotation(prefix + "plugins"))) {
 		all = append(all, c.findPlugin(o, name))
 	}
@@ -49,20 +49,20 @@ func (c *converter) pluginsOf(o *frame.Object) (all []*frame.Object) {
 }
 
 // isForeign reports whether an object is known to belong to another installation.
-func (r *rule) isForeign(o *frame.Object) bool {
-	class := frame.ClassOf(o)
+func (r *rule) isForeign(o *framework.Object) bool {
+	class := framework.ClassOf(o)
 	return class != "" && r.class != "" && class != r.class
 }
 
 // globalPlugins returns those that apply to all routes of the rule's installation.
-func (r *rule) globalPlugins() []*frame.Object {
-	return slices.DeleteFunc(r.Objects(kindClusterPlugin), func(o *frame.Object) bool {
+func (r *rule) globalPlugins() []*framework.Object {
+	return slices.DeleteFunc(r.Objects(kindClusterPlugin), func(o *framework.Object) bool {
 		return o.Labels["global"] != "true" || r.isForeign(o)
 	})
 }
 
 // mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients.
-func mayRestrict(plugin *frame.Object) bool {
+func mayRestrict(plugin *framework.Object) bool {
 	kind := peek(plugin.Key("plugin"))
 	return plugin.Key("disabled").Peek() != true && !onlyTunes(kind) && !strings.HasSuffix(kind, "-transformer") &&
 		kind != "request-size-limiting"
@@ -70,9 +70,9 @@ func mayRestrict(plugin *frame.Object) bool {
 
 // choosePlugins lets those of the route replace those of the Service, and these the global ones.
 func (r *rule) choosePlugins() {
-	r.plugins = map[string]*frame.Object{}
+	r.plugins = map[string]*framework.Object{}
 	r.choose(r.at, r.globalPlugins())
-	for _, o := range []*frame.Object{r.service, r.route.Source} {
+	for _, o := range []*framework.Object{r.service, r.route.Source} {
 		if o == nil {
 			continue
 		}
@@ -92,8 +92,8 @@ func (r *rule) choosePlugins() {
 }
 
 // choose takes plugins of the same rank.
-func (r *rule) choose(field frame.Field, plugins []*frame.Object) {
-	chosen := map[string]*frame.Object{}
+func (r *rule) choose(field framework.Field, plugins []*framework.Object) {
+	chosen := map[string]*framework.Object{}
 	for _, o := range plugins {
 		if o == nil {
 			r.close(field, missingPlugin)
@@ -104,14 +104,14 @@ func (r *rule) choose(field frame.Field, plugins []*frame.Object) {
 			continue
 		}
 		kind := o.Key("plugin").Text()
-		shared := o.Labels["global"] != "true" && slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *frame.Object) bool {
+		shared := o.Labels["global"] != "true" && slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
 			return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
 		})
 		switch {
 		case shared && onlyTunes(kind): // Kong runs it only for that consumer
 		case shared:
 			r.close(field, "%s holds only for the consumers that name it, which is not converted", o)
-		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || frame.ClassOf(o) == "" && r.plugins[kind] != nil):
+		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || framework.ClassOf(o) == "" && r.plugins[kind] != nil):
 			r.close(field, "Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
 		case chosen[kind] != nil && chosen[kind] != o:
 			r.close(field, "%s and %s are of the same type; remove one", chosen[kind], o)
@@ -123,7 +123,7 @@ func (r *rule) choose(field frame.Field, plugins []*frame.Object) {
 }
 
 func (r *rule) applyPlugins() {
-	converters := map[string]func(frame.Field){
+	converters := map[string]func(framework.Field){
 		keyAuth: r.askKey, basicAuth: r.askPassword, jwt: r.askToken, acl: r.admitGroups, "ip-restriction": r.admitAddresses, rateLimiting: r.limitRate,
 		"cors": r.allowOrigins, "proxy-cache": r.cache, "request-size-limiting": r.limitSize, "request-termination": r.terminate, "redirect": r.redirect,
 		"request-transformer": r.transformRequest, "response-transformer": r.transformResponse,
@@ -152,7 +152,7 @@ func (r *rule) applyPlugins() {
 }
 
 // listRest reports the settings of a plugin that were not read. What stays unread outside its config closes.
-func listRest(o *frame.Object) {
+func listRest(o *framework.Object) {
 	o.Key("instance_name").AcceptText()
 	if field := o.Key("protocols"); field.Exists() && (!slices.Contains(field.Texts(), "http") || !slices.Contains(field.Texts(), "https")) {
 		field.Close("a policy holds for both http and https; list both, or remove the field")

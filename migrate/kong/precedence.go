@@ -8,14 +8,14 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // selector is a match of a rule, for one host on one listener.
 type selector struct {
 	*rule
 	// gateway is nil for a route on new listeners. installation is its class, or else that of the route.
-	gateway                      *frame.Gateway
+	gateway                      *framework.Gateway
 	installation, listener, host string
 	kind                         gatewayv1.PathMatchType
 	// stem is what all of its paths begin with, and length that of the path as it is written.
@@ -59,11 +59,11 @@ func (s selector) refuseStem(all []selector) {
 		return
 	}
 	match := s.Matches[0]
-	match.Path = frame.Exact(s.stem).Path
+	match.Path = framework.Exact(s.stem).Path
 	s.at.Differs("%s, without the last slash, gets 404; Kong gives it to a rule that restricts access", s.stem)
-	s.route.Rules = append(s.route.Rules, &frame.Rule{
+	s.route.Rules = append(s.route.Rules, &framework.Rule{
 		HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{match}}, From: s.From,
-		Policies: []*frame.Policy{s.Policy(s.at, "not-found", frame.Map{"respond": frame.Map{"status": 404}})},
+		Policies: []*framework.Policy{s.Policy(s.at, "not-found", framework.Map{"respond": framework.Map{"status": 404}})},
 	})
 }
 
@@ -79,10 +79,10 @@ func (r *rule) selectors() (all []selector) {
 	for _, s := range r.places() {
 		s.rule, s.lost, s.priority = r, lost, r.annotation("regex-priority").Int()
 		for _, m := range matches {
-			s.kind, s.stem = frame.PathOf(m)
+			s.kind, s.stem = framework.PathOf(m)
 			s.length, s.headers, s.method = len(s.stem), len(m.Headers), string(*cmp.Or(m.Method, new(gatewayv1.HTTPMethod)))
 			if s.kind == gatewayv1.PathMatchRegularExpression {
-				s.stem = frame.LiteralPrefix(strings.Replace(s.stem, "(?:^", "(?:", 1))
+				s.stem = framework.LiteralPrefix(strings.Replace(s.stem, "(?:^", "(?:", 1))
 			}
 			all = append(all, s)
 		}
@@ -113,7 +113,7 @@ func (r *rule) places() (all []selector) {
 				if s.listener, s.host = string(l.Name), host; covers(host, own) {
 					s.host = own
 				}
-				if frame.Attaches(ref, l) && covers(own, s.host) {
+				if framework.Attaches(ref, l) && covers(own, s.host) {
 					all = append(all, s)
 				}
 			}
@@ -128,7 +128,7 @@ func covers(wider, host string) bool {
 }
 
 // sharesHost reports whether the requests of a route may fall to another one.
-func sharesHost(r, other *frame.Route) bool {
+func sharesHost(r, other *framework.Route) bool {
 	return len(other.Hostnames) == 0 || slices.ContainsFunc(other.Hostnames, func(wider string) bool {
 		return slices.ContainsFunc(r.Hostnames, func(host string) bool { return covers(wider, host) })
 	})

@@ -6,18 +6,18 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const found, upgradeRequired = 302, 426
 
 // shareTLS serves an Ingress over https if another is served there for its host, as Kong does. That one would get its requests otherwise.
-func shareTLS(routes []*frame.Route) {
-	secure := slices.DeleteFunc(slices.Clone(routes), func(r *frame.Route) bool { return len(r.On) == 0 || len(r.On) == 1 && httpsStatus(r) == 0 })
+func shareTLS(routes []*framework.Route) {
+	secure := slices.DeleteFunc(slices.Clone(routes), func(r *framework.Route) bool { return len(r.On) == 0 || len(r.On) == 1 && httpsStatus(r) == 0 })
 	for i := 0; i < len(secure); i++ { // it grows, because a route may have several hosts
 		for _, r := range routes {
 			if len(r.On) == 1 && r.On[0].Gateway == secure[i].On[0].Gateway && (r == secure[i] || sharesHost(r, secure[i])) {
-				https := frame.HTTPS("", "")
+				https := framework.HTTPS("", "")
 				https.Gateway = r.On[0].Gateway
 				r.On, secure = append(r.On, https), append(secure, r)
 			}
@@ -32,7 +32,7 @@ func shareTLS(routes []*frame.Route) {
 }
 
 // httpsStatus returns what a route returns over http if it demands https, or else 0. Kong serves a route for http over https, too.
-func httpsStatus(r *frame.Route) int {
+func httpsStatus(r *framework.Route) int {
 	names := list(r.Source.Annotation(prefix + "protocols").Text())
 	status := upgradeRequired
 	if r.Source.Annotation("ingress.kubernetes.io/force-ssl-redirect").Bool() {
@@ -49,7 +49,7 @@ func httpsStatus(r *frame.Route) int {
 }
 
 // requireHTTPS takes a route that demands https off its other listeners, and adds one there that says so.
-func (c *converter) requireHTTPS(r *frame.Route) {
+func (c *converter) requireHTTPS(r *framework.Route) {
 	if !r.HTTP() {
 		return
 	}
@@ -58,7 +58,7 @@ func (c *converter) requireHTTPS(r *frame.Route) {
 	if status == 0 {
 		return
 	}
-	to := &frame.Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
+	to := &framework.Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	if len(r.On) > 0 {
 		to.On, r.On = r.On[:1], r.On[1:]
 	}
@@ -71,21 +71,21 @@ func (c *converter) requireHTTPS(r *frame.Route) {
 	r.Parents, r.Gateways = nil, nil
 	for i, ref := range parents {
 		for _, l := range gateways[i].Spec.Listeners {
-			side := map[gatewayv1.ProtocolType]*frame.Route{gatewayv1.HTTPProtocolType: to, gatewayv1.HTTPSProtocolType: r}[l.Protocol]
-			if one := ref; side != nil && frame.Attaches(ref, l) {
+			side := map[gatewayv1.ProtocolType]*framework.Route{gatewayv1.HTTPProtocolType: to, gatewayv1.HTTPSProtocolType: r}[l.Protocol]
+			if one := ref; side != nil && framework.Attaches(ref, l) {
 				one.SectionName = &l.Name
 				side.Parents, side.Gateways = append(side.Parents, one), append(side.Gateways, gateways[i])
 			}
 		}
 	}
 	for _, rule := range r.Rules {
-		answer := &frame.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches}, StringPrefix: rule.StringPrefix}
+		answer := &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches}, StringPrefix: rule.StringPrefix}
 		if to.Rules = append(to.Rules, answer); status != upgradeRequired {
-			answer.Filters = []gatewayv1.HTTPRouteFilter{frame.ToHTTPS(status)}
+			answer.Filters = []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(status)}
 			continue
 		}
-		spec := frame.Map{"respond": message(status, "Please use HTTPS protocol")}
-		answer.Policies = []*frame.Policy{c.Policy(r.Source.Get("metadata.name"), "https-only", spec)}
+		spec := framework.Map{"respond": message(status, "Please use HTTPS protocol")}
+		answer.Policies = []*framework.Policy{c.Policy(r.Source.Get("metadata.name"), "https-only", spec)}
 	}
 	c.AddRoute(to)
 }

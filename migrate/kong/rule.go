@@ -9,38 +9,38 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/gateway/units"
-	"headgate/migrate/frame"
+	"headgate/internal/units"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
 // rule is what Kong calls a route, with its service.
 type rule struct {
 	*converter
-	*frame.Rule
-	route *frame.Route
+	*framework.Rule
+	route *framework.Route
 	// class is that of its installation, or "" if that is unknown.
 	class string
 	// at takes the findings that are about this rule alone.
-	at frame.Field
+	at framework.Field
 	// service is the first backend that the input has, or nil.
-	service *frame.Object
+	service *framework.Object
 	// plugins has the one that counts of each type, named all that the route and its Service name, and own those of the route.
-	plugins    map[string]*frame.Object
-	named, own []*frame.Object
+	plugins    map[string]*framework.Object
+	named, own []*framework.Object
 	// spec is the rule's EdgePolicy, and proxy a block of it.
-	spec, proxy frame.Map
+	spec, proxy framework.Map
 	// checks is the same for rules that admit the same clients.
 	checks string
 }
 
 // rulesOf records which plugins the rules name, because that decides where those of consumers hold.
-func (c *converter) rulesOf(route *frame.Route) (all []*rule) {
+func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
 	for _, original := range originals {
 		for _, part := range c.split(route, original) {
-			r := &rule{converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: frame.Map{}, proxy: frame.Map{}}
+			r := &rule{converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: framework.Map{}, proxy: framework.Map{}}
 			if len(part.From) > 0 {
 				r.at = part.From[0]
 			}
@@ -55,16 +55,16 @@ func (c *converter) rulesOf(route *frame.Route) (all []*rule) {
 }
 
 // split gives each match a rule of its own where a path may be rewritten, or where an Ingress has several methods.
-func (c *converter) split(route *frame.Route, whole *frame.Rule) (parts []*frame.Rule) {
+func (c *converter) split(route *framework.Route, whole *framework.Rule) (parts []*framework.Rule) {
 	rewrites := route.Source.Annotation(prefix+"strip-path").Exists() || slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
 		service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
 		return service != nil && service.Annotation(prefix+"path").Exists()
 	})
 	if len(whole.Matches) < 2 || !rewrites && route.Source.Kind != "Ingress" {
-		return []*frame.Rule{whole}
+		return []*framework.Rule{whole}
 	}
 	for i := range whole.Matches {
-		part := &frame.Rule{HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix}
+		part := &framework.Rule{HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix}
 		part.Name = nil
 		part.Matches = part.Matches[i : i+1]
 		parts = append(parts, part)
@@ -72,17 +72,19 @@ func (c *converter) split(route *frame.Route, whole *frame.Rule) (parts []*frame
 	return parts
 }
 
-func (r *rule) annotation(name string) frame.Field { return r.route.Source.Annotation(prefix + name) }
+func (r *rule) annotation(name string) framework.Field {
+	return r.route.Source.Annotation(prefix + name)
+}
 
-func (r *rule) ofService(name string) frame.Field {
+func (r *rule) ofService(name string) framework.Field {
 	if r.service == nil {
-		return frame.Field{}
+		return framework.Field{}
 	}
 	return r.service.Annotation(prefix + name)
 }
 
 // close is for what restricts access and cannot be converted.
-func (r *rule) close(field frame.Field, format string, args ...any) {
+func (r *rule) close(field framework.Field, format string, args ...any) {
 	r.checks += fmt.Sprint(field.Object(), field.Path())
 	r.From = append(r.From, field)
 	field.Close(format, args...)
@@ -153,7 +155,7 @@ func (r *rule) reportMissingService(namespace, name string) {
 			return
 		}
 	}
-	restricting := slices.ContainsFunc(append(r.Objects(kindPlugin), r.Objects(kindClusterPlugin)...), func(plugin *frame.Object) bool {
+	restricting := slices.ContainsFunc(append(r.Objects(kindPlugin), r.Objects(kindClusterPlugin)...), func(plugin *framework.Object) bool {
 		return cmp.Or(plugin.Namespace, namespace) == namespace && plugin.Labels["global"] != "true" && mayRestrict(plugin)
 	})
 	if restricting && !r.ReadsCluster() {
@@ -166,7 +168,7 @@ func (r *rule) reportMissingService(namespace, name string) {
 func (r *rule) rewritePath() {
 	strip := r.annotation("strip-path").Bool()
 	base := strings.TrimSuffix(r.ofService("path").Text(), "/")
-	kind, kept := frame.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
+	kind, kept := framework.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
 	if base == "" && (!strip || kept == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}
@@ -177,9 +179,9 @@ func (r *rule) rewritePath() {
 	case kind == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
 		r.close(r.at, "strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
 	case kind == gatewayv1.PathMatchExact:
-		r.Rewrite().Path = frame.ReplacePath(cmp.Or(base+kept, "/"))
+		r.Rewrite().Path = framework.ReplacePath(cmp.Or(base+kept, "/"))
 	default:
-		r.Rewrite().Path = frame.ReplacePrefix(cmp.Or(strings.TrimSuffix(base+kept, "/"), "/"))
+		r.Rewrite().Path = framework.ReplacePrefix(cmp.Or(strings.TrimSuffix(base+kept, "/"), "/"))
 	}
 }
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/webkey"
-	"headgate/migrate/frame"
+	"headgate/gateway/jwk"
+	"headgate/migrate/framework"
 )
 
 // signer is a jwt credential.
@@ -14,26 +14,26 @@ type signer struct {
 	issuer string
 	// file is the name under which a policy wants the key.
 	file string
-	key  frame.Value
+	key  framework.Value
 }
 
 // readSigner reports whether headgate accepts the key.
-func readSigner(data map[string]string, key frame.Value) (signer, bool) {
+func readSigner(data map[string]string, key framework.Value) (signer, bool) {
 	s := signer{issuer: data["key"], file: "key.pem", key: key}
 	s.key.Key = "rsa_public_key"
-	_, err := webkey.FromPEM([]byte(data[s.key.Key]))
+	_, err := jwk.FromPEM([]byte(data[s.key.Key]))
 	if strings.HasPrefix(cmp.Or(data["algorithm"], "HS256"), "HS") {
 		s.file = "key.hmac"
 		s.key.Key = "secret"
-		_, err = webkey.FromSecret([]byte(data[s.key.Key]))
+		_, err = jwk.FromSecret([]byte(data[s.key.Key]))
 	}
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
 }
 
 // askToken gives each credential that the acl admits a method of its own, so that no consumer can sign for another.
-func (r *rule) askToken(config frame.Field) {
+func (r *rule) askToken(config framework.Field) {
 	places := tokenPlaces(config)
-	methods := []frame.Map{}
+	methods := []framework.Map{}
 	alias := false
 	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }), func(user *consumer) bool { return !r.admits(user) })
 	r.readPreflight(config)
@@ -59,9 +59,9 @@ func (r *rule) askToken(config frame.Field) {
 				return
 			}
 			alias = alias || s.issuer != user.name
-			secret := r.Secret(config, r.Gateway("").Namespace, s.key.Namespace+"-"+s.key.Secret, map[string][]frame.Value{s.file: {s.key}})
+			secret := r.Secret(config, r.Gateway("").Namespace, s.key.Namespace+"-"+s.key.Secret, map[string][]framework.Value{s.file: {s.key}})
 			for _, place := range places {
-				methods = append(methods, frame.Map{"jwt": frame.Map{"issuer": s.issuer, "optionalClaims": optional, "secret": secret, "from": place}})
+				methods = append(methods, framework.Map{"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optional, "secret": secret, "from": place}})
 			}
 		}
 	}
@@ -72,7 +72,7 @@ func (r *rule) askToken(config frame.Field) {
 	if groups := r.plugins[acl]; groups != nil {
 		groups.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
 	}
-	forward := frame.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}
+	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}
 	if alias {
 		delete(forward, usernameHeader)
 		r.loseUsernames(config)
@@ -84,7 +84,7 @@ func (r *rule) askToken(config frame.Field) {
 const maxMethods = 16
 
 // tokenPlaces returns the values for jwt.from.
-func tokenPlaces(config frame.Field) []string {
+func tokenPlaces(config framework.Field) []string {
 	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() {
 		field.Differs("a token in the query is not read, so such requests get 401")
 	}

@@ -11,15 +11,15 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/gateway/units"
-	"headgate/migrate/frame"
+	"headgate/internal/units"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
 // limitRate lists the counters that several routes share in Kong: that of a global plugin, and that of a Service.
-func (r *rule) limitRate(config frame.Field) {
+func (r *rule) limitRate(config framework.Field) {
 	if !slices.Contains(r.own, config.Object()) {
-		counter := [2]*frame.Object{config.Object()}
+		counter := [2]*framework.Object{config.Object()}
 		if slices.Contains(r.named, config.Object()) {
 			counter[1] = r.service
 		}
@@ -27,11 +27,11 @@ func (r *rule) limitRate(config frame.Field) {
 			config.Object().Key("plugin").Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
 		}
 	}
-	r.addLimits(config, frame.Map{})
+	r.addLimits(config, framework.Map{})
 }
 
 // addLimits adds a limit for each period, with the fields of common.
-func (r *rule) addLimits(config frame.Field, common frame.Map) {
+func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
 		if r.methods() > 0 {
@@ -54,10 +54,10 @@ func (r *rule) addLimits(config frame.Field, common frame.Map) {
 	} else {
 		field.Note("clients get the headers RateLimit-*, and not X-RateLimit-*")
 	}
-	limits, _ := r.spec["limits"].([]frame.Map)
+	limits, _ := r.spec["limits"].([]framework.Map)
 	for period := range strings.FieldsSeq("second minute hour day month") {
 		if requests := config.Key(period); requests.Exists() {
-			limit := frame.Map{"requests": requests.Int(), "per": period}
+			limit := framework.Map{"requests": requests.Int(), "per": period}
 			maps.Copy(limit, common)
 			limits = append(limits, limit)
 			r.spec["limits"] = limits
@@ -67,7 +67,7 @@ func (r *rule) addLimits(config frame.Field, common frame.Map) {
 
 var plainOrigin = regexp.MustCompile(`^(\*|https?://[-.a-zA-Z0-9]+(:\d+)?)$`)
 
-func (r *rule) allowOrigins(config frame.Field) {
+func (r *rule) allowOrigins(config framework.Field) {
 	orAll := func(key string) []string {
 		if values := config.Key(key).Texts(); values != nil {
 			return values
@@ -80,10 +80,10 @@ func (r *rule) allowOrigins(config frame.Field) {
 	}
 	config.Key("methods").Note("preflight requests get 204 instead of 200")
 	cors := &gatewayv1.HTTPCORSFilter{
-		AllowOrigins: frame.As[gatewayv1.CORSOrigin](origins), MaxAge: int32(config.Key("max_age").Int()),
-		AllowMethods:  frame.As[gatewayv1.HTTPMethodWithWildcard](orAll("methods")),
-		AllowHeaders:  frame.As[gatewayv1.HTTPHeaderName](orAll("headers")),
-		ExposeHeaders: frame.As[gatewayv1.HTTPHeaderName](config.Key("exposed_headers").Texts()),
+		AllowOrigins: framework.As[gatewayv1.CORSOrigin](origins), MaxAge: int32(config.Key("max_age").Int()),
+		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](orAll("methods")),
+		AllowHeaders:  framework.As[gatewayv1.HTTPHeaderName](orAll("headers")),
+		ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](config.Key("exposed_headers").Texts()),
 	}
 	if config.Key("credentials").Bool() {
 		cors.AllowCredentials = new(true)
@@ -93,9 +93,9 @@ func (r *rule) allowOrigins(config frame.Field) {
 	}
 }
 
-func (r *rule) cache(config frame.Field) {
+func (r *rule) cache(config framework.Field) {
 	const usualSeconds = 300
-	cache := frame.Map{"ttl": units.Duration(time.Duration(cmp.Or(config.Key("cache_ttl").Int(), usualSeconds)) * time.Second)}
+	cache := framework.Map{"ttl": units.Duration(time.Duration(cmp.Or(config.Key("cache_ttl").Int(), usualSeconds)) * time.Second)}
 	if headers := config.Key("vary_headers").Texts(); headers != nil {
 		cache["keyHeaders"] = headers
 	}
@@ -104,7 +104,7 @@ func (r *rule) cache(config frame.Field) {
 	r.spec["cache"] = cache
 }
 
-func (r *rule) limitSize(config frame.Field) {
+func (r *rule) limitSize(config framework.Field) {
 	const usualSize = 128
 	unit := map[string]int64{"": 1 << 20, "megabytes": 1 << 20, "kilobytes": 1 << 10, "bytes": 1}[config.Key("size_unit").Text()]
 	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), usualSize))
@@ -116,15 +116,15 @@ func (r *rule) limitSize(config frame.Field) {
 }
 
 // message is the block respond for one of Kong's own answers.
-func message(status int, text string) frame.Map {
-	return frame.Map{"status": status, "body": report.Compact(frame.Map{"message": text}), "contentType": "application/json"}
+func message(status int, text string) framework.Map {
+	return framework.Map{"status": status, "body": report.Compact(framework.Map{"message": text}), "contentType": "application/json"}
 }
 
-func (r *rule) terminate(config frame.Field) {
+func (r *rule) terminate(config framework.Field) {
 	const unavailable = 503
 	status := cmp.Or(config.Key("status_code").Int(), unavailable)
 	usual := map[int]string{401: "Unauthorized", 404: "Not found", 405: "Method not allowed", 500: "An unexpected error occurred", 502: "Bad gateway", 503: "Service unavailable"}
-	respond := frame.Map{"status": status}
+	respond := framework.Map{"status": status}
 	if text := cmp.Or(config.Key("message").Text(), usual[status]); text != "" {
 		respond = message(status, text)
 	}
@@ -136,7 +136,7 @@ func (r *rule) terminate(config frame.Field) {
 
 var location = regexp.MustCompile(`^(https?)://([-.a-z0-9]+)(?::(\d{1,5}))?(/[^?#]*)?$`)
 
-func (r *rule) redirect(config frame.Field) {
+func (r *rule) redirect(config framework.Field) {
 	const movedPermanently = 301
 	status := cmp.Or(config.Key("status_code").Int(), movedPermanently)
 	keepPath := config.Key("keep_incoming_path").Bool()
@@ -150,7 +150,7 @@ func (r *rule) redirect(config frame.Field) {
 		to.Port = new(gatewayv1.PortNumber(port))
 	}
 	if !keepPath {
-		to.Path = frame.ReplacePath(cmp.Or(parts[4], "/"))
+		to.Path = framework.ReplacePath(cmp.Or(parts[4], "/"))
 		config.Key("location").Note("the query of the request is kept")
 	}
 	r.BackendRefs, r.Retry = nil, nil
@@ -158,14 +158,14 @@ func (r *rule) redirect(config frame.Field) {
 		gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to})
 }
 
-func (r *rule) transformRequest(config frame.Field) {
+func (r *rule) transformRequest(config framework.Field) {
 	transform(config, r.RequestHeaders, func(host string) { r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host)) })
 }
 
-func (r *rule) transformResponse(config frame.Field) { transform(config, r.ResponseHeaders, nil) }
+func (r *rule) transformResponse(config framework.Field) { transform(config, r.ResponseHeaders, nil) }
 
 // transform reads the changes of headers. Kong adds only a header that is missing, and replaces only one that is there. setHost may be nil.
-func transform(config frame.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
+func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
 	named := func(verb, name string) bool {
 		return slices.ContainsFunc(config.Get(verb+".headers").Texts(), func(entry string) bool {
 			other, _, _ := strings.Cut(entry, ":")
@@ -189,7 +189,7 @@ func transform(config frame.Field, filter func() *gatewayv1.HTTPHeaderFilter, se
 				if verb != "remove" && !named("remove", name) && (!named("add", name) || !named("replace", name)) {
 					field.Differs("%s is set whether or not it is there", name)
 				}
-				frame.SetHeader(filter(), name, value)
+				framework.SetHeader(filter(), name, value)
 			}
 		}
 	}

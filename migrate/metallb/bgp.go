@@ -3,10 +3,10 @@ package metallb
 import (
 	"slices"
 
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/ipam"
-	"headgate/gateway/peering"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // portable returns the peers without what stays in the cluster or is about its nodes. bgp says what to do about that.
@@ -48,7 +48,7 @@ func (m *Migration) bgp(read ipam.MetalLB, s *snapshot.Snapshot, namespace strin
 	}
 	for _, a := range read.Peering.Advertisements {
 		ad, heard := advertisement(a, read.Pools, out.Peers)
-		if a.From == peering.ARPOwner {
+		if a.From == bgpconfig.ARPOwner {
 			m.note("pool %s is announced by both ARP and BGP, from one host at a time; if no client is in its subnet, write from: all",
 				ad.Pools[0])
 		}
@@ -66,7 +66,7 @@ func (m *Migration) bgp(read ipam.MetalLB, s *snapshot.Snapshot, namespace strin
 	return out
 }
 
-func (m *Migration) peer(p peering.Peer, in *snapshot.BGPPeer, usualASN int) config.BGPPeer {
+func (m *Migration) peer(p bgpconfig.Peer, in *snapshot.BGPPeer, usualASN int) config.BGPPeer {
 	out := config.BGPPeer{
 		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: texts(p.Families), HoldTime: config.Duration(in.HoldTime),
 	}
@@ -75,13 +75,13 @@ func (m *Migration) peer(p peering.Peer, in *snapshot.BGPPeer, usualASN int) con
 		out.Interface = p.Interface()
 		m.note("BGPPeer %s is on the interface %s of the nodes; change that name if it differs on the edge hosts", in.Key, out.Interface)
 	}
-	if p.Address.Port() != peering.DefaultPort {
+	if p.Address.Port() != bgpconfig.DefaultPort {
 		out.Port = int(p.Address.Port())
 	}
 	if int(p.LocalASN) != usualASN {
 		out.LocalASN = int(p.LocalASN)
 	}
-	if p.BFD != (peering.BFD{}) {
+	if p.BFD != (bgpconfig.BFD{}) {
 		out.BFD, out.BFDInterval, out.BFDMultiplier = true, config.Duration(max(p.BFD.Transmit, p.BFD.Receive)), int(p.BFD.Multiplier)
 	}
 	if in.Password != nil || in.PasswordSecret != "" {
@@ -99,10 +99,10 @@ func (m *Migration) peer(p peering.Peer, in *snapshot.BGPPeer, usualASN int) con
 
 // advertisement also reports whether any peer hears it. If none does, it keeps their names, which headgate.yaml refuses: without names it
 // would be for all peers.
-func advertisement(a peering.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, heard bool) {
+func advertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, heard bool) {
 	pool := pools[slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })]
 	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: texts(a.Communities), Peers: a.Peers}
-	if a.From == peering.ARPOwner {
+	if a.From == bgpconfig.ARPOwner {
 		out.From = string(a.From)
 	}
 	if a.Length4 < 32 {

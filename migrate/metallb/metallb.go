@@ -11,9 +11,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"headgate/config"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // Migration is the result. Its JSON is what `headgate migrate metallb -o json` prints.

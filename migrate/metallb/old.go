@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // oldConfig is the content of the ConfigMap that MetalLB read before version 0.13.

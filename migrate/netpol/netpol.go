@@ -15,8 +15,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/gateway/shell"
 	"headgate/gateway/snapshot"
+	"headgate/internal/shell"
 	"headgate/migrate/report"
 )
 

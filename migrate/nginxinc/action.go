@@ -9,11 +9,11 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // addCondition narrows the match of a location. nginx compares values in any letter case.
-func (l *location) addCondition(field frame.Field) {
+func (l *location) addCondition(field framework.Field) {
 	m := &l.Matches[0]
 	value := field.Get("value").Text()
 	pattern := "(?i)" + regexp.QuoteMeta(value)
@@ -61,7 +61,7 @@ func (l *location) rank() int {
 }
 
 // act reads the action or the splits of a route or a match.
-func (l *location) act(holder frame.Field) {
+func (l *location) act(holder framework.Field) {
 	action := holder.Get("action")
 	splits := holder.Get("splits").Items()
 	switch redirect, answer := action.Get("redirect"), action.Get("return"); {
@@ -74,10 +74,10 @@ func (l *location) act(holder frame.Field) {
 	}
 	for _, split := range splits {
 		own := *l
-		own.Rule = &frame.Rule{}
+		own.Rule = &framework.Rule{}
 		own.Matches = slices.Clone(l.Matches)
 		if own.pass(split.Get("action")); own.BackendRefs != nil {
-			own.BackendRefs[0].Filters, own.BackendRefs[0].Weight = own.Filters, frame.Weight(split, splits)
+			own.BackendRefs[0].Filters, own.BackendRefs[0].Weight = own.Filters, framework.Weight(split, splits)
 		}
 		l.Matches = own.Matches
 		l.BackendRefs = append(l.BackendRefs, own.BackendRefs...)
@@ -92,7 +92,7 @@ func (l *location) act(holder frame.Field) {
 // redirectTarget splits a URL into scheme, host, port, path and the variable for the request's own path.
 var redirectTarget = regexp.MustCompile(`^(?:(https?|\$\{?scheme\}?)://([a-z0-9.-]+|\$\{?host\}?)(?::(\d{1,5}))?)?(?:(/[^$]*)|(\$\{?request_uri\}?))?$`)
 
-func (l *location) redirect(field frame.Field, url string, status int) {
+func (l *location) redirect(field framework.Field, url string, status int) {
 	parts := redirectTarget.FindStringSubmatch(url)
 	if parts == nil {
 		field.Close("a redirect can keep the scheme, the host or the whole path, and has no other variables; write such a URL")
@@ -109,29 +109,29 @@ func (l *location) redirect(field frame.Field, url string, status int) {
 		to.Port = new(gatewayv1.PortNumber(port))
 	}
 	if path := cmp.Or(parts[4], "/"); parts[5] == "" {
-		to.Path = frame.ReplacePath(path)
+		to.Path = framework.ReplacePath(path)
 	}
 	l.Filters = append(l.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to})
 }
 
-func (l *location) respond(field frame.Field) {
+func (l *location) respond(field framework.Field) {
 	// The body ends up between quotes in nginx.conf.
 	body := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`, `\\`, `\`).Replace(field.Get("body").Text())
 	if strings.Contains(body, "${") {
 		field.Get("body").Differs("its variables are not filled in")
 	}
-	answer := frame.Map{"status": cmp.Or(field.Get("code").Int(), 200), "body": body}
+	answer := framework.Map{"status": cmp.Or(field.Get("code").Int(), 200), "body": body}
 	if kind := field.Get("type").Text(); kind != "" {
 		answer["contentType"] = kind
 	}
 	for _, header := range field.Get("headers").Items() {
 		l.addResponseHeader(header, header.Get("name").Text(), header.Get("value").Text())
 	}
-	l.check(field, l.of.Name+"-answer", frame.Map{"respond": answer})
+	l.check(field, l.of.Name+"-answer", framework.Map{"respond": answer})
 }
 
 // upstream finds the one that a field names. The second result is missing if there is none.
-func (l *location) upstream(name frame.Field) (gatewayv1.HTTPBackendRef, frame.Field) {
+func (l *location) upstream(name framework.Field) (gatewayv1.HTTPBackendRef, framework.Field) {
 	for _, upstream := range l.of.Get("spec.upstreams").Items() {
 		if upstream.Get("name").Text() == name.Text() {
 			if subset := upstream.Get("subselector"); subset.Exists() {
@@ -142,11 +142,11 @@ func (l *location) upstream(name frame.Field) (gatewayv1.HTTPBackendRef, frame.F
 		}
 	}
 	name.Close("it names no upstream; add one, or correct the name")
-	return gatewayv1.HTTPBackendRef{}, frame.Field{}
+	return gatewayv1.HTTPBackendRef{}, framework.Field{}
 }
 
 // pass reads an action that sends requests to an upstream.
-func (l *location) pass(action frame.Field) {
+func (l *location) pass(action framework.Field) {
 	proxy := action.Get("proxy")
 	name := action.Get("pass")
 	if proxy.Exists() {
@@ -170,7 +170,7 @@ func (l *location) pass(action frame.Field) {
 		l.setRequestHeader(header, header.Get("name").Text(), header.Get("value").Text())
 	}
 	for _, hidden := range proxy.Get("responseHeaders.hide").Texts() {
-		frame.SetHeader(l.ResponseHeaders(), hidden, "")
+		framework.SetHeader(l.ResponseHeaders(), hidden, "")
 	}
 	for _, header := range proxy.Get("responseHeaders.add").Items() {
 		header.Get("always").AcceptBool() // errors get it either way
@@ -183,8 +183,8 @@ func (l *location) pass(action frame.Field) {
 	}
 }
 
-func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream frame.Field) {
-	var tls, grpc frame.Field
+func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream framework.Field) {
+	var tls, grpc framework.Field
 	if field := upstream.Get("tls.enable"); field.Bool() {
 		tls = field
 	}
@@ -193,7 +193,7 @@ func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream frame
 	}
 	l.speak(backend, tls, grpc)
 	l.balance(backend, upstream.Get)
-	l.retry(func(rest string) frame.Field { return upstream.Get("next-upstream" + rest) })
+	l.retry(func(rest string) framework.Field { return upstream.Get("next-upstream" + rest) })
 	for _, pair := range [][2]string{
 		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"}, {"buffer-size", "proxy_buffer_size"},
 	} {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // isDefault reports whether an entry of the ConfigMap is the default of the annotation of that name.
@@ -14,7 +14,7 @@ func isDefault(key string) bool {
 	}, key)
 }
 
-func (c *converter) readConfigMap(entries frame.Field) {
+func (c *converter) readConfigMap(entries framework.Field) {
 	plain := map[string]string{
 		"ssl-ciphers": "tls.ciphers", "keepalive-requests": "http.keepAliveRequests", "proxy-protocol": "listeners.proxyProtocol", "server-tokens": "headers.serverTokens",
 	}
@@ -58,7 +58,7 @@ func globalKeys() []string {
 }
 
 // globalCode returns the entries that put directives around all routes of an object.
-func (c *converter) globalCode(o *frame.Object) (fields []frame.Field) {
+func (c *converter) globalCode(o *framework.Object) (fields []framework.Field) {
 	keys := globalKeys()
 	if o.Kind == kindTransport {
 		keys = []string{"main-template", "stream-snippets", "transportserver-template"}

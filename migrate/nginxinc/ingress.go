@@ -10,22 +10,22 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/ingresses"
 )
 
-func mergeableType(o *frame.Object) string {
+func mergeableType(o *framework.Object) string {
 	return o.Annotation(org + "mergeable-ingress-type").Text()
 }
 
 // ingress looks up the annotations of an Ingress. Its master is the Ingress itself unless it is a minion.
 type ingress struct {
 	*converter
-	own, master *frame.Object
+	own, master *framework.Object
 }
 
 // ofServer returns an annotation that a minion cannot set, or its default.
-func (in ingress) ofServer(name string) frame.Field {
+func (in ingress) ofServer(name string) framework.Field {
 	if field := in.own.Annotation(org + name); in.own != in.master && field.Exists() {
 		field.Note("the controller ignores it on a minion")
 	}
@@ -33,7 +33,7 @@ func (in ingress) ofServer(name string) frame.Field {
 }
 
 // inherited returns an annotation of the Ingress, or else that of its master, or its default.
-func (in ingress) inherited(name string) frame.Field {
+func (in ingress) inherited(name string) framework.Field {
 	field := in.own.Annotation(org + name)
 	ofMaster := in.master.Annotation(org + name)
 	if !field.Exists() {
@@ -46,7 +46,7 @@ func (in ingress) inherited(name string) frame.Field {
 }
 
 // orDefault replaces a missing field by the entry of the ConfigMap.
-func (c *converter) orDefault(field frame.Field, name string) frame.Field {
+func (c *converter) orDefault(field framework.Field, name string) framework.Field {
 	if !field.Exists() && isDefault(name) {
 		return c.defaultsOf(field.Object()).Key(name)
 	}
@@ -55,7 +55,7 @@ func (c *converter) orDefault(field frame.Field, name string) frame.Field {
 
 func (c *converter) convertIngresses() {
 	type hostOf struct {
-		master *frame.Object
+		master *framework.Object
 		name   string
 	}
 	servers := map[hostOf]*server{}
@@ -65,7 +65,7 @@ func (c *converter) convertIngresses() {
 			c.readMaster(o)
 			continue
 		}
-		ingresses.Convert(c.Conversion, o, func(r *frame.Route) {
+		ingresses.Convert(c.Conversion, o, func(r *framework.Route) {
 			in := ingress{c, o, o}
 			name := strings.Join(r.Hostnames, "")
 			if mergeableType(o) == "minion" {
@@ -87,7 +87,7 @@ func (c *converter) convertIngresses() {
 }
 
 // readMaster marks the fields of a master, which has a host and no paths.
-func (c *converter) readMaster(master *frame.Object) {
+func (c *converter) readMaster(master *framework.Object) {
 	master.Get("spec.ingressClassName").AcceptText()
 	for _, entry := range master.Get("spec.tls").Items() {
 		entry.Use()
@@ -100,17 +100,17 @@ func (c *converter) readMaster(master *frame.Object) {
 }
 
 // joinMaster gives a minion the listeners of its master, and returns that. Without one, it closes the minion and returns the minion.
-func (c *converter) joinMaster(r *frame.Route, host string) *frame.Object {
+func (c *converter) joinMaster(r *framework.Route, host string) *framework.Object {
 	master := c.ownerOf(r.Source, host)
 	if master == nil || mergeableType(master) != "master" {
 		r.Source.Annotation(org + "mergeable-ingress-type").Close("no master of its host is in the input, and that may restrict access; add it")
 		return r.Source
 	}
-	r.On = []frame.Listener{frame.HTTP()}
+	r.On = []framework.Listener{framework.HTTP()}
 	r.From = append(r.From, master.Field)
 	for _, entry := range master.Get("spec.tls").Items() {
 		if slices.Contains(entry.Get("hosts").Texts(), host) && len(r.On) == 1 {
-			r.On = append(r.On, frame.HTTPS(master.Namespace, entry.Get("secretName").Text()))
+			r.On = append(r.On, framework.HTTPS(master.Namespace, entry.Get("secretName").Text()))
 		}
 	}
 	for _, name := range master.Annotations("external-dns.") {
@@ -120,11 +120,11 @@ func (c *converter) joinMaster(r *frame.Route, host string) *frame.Object {
 	return master
 }
 
-func (in ingress) convertRoute(r *frame.Route, s *server) {
+func (in ingress) convertRoute(r *framework.Route, s *server) {
 	in.listen(r)
 	s.redirect = in.redirectStatus(r)
-	secure := slices.IndexFunc(r.On, frame.Listener.IsHTTPS)
-	if secure >= 0 && r.On[secure].Port != frame.HTTPS("", "").Port {
+	secure := slices.IndexFunc(r.On, framework.Listener.IsHTTPS)
+	if secure >= 0 && r.On[secure].Port != framework.HTTPS("", "").Port {
 		s.httpsPort = r.On[secure].Port
 	}
 	p := part{route: r}
@@ -137,18 +137,18 @@ func (in ingress) convertRoute(r *frame.Route, s *server) {
 		p.locations = append(p.locations, l)
 	}
 	if root := in.ofServer("app-root"); root.Text() != "" && len(s.parts) == 0 {
-		l := &location{converter: in.converter, Rule: &frame.Rule{From: []frame.Field{root}}, of: in.own}
-		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact("/")}
+		l := &location{converter: in.converter, Rule: &framework.Rule{From: []framework.Field{root}}, of: in.own}
+		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact("/")}
 		l.redirect(root, root.Text(), found)
 		p.locations = slices.Insert(p.locations, 0, l)
 	}
 	s.parts = append(s.parts, p)
 }
 
-func (in ingress) listen(r *frame.Route) {
+func (in ingress) listen(r *framework.Route) {
 	httpPorts := in.ofServer("listen-ports")
 	httpsPorts := in.ofServer("listen-ports-ssl")
-	var on []frame.Listener
+	var on []framework.Listener
 	for _, l := range r.On {
 		field := httpPorts
 		if l.IsHTTPS() {
@@ -171,14 +171,14 @@ func (in ingress) listen(r *frame.Route) {
 	}
 }
 
-func (in ingress) redirectStatus(r *frame.Route) int {
+func (in ingress) redirectStatus(r *framework.Route) int {
 	status := cmp.Or(in.ofServer("http-redirect-code").Int(), movedPermanently)
 	withTLS := in.ofServer("ssl-redirect")
 	behindProxy := in.ofServer("redirect-to-https")
 	if old := in.master.Annotation("ingress.kubernetes.io/ssl-redirect"); old.Exists() && !in.master.Annotation(org+"ssl-redirect").Exists() {
 		withTLS = old
 	}
-	if behindProxy.Bool() && !slices.ContainsFunc(r.On, frame.Listener.IsHTTPS) {
+	if behindProxy.Bool() && !slices.ContainsFunc(r.On, framework.Listener.IsHTTPS) {
 		r.From = append(r.From, behindProxy)
 		behindProxy.Differs("it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
 	}
@@ -194,7 +194,7 @@ func (in ingress) convertPath(l *location) (prefix string) {
 	kind := l.From[0].Get("pathType").Text()
 	switch regex := in.own.Annotation(org + "path-regex"); {
 	case regex.Text() == "exact" && path != "":
-		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact(path)}
+		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact(path)}
 	case regex.Text() == "case_sensitive" && path != "":
 		l.matchRegex("", "^"+path)
 	case regex.Text() == "case_insensitive" && path != "":
@@ -204,7 +204,7 @@ func (in ingress) convertPath(l *location) (prefix string) {
 	}
 	in.master.Annotation(org + "path-regex").AcceptText() // minions do not inherit it
 	if len(l.Matches) == 0 {
-		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix("/")}
+		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}
 	}
 	in.restrict(l)
 	in.editHeaders(l)
@@ -223,18 +223,18 @@ func (in ingress) convertPath(l *location) (prefix string) {
 	for _, backend := range l.BackendRefs {
 		in.convertBackend(l, backend)
 	}
-	l.retry(func(rest string) frame.Field { return in.inherited("proxy-next-upstream" + rest) })
+	l.retry(func(rest string) framework.Field { return in.inherited("proxy-next-upstream" + rest) })
 	if target := in.own.Annotation(org + "rewrite-target"); target.Text() != "" {
 		l.rewrite(target, target.Text())
 	}
-	for _, field := range []frame.Field{in.ofServer("server-snippets"), in.inherited("location-snippets")} {
+	for _, field := range []framework.Field{in.ofServer("server-snippets"), in.inherited("location-snippets")} {
 		l.convertSnippet(field)
 	}
 	return prefix
 }
 
 // entryFor finds the entry of a Service in a list such as "serviceName=a rewrite=/;serviceName=b rewrite=/b", and returns its other words.
-func entryFor(field frame.Field, service string) []string {
+func entryFor(field framework.Field, service string) []string {
 	for entry := range strings.SplitSeq(field.Text(), ";") {
 		if words := strings.Fields(entry); len(words) > 1 && words[0] == "serviceName="+service {
 			return words[1:]
@@ -245,11 +245,11 @@ func entryFor(field frame.Field, service string) []string {
 
 func (in ingress) convertBackend(l *location, backend gatewayv1.HTTPBackendRef) {
 	service := string(backend.Name)
-	listing := func(name string) frame.Field {
+	listing := func(name string) framework.Field {
 		if field := in.own.Annotation(org + name); slices.Contains(list(field.Text()), service) {
 			return field
 		}
-		return frame.Field{}
+		return framework.Field{}
 	}
 	listing("websocket-services") // they always work
 	l.speak(backend, listing("ssl-services"), listing("grpc-services"))
@@ -271,20 +271,20 @@ func (in ingress) convertBackend(l *location, backend gatewayv1.HTTPBackendRef) 
 	}
 }
 
-func (l *location) keepSessions(field frame.Field, lifetime time.Duration) {
+func (l *location) keepSessions(field framework.Field, lifetime time.Duration) {
 	field.Note("the cookie gets a name and attributes of headgate's")
 	l.SessionPersistence = &gatewayv1.SessionPersistence{}
 	if lifetime > 0 {
-		l.SessionPersistence.AbsoluteTimeout = frame.Duration(lifetime)
+		l.SessionPersistence.AbsoluteTimeout = framework.Duration(lifetime)
 		l.SessionPersistence.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
 	}
 }
 
 func (in ingress) editHeaders(l *location) {
 	for _, name := range list(l.from(in.ofServer("proxy-hide-headers")).Text()) {
-		frame.SetHeader(l.ResponseHeaders(), name, "")
+		framework.SetHeader(l.ResponseHeaders(), name, "")
 	}
-	for _, field := range []frame.Field{in.master.Annotation(org + "proxy-set-headers"), in.own.Annotation(org + "proxy-set-headers")} {
+	for _, field := range []framework.Field{in.master.Annotation(org + "proxy-set-headers"), in.own.Annotation(org + "proxy-set-headers")} {
 		for entry := range strings.SplitSeq(field.Text(), ",") {
 			if name, value, has := strings.Cut(entry, ":"); has { // a name alone passes the client's header on
 				l.setRequestHeader(field, strings.TrimSpace(name), strings.TrimSpace(value))
@@ -320,7 +320,7 @@ func (in ingress) hsts() (seconds int, directives []string) {
 }
 
 func (in ingress) restrict(l *location) {
-	named := func(o *frame.Object) (refs []policyRef) {
+	named := func(o *framework.Object) (refs []policyRef) {
 		for _, edition := range []string{org, plus} {
 			field := o.Annotation(edition + "policies")
 			for _, text := range list(field.Text()) {
@@ -334,7 +334,7 @@ func (in ingress) restrict(l *location) {
 	if secret := in.inherited("basic-auth-secret"); secret.Text() != "" {
 		l.askPassword(secret, secret.Object().Annotation(org+"basic-auth-realm"), secret.Object().Name+"-users")
 	}
-	for _, o := range []*frame.Object{in.master, in.own} {
+	for _, o := range []*framework.Object{in.master, in.own} {
 		if key := o.Annotation(plus + "jwt-key"); key.Exists() {
 			l.close(key, noIssuer)
 		}
@@ -345,7 +345,7 @@ func (in ingress) restrict(l *location) {
 	l.limitRate(in.own.Name+"-limit", rateLimit{
 		rate: in.inherited("limit-req-rate"), key: in.inherited("limit-req-key"), burst: in.inherited("limit-req-burst"), dryRun: in.inherited("limit-req-dry-run"),
 		status: in.inherited("limit-req-reject-code"), scale: in.inherited("limit-req-scale"),
-		harmless: []frame.Field{
+		harmless: []framework.Field{
 			in.inherited("limit-req-zone-size"), in.inherited("limit-req-log-level"), in.inherited("limit-req-no-delay"), in.inherited("limit-req-delay"),
 		},
 	})

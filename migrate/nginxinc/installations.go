@@ -9,7 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // This file keeps the controllers of a cluster apart. Each has its own class, ConfigMap and address, and one may be private.
@@ -19,14 +19,14 @@ const usualClass = "nginx"
 // findInstallations takes the ConfigMaps that the flags of the controllers name, the entries of the Helm chart, or the ConfigMap that
 // the manifests of the product have.
 func (c *converter) findInstallations() {
-	c.configMaps = map[string]frame.Field{}
+	c.configMaps = map[string]framework.Field{}
 	for _, values := range c.Values() {
 		class, _ := values.Get("controller.ingressClass").Peek().(string) // older charts
 		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), usualClass)
 		c.configMaps[class] = c.entriesOf(values)
 		if len(c.Workloads()) == 0 {
-			setting := func(path string) frame.Setting {
-				return frame.Setting{Value: values.Get(path).Text(), From: values.Get(path)}
+			setting := func(path string) framework.Setting {
+				return framework.Setting{Value: values.Get(path).Text(), From: values.Get(path)}
 			}
 			c.addInstallation(values, class, setting("controller.watchNamespace"), setting("controller.watchNamespaceLabel"))
 		}
@@ -50,7 +50,7 @@ func (c *converter) findInstallations() {
 		}
 	}
 	for _, o := range slices.Concat(c.Ingresses(), c.Objects(kindServer), c.Objects(kindTransport)) {
-		if class := frame.ClassOf(o); class != "" && !slices.Contains(c.classes, class) {
+		if class := framework.ClassOf(o); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
 		}
 		if _, known := c.configMaps[classOf(o)]; len(c.configMaps) > 1 && !known {
@@ -60,25 +60,25 @@ func (c *converter) findInstallations() {
 }
 
 // entriesOf returns the settings of a Helm release, which may name a ConfigMap of its own.
-func (c *converter) entriesOf(values frame.Field) frame.Field {
+func (c *converter) entriesOf(values framework.Field) framework.Field {
 	custom := values.Get("controller.customConfigMap")
 	if custom.Text() == "" || c.Runs() { // the flags name it, too
 		return values.Get("controller.config.entries")
 	}
-	named := slices.DeleteFunc(c.Objects("ConfigMap"), func(o *frame.Object) bool { return o.Name != custom.Text() })
+	named := slices.DeleteFunc(c.Objects("ConfigMap"), func(o *framework.Object) bool { return o.Name != custom.Text() })
 	if len(named) != 1 {
 		c.CloseAll(custom, "the input has %d ConfigMaps of this name, and its snippets may restrict access; give the one of the controller", len(named))
-		return frame.Field{}
+		return framework.Field{}
 	}
 	return named[0].Get("data")
 }
 
 // addInstallation takes the two settings that limit a controller to some namespaces: by their names, and by their labels.
-func (c *converter) addInstallation(from frame.Field, class string, names, label frame.Setting) {
-	scope := frame.Scope{Classes: []string{class}, Namespaces: names.Namespaces()}
-	if selector := frame.Selector(label.From, label.Value); selector != nil {
+func (c *converter) addInstallation(from framework.Field, class string, names, label framework.Setting) {
+	scope := framework.Scope{Classes: []string{class}, Namespaces: names.Namespaces()}
+	if selector := framework.Selector(label.From, label.Value); selector != nil {
 		for _, namespace := range c.Objects("Namespace") {
-			if (frame.Scope{Labels: selector}).Includes(namespace) {
+			if (framework.Scope{Labels: selector}).Includes(namespace) {
 				scope.Namespaces = append(scope.Namespaces, namespace.Name)
 			}
 		}
@@ -87,7 +87,7 @@ func (c *converter) addInstallation(from frame.Field, class string, names, label
 			scope.Labels = labels.Nothing()
 		}
 	}
-	c.AddInstallation(&frame.Installation{From: from, Scope: scope})
+	c.AddInstallation(&framework.Installation{From: from, Scope: scope})
 }
 
 // harmlessFlag matches the flags that do not decide who is admitted, or that only turn on objects which are judged by themselves.
@@ -96,8 +96,8 @@ var harmlessFlag = regexp.MustCompile(`^(enable-|nginx-(status|plus|debug|reload
 	`(v|report-ingress-status|external-service|ingresslink|global-configuration|disable-ipv6|include-year|ssl-dynamic-reload|` +
 	`weight-changes-dynamic-reload|watch-secret-namespace)$)`)
 
-func (c *converter) readFlags(args frame.Field) {
-	flags := frame.Flags(args)
+func (c *converter) readFlags(args framework.Field) {
+	flags := framework.Flags(args)
 	class := flags.Take("ingress-class").Value
 	c.addInstallation(args, cmp.Or(class, usualClass), flags.Take("watch-namespace"), flags.Take("watch-namespace-label"))
 	own := args.Object().Namespace
@@ -115,31 +115,31 @@ func (c *converter) readFlags(args frame.Field) {
 	} else if name != "" && !c.Runs() {
 		c.CloseAll(args, "ConfigMap %s/%s is not in the input, and its snippets may restrict access; add it", namespace, name)
 	} else if class != "" && !c.configMaps[class].Exists() {
-		c.configMaps[class] = frame.Field{}
+		c.configMaps[class] = framework.Field{}
 	}
 }
 
-func classOf(o *frame.Object) string { return cmp.Or(frame.ClassOf(o), usualClass) }
+func classOf(o *framework.Object) string { return cmp.Or(framework.ClassOf(o), usualClass) }
 
 // defaultsOf returns the entries of the ConfigMap that applies to an object.
-func (c *converter) defaultsOf(o *frame.Object) frame.Field { return c.entriesFor(classOf(o)) }
+func (c *converter) defaultsOf(o *framework.Object) framework.Field { return c.entriesFor(classOf(o)) }
 
-func (c *converter) entriesFor(wanted string) frame.Field {
+func (c *converter) entriesFor(wanted string) framework.Field {
 	for class, entries := range c.configMaps {
 		if len(c.configMaps) == 1 || class == cmp.Or(wanted, usualClass) {
 			return entries
 		}
 	}
-	return frame.Field{}
+	return framework.Field{}
 }
 
 // gatewayOf is "" for the usual class, and for all objects while they name only one.
-func (c *converter) gatewayOf(o *frame.Object) string {
+func (c *converter) gatewayOf(o *framework.Object) string {
 	label := ""
 	if class := classOf(o); class != usualClass && (len(c.classes) > 1 || len(c.configMaps) > 1) {
 		label = strings.TrimPrefix(class, usualClass+"-")
 	}
-	return c.SeparateGateway(o, frame.ClassOf(o), label)
+	return c.SeparateGateway(o, framework.ClassOf(o), label)
 }
 
 // guardGateways makes gateway-wide checks of the snippets in a ConfigMap, which apply to each route that has none of its own.
@@ -148,7 +148,7 @@ func (c *converter) guardGateways() {
 		entries := c.entriesFor(cmp.Or(in.Scope.Classes...))
 		for _, key := range globalKeys() {
 			if entries.Key(key).Closes() {
-				in.Guard(&frame.Check{From: entries.Key(key)})
+				in.Guard(&framework.Check{From: entries.Key(key)})
 			}
 		}
 		for _, key := range []string{"server-snippets", "location-snippets"} {
@@ -160,11 +160,11 @@ func (c *converter) guardGateways() {
 }
 
 // guardBySnippet converts a snippet once more, for a route that does not exist yet.
-func (c *converter) guardBySnippet(in *frame.Installation, snippet frame.Field) {
-	later := &location{converter: c, Rule: &frame.Rule{}, of: snippet.Object()}
+func (c *converter) guardBySnippet(in *framework.Installation, snippet framework.Field) {
+	later := &location{converter: c, Rule: &framework.Rule{}, of: snippet.Object()}
 	later.convertSnippet(snippet)
-	check := &frame.Check{From: snippet}
-	isSnippet := func(f frame.Field) bool { return f.Object() == snippet.Object() && f.Path() == snippet.Path() }
+	check := &framework.Check{From: snippet}
+	isSnippet := func(f framework.Field) bool { return f.Object() == snippet.Object() && f.Path() == snippet.Path() }
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			if slices.ContainsFunc(rule.From, isSnippet) {

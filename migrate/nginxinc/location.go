@@ -12,33 +12,33 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/units"
-	"headgate/migrate/frame"
+	"headgate/internal/units"
+	"headgate/migrate/framework"
 )
 
 // location is a rule in the making. Ingresses, VirtualServers, policies and snippets all say the same things about it.
 type location struct {
 	*converter
-	*frame.Rule
+	*framework.Rule
 	// of is the object that the rule comes from.
-	of *frame.Object
+	of *framework.Object
 	// pattern is that of a regular expression, as it was written.
 	pattern string
 	// The block proxy, and a field that it comes from.
 	maxBody, headerBuffer string
 	idle                  time.Duration
-	tuned                 frame.Field
+	tuned                 framework.Field
 	// beforeRegexes is the prefix if it goes before regular expressions; with wasRegex, only before later ones.
 	beforeRegexes string
 	wasRegex      bool
 	// verifies is the policy that asks for client certificates.
-	verifies  frame.Field
+	verifies  framework.Field
 	authority snapshot.Key
 	mode      gatewayv1.FrontendValidationModeType
 }
 
 // from returns a field, and has the findings about it reach the rule.
-func (l *location) from(field frame.Field) frame.Field {
+func (l *location) from(field framework.Field) framework.Field {
 	if field.Exists() {
 		l.From = append(l.From, field)
 	}
@@ -46,12 +46,12 @@ func (l *location) from(field frame.Field) frame.Field {
 }
 
 // check gives the rule a policy in the namespace of a field.
-func (l *location) check(field frame.Field, name string, spec frame.Map) {
+func (l *location) check(field framework.Field, name string, spec framework.Map) {
 	l.Policies = append(l.Policies, l.Policy(field, name, spec))
 }
 
 // close is for what restricts access and cannot be converted.
-func (l *location) close(field frame.Field, format string, args ...any) {
+func (l *location) close(field framework.Field, format string, args ...any) {
 	l.from(field).Close(format, args...)
 }
 
@@ -71,7 +71,7 @@ func (l *location) matchRegex(flags, pattern string) {
 	if !anchored {
 		inner = ".*" + inner
 	}
-	l.Matches = []gatewayv1.HTTPRouteMatch{frame.Regex(flags + inner)}
+	l.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(flags + inner)}
 }
 
 var innermost = regexp.MustCompile(`\\.|\[[^\]]*\]|\([^()\\\[]*\)`)
@@ -93,14 +93,14 @@ var (
 )
 
 // rewrite replaces the whole path. A target with a group must come to replacing a prefix.
-func (l *location) rewrite(field frame.Field, target string) {
+func (l *location) rewrite(field framework.Field, target string) {
 	from := restInGroup.FindStringSubmatch(l.pattern)
 	to := endsInGroup.FindStringSubmatch(target)
 	switch {
 	case !strings.ContainsAny(target, "$?"):
-		l.Rewrite().Path = frame.ReplacePath(target)
+		l.Rewrite().Path = framework.ReplacePath(target)
 	case from != nil && to != nil && to[2] == strconv.Itoa(1+strings.Count(from[2], "(/")):
-		l.Matches[0].Path = frame.Prefix(cmp.Or(from[1], "/")).Path
+		l.Matches[0].Path = framework.Prefix(cmp.Or(from[1], "/")).Path
 		l.pattern = ""
 		l.beforeRegexes = from[1] + "/"
 		l.wasRegex = true
@@ -113,14 +113,14 @@ func (l *location) rewrite(field frame.Field, target string) {
 
 // replacePrefix does what proxy_pass does with a path.
 func (l *location) replacePrefix(replacement string) {
-	l.Rewrite().Path = frame.ReplacePrefix(replacement)
+	l.Rewrite().Path = framework.ReplacePrefix(replacement)
 	if kind := l.Matches[0].Path.Type; kind != nil && *kind != gatewayv1.PathMatchPathPrefix {
-		l.Rewrite().Path = frame.ReplacePath(replacement)
+		l.Rewrite().Path = framework.ReplacePath(replacement)
 	}
 }
 
 // setRequestHeader leaves alone what the proxy sends anyway.
-func (l *location) setRequestHeader(field frame.Field, name, value string) {
+func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	usual := map[string][]string{
 		"host": {"$host", "$http_host"}, "x-real-ip": {"$remote_addr"}, "x-forwarded-for": {"$proxy_add_x_forwarded_for", "$remote_addr"},
 		"x-forwarded-proto": {"$scheme"}, "x-forwarded-host": {"$host", "$http_host"}, "x-forwarded-port": {"$server_port"},
@@ -132,30 +132,30 @@ func (l *location) setRequestHeader(field frame.Field, name, value string) {
 	case strings.Contains(value, "$"):
 		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
 		if lower != "host" {
-			frame.SetHeader(l.RequestHeaders(), name, "")
+			framework.SetHeader(l.RequestHeaders(), name, "")
 		}
 	case lower == "host":
 		l.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
 	default:
-		frame.SetHeader(l.RequestHeaders(), name, value)
+		framework.SetHeader(l.RequestHeaders(), name, value)
 	}
 }
 
-func (l *location) addResponseHeader(field frame.Field, name, value string) {
+func (l *location) addResponseHeader(field framework.Field, name, value string) {
 	if strings.Contains(value, "$") {
 		field.Differs("a value cannot have variables, so the header %s is not set", name)
 	} else if value != "" {
-		frame.SetHeader(l.ResponseHeaders(), name, value)
+		framework.SetHeader(l.ResponseHeaders(), name, value)
 	}
 }
 
 // setHSTS takes the directives behind max-age as they are to be written.
 func (l *location) setHSTS(seconds int, directives ...string) {
-	frame.SetHeader(l.ResponseHeaders(), "Strict-Transport-Security", strings.Join(append([]string{fmt.Sprint("max-age=", seconds)}, directives...), "; "))
+	framework.SetHeader(l.ResponseHeaders(), "Strict-Transport-Security", strings.Join(append([]string{fmt.Sprint("max-age=", seconds)}, directives...), "; "))
 }
 
 // tune reads a size or a time. name is that of the directive.
-func (l *location) tune(field frame.Field, name, value string) {
+func (l *location) tune(field framework.Field, name, value string) {
 	const usualHeader, longestIdle = 32 << 10, 24 * time.Hour
 	size, isSize := parseSize(value)
 	wait, isTime := parseTime(value)
@@ -178,7 +178,7 @@ func (l *location) tune(field frame.Field, name, value string) {
 }
 
 // annotate sets an annotation on the Services of the rule.
-func (l *location) annotate(field frame.Field, backend gatewayv1.HTTPBackendRef, name, value string) {
+func (l *location) annotate(field framework.Field, backend gatewayv1.HTTPBackendRef, name, value string) {
 	l.AnnotateService(field, l.namespaceOf(backend), string(backend.Name), "headgate.io/"+name, value)
 }
 
@@ -190,7 +190,7 @@ func (l *location) namespaceOf(backend gatewayv1.HTTPBackendRef) string {
 }
 
 // balance reads the settings of an upstream, which have the same names in annotations and in VirtualServers.
-func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name string) frame.Field) {
+func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name string) framework.Field) {
 	if method := get("lb-method"); algorithm(method) != "" {
 		l.annotate(method, backend, "load-balance", algorithm(method))
 	} else if method.Exists() {
@@ -210,7 +210,7 @@ func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name strin
 }
 
 // retry reads proxy_next_upstream. get takes the rest of a name. Both proxies try another pod after an error or a time-out anyway.
-func (l *location) retry(get func(rest string) frame.Field) {
+func (l *location) retry(get func(rest string) framework.Field) {
 	on := get("")
 	tries := get("-tries")
 	var codes []int
@@ -231,7 +231,7 @@ func (l *location) retry(get func(rest string) frame.Field) {
 }
 
 // speak sets the protocol of a backend. Either field is missing unless it asks for TLS, or for gRPC.
-func (l *location) speak(backend gatewayv1.HTTPBackendRef, tls, grpc frame.Field) {
+func (l *location) speak(backend gatewayv1.HTTPBackendRef, tls, grpc framework.Field) {
 	switch namespace, name, port := l.namespaceOf(backend), string(backend.Name), int(*backend.Port); {
 	case tls.Exists():
 		if l.AppProtocol(tls, namespace, name, port, "https"); grpc.Exists() {
@@ -244,7 +244,7 @@ func (l *location) speak(backend gatewayv1.HTTPBackendRef, tls, grpc frame.Field
 
 // finish writes the block proxy.
 func (l *location) finish() {
-	proxy := frame.Map{}
+	proxy := framework.Map{}
 	for key, value := range map[string]string{"maxBodySize": l.maxBody, "headerBuffer": l.headerBuffer} {
 		if value != "" {
 			proxy[key] = value
@@ -254,6 +254,6 @@ func (l *location) finish() {
 		proxy["idleTimeout"] = units.Duration(l.idle)
 	}
 	if len(proxy) > 0 {
-		l.Policies = append(l.Policies, l.PolicyIn(l.of.Namespace, l.tuned, l.of.Name+"-proxy", frame.Map{"proxy": proxy}))
+		l.Policies = append(l.Policies, l.PolicyIn(l.of.Namespace, l.tuned, l.of.Name+"-proxy", framework.Map{"proxy": proxy}))
 	}
 }

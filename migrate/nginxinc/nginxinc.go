@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const (
@@ -19,11 +19,11 @@ const (
 )
 
 // Product describes the controller.
-func Product() frame.Product {
+func Product() framework.Product {
 	upstreams := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
-	return frame.Product{
+	return framework.Product{
 		Name: "NGINX Ingress Controller", Command: "nginx-inc",
-		Kinds: []frame.Kind{
+		Kinds: []framework.Kind{
 			{Group: group, Kind: kindServer, Resource: "virtualservers", Routes: true, Tunes: upstreams},
 			{Group: group, Kind: kindServerRoute, Resource: "virtualserverroutes", Routes: true, Tunes: upstreams},
 			{Group: group, Kind: kindTransport, Resource: "transportservers", Routes: true, Tunes: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"}},
@@ -43,15 +43,15 @@ func Product() frame.Product {
 
 // converter is the work on one installation.
 type converter struct {
-	*frame.Conversion
+	*framework.Conversion
 	// configMaps has the entries for the class of each controller, and classes are those that objects name.
-	configMaps map[string]frame.Field
+	configMaps map[string]framework.Field
 	classes    []string
 	// owners has the object that a controller serves each host from.
-	owners map[site]*frame.Object
+	owners map[site]*framework.Object
 }
 
-func convert(conversion *frame.Conversion) {
+func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion}
 	c.findInstallations()
 	for _, class := range slices.Sorted(maps.Keys(c.configMaps)) {
@@ -63,12 +63,12 @@ func convert(conversion *frame.Conversion) {
 	for _, server := range slices.DeleteFunc(c.Objects(kindTransport), rejected) {
 		c.convertTransportServer(server)
 	}
-	c.Assign(func(r *frame.Route) string { return frame.ClassOf(r.Source) })
+	c.Assign(func(r *framework.Route) string { return framework.ClassOf(r.Source) })
 	c.guardGateways()
 }
 
-func table() []frame.Row {
-	return []frame.Row{
+func table() []framework.Row {
+	return []framework.Row{
 		{From: "paths, `path-regex`", To: "matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced. Regular expressions keep their order"},
 		{From: "`ingressClassName`", To: "a Gateway for each class, with the defaults of its ConfigMap"},
 		{From: "`mergeable-ingress-type`", To: "a route for each minion, with the TLS, checks and defaults of its master", Note: "A minion without a master closes, and so does an object whose host an older one has"},

@@ -11,7 +11,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const (
@@ -21,13 +21,13 @@ const (
 
 // policyRef names a Policy in a field.
 type policyRef struct {
-	field           frame.Field
+	field           framework.Field
 	namespace, name string
 }
 
 // applyPolicies gives a location its own policies, and those of its server unless it has one of the same type.
 func (l *location) applyPolicies(ofServer, own []policyRef) {
-	byType := map[string][]frame.Field{}
+	byType := map[string][]framework.Field{}
 	var types []string
 	for _, refs := range [][]policyRef{ofServer, own} {
 		var replaced []string
@@ -54,7 +54,7 @@ func (l *location) applyPolicies(ofServer, own []policyRef) {
 }
 
 // applyType leaves an unknown type unread, which closes. Of most types, only the first policy counts.
-func (l *location) applyType(key string, specs []frame.Field) {
+func (l *location) applyType(key string, specs []framework.Field) {
 	spec := l.from(specs[0])
 	name := specs[0].Object().Name
 	switch key {
@@ -64,7 +64,7 @@ func (l *location) applyType(key string, specs []frame.Field) {
 		for _, s := range specs {
 			l.limitRate(s.Object().Name, rateLimit{
 				rate: l.from(s).Get("rate"), key: s.Get("key"), burst: s.Get("burst"), dryRun: s.Get("dryRun"), status: s.Get("rejectCode"), condition: s.Get("condition"),
-				scale: s.Get("scale"), harmless: []frame.Field{s.Get("zoneSize"), s.Get("logLevel"), s.Get("noDelay"), s.Get("delay")},
+				scale: s.Get("scale"), harmless: []framework.Field{s.Get("zoneSize"), s.Get("logLevel"), s.Get("noDelay"), s.Get("delay")},
 			})
 		}
 	case "basicAuth":
@@ -98,24 +98,24 @@ func (l *location) applyType(key string, specs []frame.Field) {
 }
 
 // controlAccess joins the lists. Any list of allowed clients overrides those of denied ones.
-func (l *location) controlAccess(specs []frame.Field) {
+func (l *location) controlAccess(specs []framework.Field) {
 	var allow, deny []string
 	for _, spec := range specs {
 		allow, deny = append(allow, l.from(spec).Get("allow").Texts()...), append(deny, spec.Get("deny").Texts()...)
 	}
 	if allow != nil {
-		l.check(specs[0], specs[0].Object().Name, frame.Map{"clients": frame.Map{"allow": allow}})
+		l.check(specs[0], specs[0].Object().Name, framework.Map{"clients": framework.Map{"allow": allow}})
 	} else if deny != nil {
-		l.check(specs[0], specs[0].Object().Name, frame.Map{"clients": frame.Map{"deny": deny}})
+		l.check(specs[0], specs[0].Object().Name, framework.Map{"clients": framework.Map{"deny": deny}})
 	}
 }
 
-func (l *location) authenticate(field frame.Field, name, method string, spec frame.Map) {
-	l.check(field, name, frame.Map{"authenticate": []frame.Map{{method: spec}}})
+func (l *location) authenticate(field framework.Field, name, method string, spec framework.Map) {
+	l.check(field, name, framework.Map{"authenticate": []framework.Map{{method: spec}}})
 }
 
 // secret reads the name of a Secret. The controller demands types of its own, such as nginx.org/ca, so the result is mostly a copy.
-func (l *location) secret(name frame.Field, keys ...string) snapshot.Key {
+func (l *location) secret(name framework.Field, keys ...string) snapshot.Key {
 	key := snapshot.Key{Namespace: name.Object().Namespace, Name: name.Text()}
 	if key.Name != "" {
 		key.Name = l.ReadableSecret(name, key, keys...)
@@ -123,24 +123,24 @@ func (l *location) secret(name frame.Field, keys ...string) snapshot.Key {
 	return key
 }
 
-func (l *location) askPassword(secret, realm frame.Field, name string) {
-	basic := frame.Map{"secret": l.secret(secret, "htpasswd").Name, "forwardPassword": true} // nginx leaves the header in the request
+func (l *location) askPassword(secret, realm framework.Field, name string) {
+	basic := framework.Map{"secret": l.secret(secret, "htpasswd").Name, "forwardPassword": true} // nginx leaves the header in the request
 	if realm.Text() != "" {
 		basic["realm"] = realm.Text()
 	}
 	l.authenticate(secret, name, "basic", basic)
 }
 
-func (l *location) askKey(spec frame.Field) {
+func (l *location) askKey(spec framework.Field) {
 	secret := spec.Get("clientSecret")
 	clients, _ := l.SecretKeys(spec.Object().Namespace, secret.Text())
 	if clients == nil {
 		l.close(spec, "Secret %s must be copied, and the input lacks it or its keys; add it, or read the cluster", secret.Text())
 		return
 	}
-	var methods []frame.Map
+	var methods []framework.Map
 	for _, header := range spec.Get("suppliedIn.header").Texts() {
-		methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": l.secret(secret, clients...).Name, "from": header}})
+		methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": l.secret(secret, clients...).Name, "from": header}})
 	}
 	if methods == nil {
 		l.close(spec, "headgate reads API keys from headers only; add one to suppliedIn")
@@ -149,11 +149,11 @@ func (l *location) askKey(spec frame.Field) {
 	if query := spec.Get("suppliedIn.query"); query.Exists() {
 		query.Differs("a key in the query is not read, so such requests get 401")
 	}
-	l.check(spec, spec.Object().Name, frame.Map{"authenticate": methods})
+	l.check(spec, spec.Object().Name, framework.Map{"authenticate": methods})
 }
 
 // askServer leaves authSnippets and the fields for TLS unread, which closes.
-func (l *location) askServer(spec frame.Field) {
+func (l *location) askServer(spec framework.Field) {
 	namespace, service := reference(spec.Object().Namespace, spec.Get("authServiceName").Text())
 	ports := spec.Get("authServicePorts").Items()
 	if known := l.Find("Service", namespace, service); ports == nil && known != nil {
@@ -167,7 +167,7 @@ func (l *location) askServer(spec frame.Field) {
 	}
 	spec.Get("authServicePorts").Use()
 	spec.Get("sslVerify").AcceptBool() // it has no effect without TLS
-	external := frame.Map{"url": fmt.Sprintf("http://%s.%s.svc:%d%s", service, namespace, ports[0].Int(), spec.Get("authURI").Text())}
+	external := framework.Map{"url": fmt.Sprintf("http://%s.%s.svc:%d%s", service, namespace, ports[0].Int(), spec.Get("authURI").Text())}
 	if signIn := spec.Get("authSigninURI"); signIn.Exists() {
 		signIn.Differs("clients that are not signed in get 401; add a route for %s to the server, and write its URL into external.signIn",
 			cmp.Or(spec.Get("authSigninRedirectBasePath").Text(), "/oauth2"))
@@ -175,12 +175,12 @@ func (l *location) askServer(spec frame.Field) {
 	l.authenticate(spec, spec.Object().Name, "external", external)
 }
 
-func (l *location) allowOrigins(spec frame.Field) {
+func (l *location) allowOrigins(spec framework.Field) {
 	cors := &gatewayv1.HTTPCORSFilter{
-		AllowOrigins:  frame.As[gatewayv1.CORSOrigin](spec.Get("allowOrigin").Texts()),
-		AllowMethods:  frame.As[gatewayv1.HTTPMethodWithWildcard](spec.Get("allowMethods").Texts()),
-		AllowHeaders:  frame.As[gatewayv1.HTTPHeaderName](spec.Get("allowHeaders").Texts()),
-		ExposeHeaders: frame.As[gatewayv1.HTTPHeaderName](spec.Get("exposeHeaders").Texts()),
+		AllowOrigins:  framework.As[gatewayv1.CORSOrigin](spec.Get("allowOrigin").Texts()),
+		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](spec.Get("allowMethods").Texts()),
+		AllowHeaders:  framework.As[gatewayv1.HTTPHeaderName](spec.Get("allowHeaders").Texts()),
+		ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](spec.Get("exposeHeaders").Texts()),
 		MaxAge:        int32(spec.Get("maxAge").Int()),
 	}
 	if spec.Get("allowCredentials").Bool() {
@@ -190,7 +190,7 @@ func (l *location) allowOrigins(spec frame.Field) {
 }
 
 // verifyClients leaves crlFileName unread, which closes.
-func (l *location) verifyClients(spec frame.Field) {
+func (l *location) verifyClients(spec framework.Field) {
 	mode := spec.Get("verifyClient").Text()
 	secret := snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
 	if data, _ := l.SecretData(secret.Namespace, secret.Name); data["ca.crl"] != "" {
@@ -208,7 +208,7 @@ func (l *location) verifyClients(spec frame.Field) {
 	}
 }
 
-func (l *location) verifyBackends(spec frame.Field) {
+func (l *location) verifyBackends(spec framework.Field) {
 	if certificate := spec.Get("tlsSecret"); certificate.Text() != "" {
 		certificate.Differs("backends get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
 	}
@@ -232,8 +232,8 @@ func (l *location) verifyBackends(spec frame.Field) {
 
 // rateLimit has the fields of a limit, which annotations and policies name differently.
 type rateLimit struct {
-	rate, key, burst, dryRun, status, condition, scale frame.Field
-	harmless                                           []frame.Field
+	rate, key, burst, dryRun, status, condition, scale framework.Field
+	harmless                                           []framework.Field
 }
 
 var (
@@ -272,9 +272,9 @@ func (l *location) limitRate(name string, limit rateLimit) {
 	if status != 0 && status != 429 {
 		limit.status.Differs("requests over the limit get 429")
 	}
-	entry := frame.Map{"requests": requests, "per": map[string]string{"s": "second", "m": "minute"}[parts[2]]}
+	entry := framework.Map{"requests": requests, "per": map[string]string{"s": "second", "m": "minute"}[parts[2]]}
 	if limit.scale.Bool() { // the controller divides the rate among its pods
 		entry["scope"] = "group"
 	}
-	l.Policies = append(l.Policies, l.Policy(limit.rate, name, frame.Map{"limits": []frame.Map{entry}}))
+	l.Policies = append(l.Policies, l.Policy(limit.rate, name, framework.Map{"limits": []framework.Map{entry}}))
 }

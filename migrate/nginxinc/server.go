@@ -8,14 +8,14 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // server is one host with the routes of all objects that serve it.
 type server struct {
 	*converter
 	// root is the Ingress, master or VirtualServer that has the host.
-	root  *frame.Object
+	root  *framework.Object
 	parts []part
 	// redirect is the status of the redirect to https, or 0.
 	redirect int
@@ -26,12 +26,12 @@ type server struct {
 // site is a host on one Gateway.
 type site struct{ gateway, host string }
 
-func (c *converter) ownerOf(o *frame.Object, host string) *frame.Object {
+func (c *converter) ownerOf(o *framework.Object, host string) *framework.Object {
 	return c.owners[site{c.gatewayOf(o), host}]
 }
 
 // rejected reports whether the status of a custom resource says that the controller does not serve it.
-func rejected(o *frame.Object) bool {
+func rejected(o *framework.Object) bool {
 	state := o.Get("status.state")
 	if state.Peek() == "Invalid" {
 		o.Get("spec").Differs("the controller has rejected it, so it is not converted; correct what its status says, or delete it")
@@ -40,15 +40,15 @@ func rejected(o *frame.Object) bool {
 }
 
 type part struct {
-	route     *frame.Route
+	route     *framework.Route
 	locations []*location
 }
 
 // settleHosts gives each host to its oldest Ingress or VirtualServer. The controller serves no other for it, so those must not open.
 func (c *converter) settleHosts() {
 	objects := slices.DeleteFunc(slices.Concat(c.Ingresses(), c.Objects(kindServer)), rejected)
-	slices.SortStableFunc(objects, func(a, b *frame.Object) int { return a.Created.Compare(b.Created) })
-	c.owners = map[site]*frame.Object{}
+	slices.SortStableFunc(objects, func(a, b *framework.Object) int { return a.Created.Compare(b.Created) })
+	c.owners = map[site]*framework.Object{}
 	for _, o := range objects {
 		for _, field := range hostsOf(o) {
 			if at := (site{c.gatewayOf(o), field.Text()}); mergeableType(o) != "minion" {
@@ -58,9 +58,9 @@ func (c *converter) settleHosts() {
 	}
 }
 
-func hostsOf(o *frame.Object) (hosts []frame.Field) {
+func hostsOf(o *framework.Object) (hosts []framework.Field) {
 	if o.Kind == kindServer {
-		return []frame.Field{o.Get("spec.host")}
+		return []framework.Field{o.Get("spec.host")}
 	}
 	for _, rule := range o.Get("spec.rules").Items() {
 		hosts = append(hosts, rule.Get("host"))
@@ -71,7 +71,7 @@ func hostsOf(o *frame.Object) (hosts []frame.Field) {
 const lostHost = "%s has the same host, and the controller serves only the oldest of them; merge the two, or remove one"
 
 // closeUnlessOwner closes the route of an object that has lost its host.
-func (c *converter) closeUnlessOwner(r *frame.Route) {
+func (c *converter) closeUnlessOwner(r *framework.Route) {
 	for _, field := range hostsOf(r.Source) {
 		if owner := c.ownerOf(r.Source, field.Text()); owner != r.Source && slices.Contains(r.Hostnames, field.Text()) {
 			field.Close(lostHost, owner)
@@ -110,9 +110,9 @@ func (s *server) finish() {
 }
 
 // secure redirects to https. verifying is a location of the host that asks for client certificates, or nil.
-func (s *server) secure(r *frame.Route, verifying *location) {
+func (s *server) secure(r *framework.Route, verifying *location) {
 	status := s.redirect
-	hasTLS := slices.ContainsFunc(r.On, frame.Listener.IsHTTPS)
+	hasTLS := slices.ContainsFunc(r.On, framework.Listener.IsHTTPS)
 	gateway := s.gatewayOf(s.root)
 	if verifying != nil {
 		if r.From = append(r.From, verifying.verifies); !hasTLS {
@@ -140,7 +140,7 @@ func separateSlashes(all []*location) {
 		if l.StringPrefix == "" || !slices.ContainsFunc(all, func(other *location) bool { return other.StringPrefix == l.StringPrefix+"/" }) {
 			continue
 		}
-		l.Matches[0].Path = frame.Exact(l.StringPrefix).Path
+		l.Matches[0].Path = framework.Exact(l.StringPrefix).Path
 		if l.Has(gatewayv1.HTTPRouteFilterURLRewrite) && l.Rewrite().Path != nil && l.Rewrite().Path.ReplacePrefixMatch != nil {
 			l.replacePrefix(*l.Rewrite().Path.ReplacePrefixMatch)
 		}
@@ -163,7 +163,7 @@ func shieldPrefixes(all []*location) {
 		}
 		for _, rival := range rivals {
 			if l.beforeRegexes != "" && rival.pattern != "" && mayOverlap(rival.start(), strings.ToLower(l.beforeRegexes)) {
-				rival.Matches[0].Path = frame.Regex("(?!" + guard + ")" + *rival.Matches[0].Path.Value).Path
+				rival.Matches[0].Path = framework.Regex("(?!" + guard + ")" + *rival.Matches[0].Path.Value).Path
 			}
 		}
 	}
@@ -194,6 +194,6 @@ func keepOrder(regexes []*location) {
 				own = new(*own + comment + strings.Repeat(".", max(0, lacking-len(comment))) + ")")
 			}
 		}
-		l.Matches[0].Path = frame.Regex(*own).Path
+		l.Matches[0].Path = framework.Regex(*own).Path
 	}
 }

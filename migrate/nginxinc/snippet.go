@@ -5,11 +5,11 @@ import (
 	"strings"
 
 	"headgate/gateway/snippet/nginxsyntax"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // convertSnippet takes the directives that a route can say. Any other one may restrict access.
-func (l *location) convertSnippet(field frame.Field) {
+func (l *location) convertSnippet(field framework.Field) {
 	directives, err := nginxsyntax.Parse(l.from(field).Text())
 	if err != nil {
 		l.close(field, "%v; correct the snippet", err)
@@ -29,7 +29,7 @@ func (l *location) convertSnippet(field frame.Field) {
 			l.close(field, "the directive %s in line %d has no equivalent on a route, and may restrict access; write what it does as a filter or policy, and remove it", d.Name, d.Line)
 		}
 	}
-	clients := frame.Map{}
+	clients := framework.Map{}
 	switch {
 	case deniesAll && allow == nil:
 		deny = []string{"0.0.0.0/0", "::/0"}
@@ -40,18 +40,18 @@ func (l *location) convertSnippet(field frame.Field) {
 		clients["deny"] = deny
 	}
 	if len(clients) > 0 {
-		l.Policies = append(l.Policies, l.PolicyIn(l.of.Namespace, field, l.of.Name+"-clients", frame.Map{"clients": clients}))
+		l.Policies = append(l.Policies, l.PolicyIn(l.of.Namespace, field, l.of.Name+"-clients", framework.Map{"clients": clients}))
 	}
 }
 
-func (l *location) convertDirective(field frame.Field, d nginxsyntax.Directive) (known bool) {
+func (l *location) convertDirective(field framework.Field, d nginxsyntax.Directive) (known bool) {
 	switch n := len(d.Args); {
 	case d.Name == "proxy_set_header" && n == 2:
 		l.setRequestHeader(field, d.Args[0], d.Args[1])
 	case d.Name == "add_header" && n >= 2:
 		l.addResponseHeader(field, d.Args[0], d.Args[1])
 	case d.Name == "proxy_hide_header" && n == 1:
-		frame.SetHeader(l.ResponseHeaders(), d.Args[0], "")
+		framework.SetHeader(l.ResponseHeaders(), d.Args[0], "")
 	case n == 1 && slices.Contains([]string{"client_max_body_size", "proxy_read_timeout", "proxy_send_timeout", "proxy_buffer_size"}, d.Name):
 		l.tune(field, d.Name, d.Args[0])
 	case slices.Contains([]string{"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering"}, d.Name):

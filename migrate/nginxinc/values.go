@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/gateway/units"
-	"headgate/migrate/frame"
+	"headgate/internal/units"
+	"headgate/migrate/framework"
 )
 
 // list splits a text at commas.
@@ -48,14 +48,14 @@ func parseTime(text string) (d time.Duration, ok bool) {
 }
 
 // sizeText and timeText leave a wrong value as it is, so that the configuration refuses it.
-func sizeText(field frame.Field) string {
+func sizeText(field framework.Field) string {
 	if bytes, ok := parseSize(field.Text()); ok {
 		return units.Size(bytes)
 	}
 	return field.Text()
 }
 
-func timeText(field frame.Field) string {
+func timeText(field framework.Field) string {
 	if d, ok := parseTime(field.Text()); ok {
 		return units.Duration(d)
 	}
@@ -63,7 +63,7 @@ func timeText(field frame.Field) string {
 }
 
 // algorithm returns "" for a method that headgate has no equivalent of on routes.
-func algorithm(field frame.Field) string {
+func algorithm(field framework.Field) string {
 	switch method := strings.Join(strings.Fields(field.Text()), " "); {
 	case method == "round_robin" || method == "least_conn" || method == "random":
 		return method

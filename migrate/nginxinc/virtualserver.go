@@ -7,17 +7,17 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // virtualServer is the work on a VirtualServer and its VirtualServerRoutes.
 type virtualServer struct {
 	server
-	on []frame.Listener
+	on []framework.Listener
 }
 
 func (c *converter) convertVirtualServers() {
-	reached := map[*frame.Object]bool{}
+	reached := map[*framework.Object]bool{}
 	for _, root := range slices.DeleteFunc(c.Objects(kindServer), rejected) {
 		v := &virtualServer{server: server{converter: c, root: root}}
 		v.listen()
@@ -55,9 +55,9 @@ func (c *converter) convertVirtualServers() {
 func (v *virtualServer) listen() {
 	spec := v.root.Get("spec")
 	spec.Get("ingressClassName").AcceptText()
-	v.on = []frame.Listener{frame.HTTP()}
+	v.on = []framework.Listener{framework.HTTP()}
 	if tls := spec.Get("tls"); tls.Exists() {
-		v.on = append(v.on, frame.HTTPS(v.root.Namespace, tls.Get("secret").Text()))
+		v.on = append(v.on, framework.HTTPS(v.root.Namespace, tls.Get("secret").Text()))
 		tls.Get("redirect.basedOn").AcceptText() // at the edge, both mean the scheme
 		if status := cmp.Or(tls.Get("redirect.code").Int(), movedPermanently); tls.Get("redirect.enable").Bool() {
 			v.redirect = status
@@ -79,22 +79,22 @@ func (v *virtualServer) listen() {
 }
 
 // newPart begins the route of the VirtualServer, or of one of its VirtualServerRoutes.
-func (v *virtualServer) newPart(source *frame.Object, from []frame.Field) part {
+func (v *virtualServer) newPart(source *framework.Object, from []framework.Field) part {
 	spec := v.root.Get("spec")
 	for _, key := range spec.Keys() {
 		if key != "routes" && key != "upstreams" {
 			from = append(from, spec.Key(key))
 		}
 	}
-	return part{route: &frame.Route{Source: source, Hostnames: []string{spec.Get("host").Text()}, On: slices.Clone(v.on), From: from}}
+	return part{route: &framework.Route{Source: source, Hostnames: []string{spec.Get("host").Text()}, On: slices.Clone(v.on), From: from}}
 }
 
 // delegate converts the subroutes of a VirtualServerRoute, and returns that. If the controller would not serve it, it closes the path.
-func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
+func (v *virtualServer) delegate(own *part, route framework.Field) *framework.Object {
 	namespace, name := reference(v.root.Namespace, route.Get("route").Text())
 	child := v.Find(kindServerRoute, namespace, name)
 	path := route.Get("path").Text()
-	leaves := func(sub frame.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
+	leaves := func(sub framework.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
 	if child == nil || rejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() || slices.ContainsFunc(child.Get("spec.subroutes").Items(), leaves) {
 		l := v.newLocation(own, route)
 		l.close(route, "VirtualServerRoute %s/%s is not in the input, is rejected, or has another host or a path outside of this one; add or correct it", namespace, name)
@@ -102,7 +102,7 @@ func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
 		return nil
 	}
 	child.Get("spec.ingressClassName").AcceptText()
-	p := v.newPart(child, []frame.Field{route})
+	p := v.newPart(child, []framework.Field{route})
 	for _, sub := range child.Get("spec.subroutes").Items() {
 		v.convertRoute(&p, sub, route)
 	}
@@ -111,8 +111,8 @@ func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
 }
 
 // newLocation reads the path of a route.
-func (v *virtualServer) newLocation(p *part, route frame.Field) *location {
-	l := &location{converter: v.converter, Rule: &frame.Rule{From: []frame.Field{route}}, of: p.route.Source}
+func (v *virtualServer) newLocation(p *part, route framework.Field) *location {
+	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{route}}, of: p.route.Source}
 	path := route.Get("path").Text()
 	switch rest := strings.TrimSpace(strings.TrimLeft(path, "=~*")); {
 	case strings.HasPrefix(path, "~*"):
@@ -120,10 +120,10 @@ func (v *virtualServer) newLocation(p *part, route frame.Field) *location {
 	case strings.HasPrefix(path, "~"):
 		l.matchRegex("", rest)
 	case strings.HasPrefix(path, "="):
-		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact(rest)}
+		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact(rest)}
 	default:
 		l.StringPrefix = cmp.Or(strings.TrimSpace(strings.TrimPrefix(path, "^~")), "/")
-		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix(l.StringPrefix)}
+		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix(l.StringPrefix)}
 	}
 	if strings.HasPrefix(path, "^~") {
 		l.beforeRegexes = l.StringPrefix
@@ -132,8 +132,8 @@ func (v *virtualServer) newLocation(p *part, route frame.Field) *location {
 }
 
 // convertRoute adds a location for each of the matches of a route, and one for the other requests. A subroute inherits from outer.
-func (v *virtualServer) convertRoute(p *part, route, outer frame.Field) {
-	inherited := func(key string) frame.Field {
+func (v *virtualServer) convertRoute(p *part, route, outer framework.Field) {
+	inherited := func(key string) framework.Field {
 		if outer.Get(key).Use(); route.Get(key).Exists() {
 			return route.Get(key)
 		}
@@ -159,7 +159,7 @@ func (v *virtualServer) convertRoute(p *part, route, outer frame.Field) {
 	}
 }
 
-func policyRefs(field frame.Field) (refs []policyRef) {
+func policyRefs(field framework.Field) (refs []policyRef) {
 	for _, item := range field.Items() {
 		refs = append(refs, policyRef{item, cmp.Or(item.Get("namespace").Text(), field.Object().Namespace), item.Get("name").Text()})
 	}
@@ -167,7 +167,7 @@ func policyRefs(field frame.Field) (refs []policyRef) {
 }
 
 // portOf finds a listener of the GlobalConfiguration.
-func (c *converter) portOf(name frame.Field) int {
+func (c *converter) portOf(name framework.Field) int {
 	for _, global := range c.Objects(kindGlobal) {
 		for _, listener := range global.Get("spec.listeners").Items() {
 			if listener.Get("name").Text() == name.Text() {
@@ -184,11 +184,11 @@ func (c *converter) portOf(name frame.Field) int {
 	return 0
 }
 
-func (c *converter) convertTransportServer(o *frame.Object) {
+func (c *converter) convertTransportServer(o *framework.Object) {
 	spec := o.Get("spec")
 	spec.Get("ingressClassName").AcceptText()
-	r := &frame.Route{Source: o, Kind: "TLSRoute", From: c.globalCode(o)}
-	on := frame.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(o)}
+	r := &framework.Route{Source: o, Kind: "TLSRoute", From: c.globalCode(o)}
+	on := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(o)}
 	if host := spec.Get("host").Text(); host != "" {
 		r.Hostnames = []string{host}
 	}
@@ -202,7 +202,7 @@ func (c *converter) convertTransportServer(o *frame.Object) {
 	switch secret := spec.Get("tls.secret").Text(); {
 	case on.Passthrough:
 	case secret != "":
-		on.Secret = frame.HTTPS(o.Namespace, secret).Secret
+		on.Secret = framework.HTTPS(o.Namespace, secret).Secret
 		if r.Hostnames == nil {
 			r.Kind = "TCPRoute"
 		}
@@ -215,10 +215,10 @@ func (c *converter) convertTransportServer(o *frame.Object) {
 		r.Hostnames = nil
 		on.Protocol = gatewayv1.TCPProtocolType
 	}
-	l := &location{converter: c, Rule: &frame.Rule{}, of: o}
+	l := &location{converter: c, Rule: &framework.Rule{}, of: o}
 	if backend, upstream := l.upstream(spec.Get("action.pass")); upstream.Exists() {
 		l.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
 	}
-	r.On, r.Rules = []frame.Listener{on}, []*frame.Rule{l.Rule}
+	r.On, r.Rules = []framework.Listener{on}, []*framework.Rule{l.Rule}
 	c.AddRoute(r)
 }

@@ -12,7 +12,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/migrate/convert"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/migrate/report"
 )
@@ -49,7 +49,7 @@ func TestInPlace(t *testing.T) {
 }
 
 func convertInPlace(t *testing.T, manifests string) map[string]string {
-	inPlace := &frame.InPlace{ClassAddresses: map[string][]netip.Addr{}, GatewayAddresses: map[string][]netip.Addr{}}
+	inPlace := &framework.InPlace{ClassAddresses: map[string][]netip.Addr{}, GatewayAddresses: map[string][]netip.Addr{}}
 	for line := range strings.Lines(manifests) {
 		if pair, found := strings.CutPrefix(strings.TrimSpace(line), "#@ "); found {
 			name, address, _ := strings.Cut(pair, "=")
@@ -62,7 +62,7 @@ func convertInPlace(t *testing.T, manifests string) map[string]string {
 	}
 	files := &gitops.Files{Namespace: "shop"}
 	files.Add("in.yaml", []byte(manifests))
-	input := frame.NewInput(All())
+	input := framework.NewInput(All())
 	r, err := convert.Run(t.Context(), input, convert.Options{
 		Products: All(), Restore: files.Read(input), Now: time.Now(), InPlace: inPlace,
 		Set: []string{"vip.interface=eth0", "vip.addresses=192.0.2.20,192.0.2.21"},
@@ -71,7 +71,7 @@ func convertInPlace(t *testing.T, manifests string) map[string]string {
 		t.Fatalf("%.80q: %v", manifests, err)
 	}
 	texts := map[string]string{"objects": string(r.Objects), "findings": fmt.Sprint(r.Findings), "plan": fmt.Sprint(r.Plan)}
-	var keys frame.Map
+	var keys framework.Map
 	if err := yaml.Unmarshal(r.Config, &keys); err != nil {
 		t.Fatal(err)
 	}

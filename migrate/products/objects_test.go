@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
@@ -39,20 +39,20 @@ func TestWrittenObjects(t *testing.T) {
 }
 
 func convertedTexts(t *testing.T, manifests string) map[string]string {
-	in := frame.NewInput(All())
+	in := framework.NewInput(All())
 	for text := range strings.SplitSeq(manifests, "\n---\n") {
-		var manifest frame.Map
+		var manifest framework.Map
 		if err := yaml.Unmarshal([]byte(text), &manifest); err != nil {
 			t.Fatal(err)
 		}
-		in.Add(frame.NewObject("", manifest, "shop"))
+		in.Add(framework.NewObject("", manifest, "shop"))
 	}
 	texts := map[string]string{}
 	set := func(key, _ string, values ...string) bool {
 		texts[key] = strings.Join(values, " ")
 		return true
 	}
-	result := frame.Convert(in, All(), frame.Options{Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: set})
+	result := framework.Convert(in, All(), framework.Options{Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: set})
 	for _, m := range result.Manifests {
 		texts[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
 	}

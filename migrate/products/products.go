@@ -4,7 +4,7 @@ package products
 import (
 	"headgate/migrate/contour"
 	"headgate/migrate/envoygateway"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/kong"
 	"headgate/migrate/nginxinc"
 	"headgate/migrate/traefik"
@@ -12,6 +12,6 @@ import (
 
 // All is the only list of them. The commands and the tables of the documentation follow from it. Ingresses that name no class go to
 // the first product that is found.
-func All() []frame.Product {
-	return []frame.Product{envoygateway.Product(), traefik.Product(), contour.Product(), nginxinc.Product(), kong.Product()}
+func All() []framework.Product {
+	return []framework.Product{envoygateway.Product(), traefik.Product(), contour.Product(), nginxinc.Product(), kong.Product()}
 }

@@ -7,7 +7,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"headgate/gateway/shell"
+	"headgate/internal/shell"
 )
 
 // Level says how much a finding matters. As the verdict on an object, it is that of its worst finding.

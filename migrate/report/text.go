@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 const wayBack = "The way back, from the step that you have reached"

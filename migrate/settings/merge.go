@@ -1,7 +1,7 @@
 package settings
 
 import (
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Keys lists the keys that the file has, in their order.

@@ -11,9 +11,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"headgate/config"
 	"headgate/gateway/redact"
 	"headgate/migrate/report"
-	"headgate/sync/config"
 )
 
 // File is a headgate.yaml. Config is what it says.

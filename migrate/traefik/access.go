@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
-func (t *translation) allowList(s scope, f frame.Field) frame.Map {
+func (t *translation) allowList(s scope, f framework.Field) framework.Map {
 	var trusted []string
 	for _, e := range s.entryPoints {
 		trusted = append(trusted, networks(e.option("forwardedheaders.trustedips").list())...)
@@ -35,32 +35,32 @@ func (t *translation) allowList(s scope, f frame.Field) frame.Map {
 		f.Close("Traefik does not serve a list without sourceRange")
 		return nil
 	}
-	return frame.Map{"clients": frame.Map{"allow": networks(ranges)}}
+	return framework.Map{"clients": framework.Map{"allow": networks(ranges)}}
 }
 
-func (t *translation) basicAuth(st *step, d definition, f frame.Field) frame.Map {
+func (t *translation) basicAuth(st *step, d definition, f framework.Field) framework.Map {
 	secret := f.Get("secret").Text()
-	var lines []frame.Value
+	var lines []framework.Value
 	if data, _ := t.SecretData(d.namespace, secret); data["username"] != "" && data["password"] != "" {
-		lines = append(lines, frame.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
+		lines = append(lines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
 	}
 	for _, user := range f.Get("users").Texts() { // in a file
-		lines = append(lines, frame.Value{Hidden: user})
+		lines = append(lines, framework.Value{Hidden: user})
 	}
 	if lines != nil {
-		secret = t.Secret(f, d.namespace, strings.ToLower(normalize(d.name))+"-users", map[string][]frame.Value{"auth": lines})
+		secret = t.Secret(f, d.namespace, strings.ToLower(normalize(d.name))+"-users", map[string][]framework.Value{"auth": lines})
 	}
 	if secret == "" {
 		f.Close("it names no Secret")
 		return nil
 	}
-	basic := frame.Map{"secret": secret, "realm": cmp.Or(f.Get("realm").Text(), "traefik")}
+	basic := framework.Map{"secret": secret, "realm": cmp.Or(f.Get("realm").Text(), "traefik")}
 	if !f.Get("removeHeader").Bool() {
 		basic["forwardPassword"] = true
 	}
-	spec := frame.Map{"authenticate": []frame.Map{{"basic": basic}}}
+	spec := framework.Map{"authenticate": []framework.Map{{"basic": basic}}}
 	if name := f.Get("headerField").Text(); name != "" {
-		spec["forward"] = frame.Map{name: "sub"}
+		spec["forward"] = framework.Map{name: "sub"}
 		st.identity = []string{name}
 	}
 	return spec
@@ -69,7 +69,7 @@ func (t *translation) basicAuth(st *step, d definition, f frame.Field) frame.Map
 // notForwarded are the headers that the block forward of a policy refuses.
 var notForwarded = regexp.MustCompile(`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
 
-func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field) frame.Map {
+func (t *translation) forwardAuth(st *step, s scope, d definition, f framework.Field) framework.Map {
 	address, err := url.Parse(f.Get("address").Text())
 	if err != nil || address.Host == "" || address.User != nil {
 		f.Close("its address must be a URL without a password")
@@ -77,11 +77,11 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field
 	}
 	host := t.clusterName(strings.TrimSuffix(address.Hostname(), "."), cmp.Or(s.installation.namespace, d.namespace), d.namespace)
 	address.Host = strings.Replace(address.Host, address.Hostname(), host, 1)
-	server := frame.Map{"url": address.String(), "style": "forward-auth"}
+	server := framework.Map{"url": address.String(), "style": "forward-auth"}
 	if signIn := f.Get("authSigninURL").Text(); signIn != "" {
 		server["signIn"] = signIn
 	}
-	claims, forward := frame.Map{}, frame.Map{}
+	claims, forward := framework.Map{}, framework.Map{}
 	for _, item := range f.Get("authResponseHeaders").Items() {
 		switch name := item.Text(); {
 		case notForwarded.MatchString(name):
@@ -93,7 +93,7 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field
 			claims[strings.ToLower(name)], forward[name], st.identity = name, strings.ToLower(name), append(st.identity, name)
 		}
 	}
-	spec := frame.Map{"authenticate": []frame.Map{{"external": server}}}
+	spec := framework.Map{"authenticate": []framework.Map{{"external": server}}}
 	if len(claims) > 0 {
 		server["claims"] = claims
 		spec["forward"] = forward
@@ -117,7 +117,7 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field
 }
 
 // listTuning lists the fields of forwardAuth that are left out, and that decide nothing about access.
-func listTuning(f frame.Field) {
+func listTuning(f framework.Field) {
 	for _, pair := range [][2]string{
 		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
 		{"preserveLocationHeader", "let the server redirect to absolute URLs"},

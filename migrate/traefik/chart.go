@@ -6,60 +6,60 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 )
 
 // chartObjects returns the manifests that the chart makes of its values: its Gateway, and extraObjects without templates.
-func chartObjects(values frame.Field) (all []frame.Map) {
+func chartObjects(values framework.Field) (all []framework.Map) {
 	for _, f := range values.Get("extraObjects").Items() {
 		if !strings.Contains(report.Compact(f.Peek()), "{{") {
-			all = append(all, frame.Plain(f.YAML().Peek()))
+			all = append(all, framework.Plain(f.YAML().Peek()))
 		}
 	}
 	if g := values.Get("gateway"); values.Get("providers.kubernetesGateway.enabled").Peek() == true && g.Get("enabled").Peek() != false {
 		class := cmp.Or(values.Get("gatewayClass.name").Text(), "traefik")
-		all = append(all, frame.Map{
+		all = append(all, framework.Map{
 			"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway",
-			"metadata": frame.Map{"name": cmp.Or(g.Get("name").Text(), "traefik-gateway"), "namespace": g.Get("namespace").Text(), "annotations": g.Get("annotations").Peek()},
-			"spec":     frame.Map{"gatewayClassName": class, "listeners": chartListeners(g.Get("listeners")), "infrastructure": g.Get("infrastructure").Peek()},
+			"metadata": framework.Map{"name": cmp.Or(g.Get("name").Text(), "traefik-gateway"), "namespace": g.Get("namespace").Text(), "annotations": g.Get("annotations").Peek()},
+			"spec":     framework.Map{"gatewayClassName": class, "listeners": chartListeners(g.Get("listeners")), "infrastructure": g.Get("infrastructure").Peek()},
 		})
 		if values.Get("gatewayClass.enabled").Peek() != false {
-			all = append(all, frame.Map{
-				"apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": frame.Map{"name": class},
-				"spec": frame.Map{"controllerName": "traefik.io/gateway-controller"},
+			all = append(all, framework.Map{
+				"apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": framework.Map{"name": class},
+				"spec": framework.Map{"controllerName": "traefik.io/gateway-controller"},
 			})
 		}
 	}
 	return all
 }
 
-func chartListeners(written frame.Field) (all []frame.Map) {
-	byName := map[string]frame.Map{"web": {"port": 8000, "protocol": "HTTP"}}
+func chartListeners(written framework.Field) (all []framework.Map) {
+	byName := map[string]framework.Map{"web": {"port": 8000, "protocol": "HTTP"}}
 	for _, name := range written.Keys() {
 		if !written.Key(name).Exists() { // null removes the chart's own
 			delete(byName, name)
 			continue
 		}
 		if byName[name] == nil {
-			byName[name] = frame.Map{}
+			byName[name] = framework.Map{}
 		}
-		maps.Copy(byName[name], frame.Plain(written.Key(name).Peek()))
+		maps.Copy(byName[name], framework.Plain(written.Key(name).Peek()))
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		own := byName[name]
-		l := frame.Map{"name": name, "port": own["port"], "protocol": own["protocol"]}
+		l := framework.Map{"name": name, "port": own["port"], "protocol": own["protocol"]}
 		if own["hostname"] != "" {
 			l["hostname"] = own["hostname"]
 		}
 		switch policy := own["namespacePolicy"].(type) {
 		case string: // in older charts
-			l["allowedRoutes"] = frame.Map{"namespaces": frame.Map{"from": policy}}
-		case frame.Map:
-			l["allowedRoutes"] = frame.Map{"namespaces": policy}
+			l["allowedRoutes"] = framework.Map{"namespaces": framework.Map{"from": policy}}
+		case framework.Map:
+			l["allowedRoutes"] = framework.Map{"namespaces": policy}
 		}
 		if own["mode"] != nil || own["certificateRefs"] != nil {
-			l["tls"] = frame.Map{"mode": own["mode"], "certificateRefs": own["certificateRefs"]}
+			l["tls"] = framework.Map{"mode": own["mode"], "certificateRefs": own["certificateRefs"]}
 		}
 		all = append(all, l)
 	}

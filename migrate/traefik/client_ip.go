@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"slices"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/traefik/rule"
 )
 
@@ -122,7 +122,7 @@ func (t *translation) exemptSteps(office, others *router, clients string) (steps
 			steps, shared = append(steps, st), shared[1:]
 		case st.guards && st.policy != nil:
 			spec := maps.Clone(st.policy.Spec)
-			spec["except"] = []frame.Map{{"clients": networks(commaList(clients))}}
+			spec["except"] = []framework.Map{{"clients": networks(commaList(clients))}}
 			exempting := *st
 			exempting.policy = t.PolicyIn(st.policy.Namespace, st.from, st.policy.Name+"-"+office.source.Name, spec)
 			steps = append(steps, &exempting)

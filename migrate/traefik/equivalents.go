@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // listEquivalents tells the frame which Middlewares are replaced by policies alone, such as a chain of basicAuth and rateLimit.
@@ -18,7 +18,7 @@ func (t *translation) listEquivalents() {
 		if middleware == nil || middleware.Kind != "Middleware" || slices.ContainsFunc(steps, (*step).needsMoreThanPolicy) {
 			continue
 		}
-		var policies []*frame.Policy
+		var policies []*framework.Policy
 		for _, st := range steps {
 			if st.policy != nil && !slices.Contains(policies, st.policy) {
 				policies = append(policies, st.policy)

@@ -6,17 +6,17 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // lacks closes all routes because of configuration that is named, but cannot be read.
-func (t *translation) lacks(at frame.Field, remedy string) {
+func (t *translation) lacks(at framework.Field, remedy string) {
 	t.CloseAll(at, "this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
 }
 
 // readEnvFrom reads the variables of ConfigMaps. Of a Secret it needs to know that none of its variables is an option.
-func (t *translation) readEnvFrom(in *installation, list frame.Field) {
-	lacks := func(ref frame.Field, remedy string) {
+func (t *translation) readEnvFrom(in *installation, list framework.Field) {
+	lacks := func(ref framework.Field, remedy string) {
 		if !in.flags {
 			t.lacks(ref, remedy)
 		}
@@ -48,12 +48,12 @@ func (t *translation) readEnvFrom(in *installation, list frame.Field) {
 
 // unread is the mount of a Secret, or of a ConfigMap that the input lacks.
 type unread struct {
-	mount  frame.Field
+	mount  framework.Field
 	remedy string
 }
 
 // readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts that it cannot read.
-func (t *translation) readVolumes(in *installation, volumes frame.Field, mounts []frame.Field) (all []unread) {
+func (t *translation) readVolumes(in *installation, volumes framework.Field, mounts []framework.Field) (all []unread) {
 	for _, volume := range volumes.Items() {
 		for _, source := range append(volume.Get("projected.sources").Items(), volume) {
 			remedy := t.readFiles(in, source.Get("configMap.name"))
@@ -95,7 +95,7 @@ var defaultFile = regexp.MustCompile(`/(traefik\.(ya?ml|toml)|\.config)$`)
 
 // readFiles reads the static and the dynamic configuration in a mounted ConfigMap. One file may have both.
 // It says what to do if the input lacks it.
-func (t *translation) readFiles(in *installation, configMap frame.Field) (remedy string) {
+func (t *translation) readFiles(in *installation, configMap framework.Field) (remedy string) {
 	if !configMap.Exists() {
 		return ""
 	}
@@ -115,7 +115,7 @@ func (t *translation) readFiles(in *installation, configMap frame.Field) (remedy
 	return ""
 }
 
-func (t *translation) readFile(in *installation, text frame.Field) {
+func (t *translation) readFile(in *installation, text framework.Field) {
 	file := text.YAML()
 	if len(file.Keys()) == 0 {
 		t.closeIfRestricting(text)
@@ -135,24 +135,24 @@ func (t *translation) readFile(in *installation, text frame.Field) {
 var restricting = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\s*\n\s*\w+:).*middlewares\s*[=:]`)
 
 // closeIfRestricting takes a file that cannot be read.
-func (t *translation) closeIfRestricting(file frame.Field) {
+func (t *translation) closeIfRestricting(file framework.Field) {
 	if text, _ := file.Peek().(string); restricting.MatchString(text) {
 		t.CloseAll(file, "it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
 	}
 }
 
 // inFiles returns the first definition of a name, as the file provider does.
-func (in *installation) inFiles(section, name string) frame.Field {
+func (in *installation) inFiles(section, name string) framework.Field {
 	for _, file := range in.files {
 		if spec := file.Get(section).Key(name); spec.Exists() {
 			return spec
 		}
 	}
-	return frame.Field{}
+	return framework.Field{}
 }
 
 // closeUnread does for a part of a file or of Helm values what the frame does for objects.
-func closeUnread(f frame.Field) {
+func closeUnread(f framework.Field) {
 	for _, field := range f.Unread() {
 		field.Close("it is not converted, and may restrict access")
 	}

@@ -6,7 +6,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/traefik/rule"
 )
 
@@ -48,15 +48,15 @@ func (in *installation) outerPort(port gatewayv1.PortNumber, udp bool) gatewayv1
 type extension struct {
 	*translation
 	in    *installation
-	route *frame.Route
+	route *framework.Route
 	// outer are the middlewares of its entry points.
 	outer []*step
 	// redirects has a route for each entry point that redirects all requests.
-	redirects map[*entryPoint]*frame.Route
+	redirects map[*entryPoint]*framework.Route
 }
 
 // enter gives the route what the entry point of a listener does. If that redirects, it returns the route that takes the listener over.
-func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough bool) *frame.Route { //nolint:revive // flag-parameter: a fact about the route
+func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route { //nolint:revive // flag-parameter: a fact about the route
 	e := x.in.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
 	if e == nil {
 		e = &entryPoint{installation: x.in}
@@ -73,9 +73,9 @@ func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough
 		return nil
 	}
 	if x.redirects[e] == nil {
-		out := &frame.Rule{From: []frame.Field{r.from}}
+		out := &framework.Rule{From: []framework.Field{r.from}}
 		apply(out, r.steps, r.chain(rule.Match{}).branches(rule.Match{}, "http", e.port)[0], "http")
-		x.redirects[e] = x.AddRoute(&frame.Route{Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*frame.Rule{out}})
+		x.redirects[e] = x.AddRoute(&framework.Route{Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*framework.Rule{out}})
 	}
 	return x.redirects[e]
 }
@@ -94,7 +94,7 @@ func (x *extension) closeForClientCertificates(e *entryPoint) {
 }
 
 // enterParent adds a parent to the route, or only those of its listeners that do not redirect.
-func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway) {
+func (x *extension) enterParent(ref gatewayv1.ParentReference, g *framework.Gateway) {
 	if ref.Port != nil {
 		ref.Port = new(x.in.outerPort(*ref.Port, x.route.Kind == "UDPRoute"))
 	}
@@ -133,8 +133,8 @@ func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway)
 }
 
 // extend converts the middlewares that a route of Gateway API names in filters, behind those of its entry points.
-func (t *translation) extend(r *frame.Route) {
-	x := &extension{translation: t, in: t.ofGateways(), route: r, redirects: map[*entryPoint]*frame.Route{}}
+func (t *translation) extend(r *framework.Route) {
+	x := &extension{translation: t, in: t.ofGateways(), route: r, redirects: map[*entryPoint]*framework.Route{}}
 	// The label selector of this provider selects GatewayClasses, and no routes.
 	if !x.in.scopeOf("kubernetesgateway").IncludesNamespace(r.Source.Namespace) {
 		t.LeaveUnwatched(r.Source)
@@ -148,7 +148,7 @@ func (t *translation) extend(r *frame.Route) {
 	for i, ref := range parents {
 		x.enterParent(ref, gateways[i])
 	}
-	r.On = slices.DeleteFunc(r.On, func(l frame.Listener) bool {
+	r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool {
 		to := x.enter(l.Port, l.Protocol, l.Passthrough)
 		if to != nil {
 			to.On = append(to.On, l)
@@ -177,7 +177,7 @@ func (t *translation) extend(r *frame.Route) {
 	}
 }
 
-func extendRule(out *frame.Rule, steps []*step, scheme string) {
+func extendRule(out *framework.Rule, steps []*step, scheme string) {
 	var only branch
 	if slices.ContainsFunc(steps, func(st *step) bool { return st.move != nil }) {
 		var m rule.Match

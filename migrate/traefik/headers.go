@@ -9,13 +9,13 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // framing are the headers that only the proxy writes.
 var framing = regexp.MustCompile(`(?i)^(connection|content-length|keep-alive|te|transfer-encoding|upgrade)$`)
 
-func readHeaders(st *step, f frame.Field) {
+func readHeaders(st *step, f framework.Field) {
 	st.request, st.response = customHeaders(f.Get("customRequestHeaders")), customHeaders(f.Get("customResponseHeaders"))
 	when := func(key, value string) string {
 		if f.Get(key).Bool() {
@@ -61,7 +61,7 @@ func readHeaders(st *step, f frame.Field) {
 	st.cors = readCORS(f)
 }
 
-func customHeaders(f frame.Field) (all []header) {
+func customHeaders(f framework.Field) (all []header) {
 	f.Use()
 	for _, name := range f.Keys() {
 		if value := f.Key(name); framing.MatchString(name) {
@@ -85,7 +85,7 @@ func typed[T ~string](texts []string) (all []T) {
 	return all
 }
 
-func readCORS(f frame.Field) *gatewayv1.HTTPCORSFilter {
+func readCORS(f framework.Field) *gatewayv1.HTTPCORSFilter {
 	cors := &gatewayv1.HTTPCORSFilter{
 		AllowOrigins:  typed[gatewayv1.CORSOrigin](append(f.Get("accessControlAllowOriginList").Texts(), f.Get("accessControlAllowOrigin").Text())),
 		AllowMethods:  typed[gatewayv1.HTTPMethodWithWildcard]([]string{strings.ToUpper(strings.Join(f.Get("accessControlAllowMethods").Texts(), ","))}),

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // installation is one Traefik. A cluster may have several, such as an internal and a public one.
@@ -16,9 +16,9 @@ type installation struct {
 	options
 	name, namespace string
 	// model is what the frame knows of it. It is set once the options are read.
-	model *frame.Installation
+	model *framework.Installation
 	// from is missing if the installation is not in the input, so that the defaults of the chart are assumed.
-	from    frame.Field
+	from    framework.Field
 	assumed bool
 	// flags is set if it has any. Traefik then takes no option from the environment.
 	flags bool
@@ -27,9 +27,9 @@ type installation struct {
 	entryPoints []*entryPoint
 	// private has the Services of the chart that clients outside cannot reach. services take the place of the default one.
 	private  map[string]bool
-	services []*frame.Object
+	services []*framework.Object
 	// files are the documents of the file provider.
-	files []frame.Field
+	files []framework.Field
 }
 
 // entryPoint is a port of an installation.
@@ -58,7 +58,7 @@ func (e *entryPoint) gatewayName() string { return cmp.Or(e.service, e.gateway) 
 
 // readInstallations prefers what runs to what Helm is told.
 func (t *translation) readInstallations() {
-	named := func(o *frame.Object, from frame.Field, defaults options) *installation {
+	named := func(o *framework.Object, from framework.Field, defaults options) *installation {
 		for _, in := range t.installations { // k3s has a HelmChart and a HelmChartConfig
 			if in.name == o.Name && in.namespace == o.Namespace {
 				return in
@@ -92,14 +92,14 @@ func (t *translation) readInstallations() {
 	}
 }
 
-func (t *translation) readChart(in *installation, values frame.Field) {
+func (t *translation) readChart(in *installation, values framework.Field) {
 	in.flags = true
 	t.readEnvFrom(in, values.Get("envFrom"))
 	in.addValues(values)
 	t.readExposure(in, values)
 	others := values.Get("service.additionalServices")
 	for _, name := range others.Keys() {
-		in.private[strings.ToLower(name)] = frame.IsPrivate(others.Key(name), "") || frame.IsPrivate(others.Key(name).Key("spec"), "")
+		in.private[strings.ToLower(name)] = framework.IsPrivate(others.Key(name), "") || framework.IsPrivate(others.Key(name).Key("spec"), "")
 	}
 	in.get("providers.file.content")
 	t.readFile(in, values.Get("providers.file.content"))
@@ -115,11 +115,11 @@ func (t *translation) readChart(in *installation, values frame.Field) {
 }
 
 // readExposure lets the frame close all routes of a private Traefik, unless clients have another way to some entry points.
-func (t *translation) readExposure(in *installation, values frame.Field) {
-	for _, service := range []frame.Field{values.Get("service"), values.Get("service.spec")} {
-		if frame.IsPrivate(service, "") {
+func (t *translation) readExposure(in *installation, values framework.Field) {
+	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
+		if framework.IsPrivate(service, "") {
 			in.services = t.ReplaceService(values)
-			in.private["default"] = len(in.services) > 0 && !values.Get("hostNetwork").Bool() || frame.HasHostPorts(values)
+			in.private["default"] = len(in.services) > 0 && !values.Get("hostNetwork").Bool() || framework.HasHostPorts(values)
 		}
 		if !in.private["default"] {
 			t.ChartExposure(values, service)
@@ -128,16 +128,16 @@ func (t *translation) readExposure(in *installation, values frame.Field) {
 }
 
 // readWorkload reports false for a program that has no entry point, such as traefik/whoami.
-func (t *translation) readWorkload(in *installation, o *frame.Object) bool {
+func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	pod := in.from
-	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f frame.Field) bool { return !strings.Contains(f.Get("image").Text(), "traefik") })
-	var ports, mounts []frame.Field
+	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f framework.Field) bool { return !strings.Contains(f.Get("image").Text(), "traefik") })
+	var ports, mounts []framework.Field
 	for _, container := range containers {
 		ports, mounts = append(ports, container.Get("ports").Items()...), append(mounts, container.Get("volumeMounts").Items()...)
 	}
 	others := t.readVolumes(in, pod.Get("volumes"), mounts)
 	for _, container := range containers {
-		in.flags = slices.ContainsFunc(container.Get("args").Items(), func(arg frame.Field) bool { return strings.HasPrefix(arg.Text(), "--") })
+		in.flags = slices.ContainsFunc(container.Get("args").Items(), func(arg framework.Field) bool { return strings.HasPrefix(arg.Text(), "--") })
 		t.readEnvFrom(in, container.Get("envFrom"))
 		in.addEnvironment(container.Get("env"))
 		in.addArguments(container.Get("command"))
@@ -179,7 +179,7 @@ func (in *installation) exposedByChart(e *entryPoint) {
 	}
 }
 
-func (e *entryPoint) exposedByServices(services []*frame.Object, containerPorts []frame.Field, portNames ...string) {
+func (e *entryPoint) exposedByServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
 	targets := append([]string{strconv.Itoa(e.inner)}, portNames...)
 	for _, p := range containerPorts {
 		if p.Get("containerPort").Int() == e.inner {
@@ -187,7 +187,7 @@ func (e *entryPoint) exposedByServices(services []*frame.Object, containerPorts 
 		}
 	}
 	for i, s := range services {
-		if frame.IsPrivate(s.Key("spec"), "ClusterIP") && frame.HasHostPorts(e.from) {
+		if framework.IsPrivate(s.Key("spec"), "ClusterIP") && framework.HasHostPorts(e.from) {
 			continue
 		}
 		for _, p := range s.Get("spec.ports").Items() {
@@ -228,7 +228,7 @@ func (t *translation) assume(class string) *installation {
 }
 
 // selected returns the entry points that clients can reach among the named ones, or the default ones. It lists the others at field.
-func (in *installation) selected(names []string, field frame.Field) (found []*entryPoint) {
+func (in *installation) selected(names []string, field framework.Field) (found []*entryPoint) {
 	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").on() })
 	for _, e := range in.entryPoints {
 		if len(names) == 0 && e.port != 0 && !e.isInternal() && (!anyDefault || e.option("asdefault").on()) {
@@ -303,7 +303,7 @@ var harmlessOption = regexp.MustCompile(`^(` + strings.Join([]string{
 // listUnread reports the options that were not converted. Those of an entry point that no client reaches do not matter.
 func (t *translation) listUnread(in *installation) {
 	var harmless []string
-	unknown := frame.Settings{}
+	unknown := framework.Settings{}
 	for _, key := range in.unread() {
 		unreachable := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool {
 			return e.port == 0 && strings.HasPrefix(key, "entrypoints."+e.name+".")
@@ -312,7 +312,7 @@ func (t *translation) listUnread(in *installation) {
 		if unreachable || turnedOff || harmlessOption.MatchString(key) {
 			harmless = append(harmless, key)
 		} else {
-			unknown[key] = frame.Setting{}
+			unknown[key] = framework.Setting{}
 		}
 	}
 	if len(harmless) > 0 {
@@ -330,7 +330,7 @@ func (t *translation) waitForBackends(wait *option) {
 	if d, err := time.ParseDuration(text); err == nil && d == 0 {
 		t.collect(wait.from, readTimeout, "576h")
 	} else if d > time.Minute {
-		t.collect(wait.from, readTimeout, string(*frame.Duration(d)))
+		t.collect(wait.from, readTimeout, string(*framework.Duration(d)))
 	}
 }
 

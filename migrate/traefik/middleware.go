@@ -12,16 +12,16 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/gateway/units"
-	"headgate/migrate/frame"
+	"headgate/internal/units"
+	"headgate/migrate/framework"
 )
 
 // step is what one middleware does.
 type step struct {
-	from frame.Field
+	from framework.Field
 	// guards is set if it may refuse requests, which includes all that is not understood.
 	guards bool
-	policy *frame.Policy
+	policy *framework.Policy
 	// asks is set if the policy shows the request to a server.
 	asks bool
 	// request and response are edits of headers. An empty value removes one.
@@ -47,7 +47,7 @@ type header struct{ name, value string }
 // definition is a middleware of the cluster or of a file.
 type definition struct {
 	name, namespace string
-	from, spec      frame.Field
+	from, spec      framework.Field
 }
 
 // normalize makes the name under which Traefik knows an object.
@@ -65,9 +65,9 @@ type scope struct {
 }
 
 // find returns the object that a reference means, or closes at the field and returns nil.
-func (t *translation) find(s scope, kind, name, namespace string, at frame.Field) *frame.Object {
+func (t *translation) find(s scope, kind, name, namespace string, at framework.Field) *framework.Object {
 	name, provider, qualified := strings.Cut(name, "@")
-	var found []*frame.Object
+	var found []*framework.Object
 	for _, o := range t.Objects(kind) {
 		if provider == "kubernetescrd" && normalize(o.Namespace+"-"+o.Name) == name || !qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace) {
 			found = append(found, o)
@@ -90,7 +90,7 @@ func (t *translation) find(s scope, kind, name, namespace string, at frame.Field
 	return nil
 }
 
-func (t *translation) mayRefer(s scope, namespace string, at frame.Field) bool {
+func (t *translation) mayRefer(s scope, namespace string, at framework.Field) bool {
 	may := namespace == s.namespace || s.allows("kubernetescrd", "allowcrossnamespace")
 	if !may {
 		at.Close("Traefik does not serve this, because it refers to namespace %s and allowCrossNamespace is off", namespace)
@@ -99,7 +99,7 @@ func (t *translation) mayRefer(s scope, namespace string, at frame.Field) bool {
 }
 
 // referenced reads a list of {name, namespace}, or of names.
-func (t *translation) referenced(s scope, list frame.Field, within []string) (steps []*step) {
+func (t *translation) referenced(s scope, list framework.Field, within []string) (steps []*step) {
 	for _, ref := range list.Items() {
 		if name, isText := ref.Peek().(string); isText {
 			ref.Use()
@@ -112,7 +112,7 @@ func (t *translation) referenced(s scope, list frame.Field, within []string) (st
 }
 
 // named reads names with commas between them, as in annotations and flags.
-func (t *translation) named(in *installation, text string, at frame.Field) (steps []*step) {
+func (t *translation) named(in *installation, text string, at framework.Field) (steps []*step) {
 	for _, name := range commaList(text) {
 		steps = append(steps, t.middleware(scope{installation: in}, name, "", at, nil)...)
 	}
@@ -120,7 +120,7 @@ func (t *translation) named(in *installation, text string, at frame.Field) (step
 }
 
 // middleware returns its steps, which are several for a chain. within names the chains that lead to it.
-func (t *translation) middleware(s scope, name, namespace string, at frame.Field, within []string) []*step {
+func (t *translation) middleware(s scope, name, namespace string, at framework.Field, within []string) []*step {
 	var d definition
 	if plain, isFile := strings.CutSuffix(name, "@file"); isFile || s.file && !strings.Contains(name, "@") {
 		if spec := s.inFiles("http.middlewares", plain); spec.Exists() {
@@ -163,7 +163,7 @@ func (t *translation) read(s scope, d definition) *step {
 	}
 	kind := d.spec.Keys()[0]
 	f := d.spec.Key(kind)
-	var spec frame.Map
+	var spec framework.Map
 	switch kind {
 	case "chain":
 	case "headers":
@@ -186,7 +186,7 @@ func (t *translation) read(s scope, d definition) *step {
 	case "circuitBreaker":
 		spec = breaker(f)
 	case "compress":
-		spec = frame.Map{"compress": true}
+		spec = framework.Map{"compress": true}
 		f.Note("headgate compresses text with gzip, from 256 bytes on")
 	case "retry":
 		st.retry = retry(f)
@@ -211,7 +211,7 @@ func (t *translation) read(s scope, d definition) *step {
 	return st
 }
 
-func rateLimit(f frame.Field) frame.Map {
+func rateLimit(f framework.Field) framework.Map {
 	average := float64(f.Get("average").Int())
 	period := cmp.Or(f.Get("period").Duration(), time.Second)
 	if average <= 0 {
@@ -244,11 +244,11 @@ func rateLimit(f frame.Field) frame.Map {
 	if redis := f.Get("redis"); redis.Exists() {
 		redis.Differs("each edge host counts for itself")
 	}
-	return frame.Map{"limits": []frame.Map{{"requests": requests, "per": per}}}
+	return framework.Map{"limits": []framework.Map{{"requests": requests, "per": per}}}
 }
 
-func buffering(f frame.Field) frame.Map {
-	proxy := frame.Map{"bufferRequests": true}
+func buffering(f framework.Field) framework.Map {
+	proxy := framework.Map{"bufferRequests": true}
 	if size := f.Get("maxRequestBodyBytes").Int(); size > 0 {
 		proxy["maxBodySize"] = units.Size(int64(size))
 	}
@@ -256,12 +256,12 @@ func buffering(f frame.Field) frame.Map {
 		size.Differs("responses have no limit")
 	}
 	f.Note("headgate decides itself what stays in memory, and retries failed connections")
-	return frame.Map{"proxy": proxy}
+	return framework.Map{"proxy": proxy}
 }
 
 var failureRatio = regexp.MustCompile(`^(?:NetworkErrorRatio\(\)|ResponseCodeRatio\(500,600,0,600\))>=?(0?\.\d+)$`)
 
-func breaker(f frame.Field) frame.Map {
+func breaker(f framework.Field) framework.Map {
 	parts := failureRatio.FindStringSubmatch(strings.ReplaceAll(f.Get("expression").Text(), " ", ""))
 	if parts == nil {
 		f.Differs("headgate's breaker opens only by the share of failed requests; write breaker in an EdgePolicy")
@@ -270,10 +270,10 @@ func breaker(f frame.Field) frame.Map {
 	share, _ := strconv.ParseFloat(parts[1], 64) // the pattern has checked it
 	pause := cmp.Or(f.Get("fallbackDuration").Duration(), 10*time.Second)
 	f.Note("both broken connections and statuses from 500 on count as failures; an open breaker answers 503, and one trial request closes it")
-	return frame.Map{"breaker": frame.Map{"failures": strconv.Itoa(max(1, int(math.Round(share*100)))) + "%", "pause": *frame.Duration(pause)}}
+	return framework.Map{"breaker": framework.Map{"failures": strconv.Itoa(max(1, int(math.Round(share*100)))) + "%", "pause": *framework.Duration(pause)}}
 }
 
-func retry(f frame.Field) *gatewayv1.HTTPRouteRetry {
+func retry(f framework.Field) *gatewayv1.HTTPRouteRetry {
 	out := &gatewayv1.HTTPRouteRetry{Attempts: new(min(8, f.Get("attempts").Int()-1))}
 	for _, text := range f.Get("status").Texts() {
 		first, last, _ := strings.Cut(text, "-")
@@ -288,7 +288,7 @@ func retry(f frame.Field) *gatewayv1.HTTPRouteRetry {
 		return nil
 	}
 	if pause := f.Get("initialInterval").Duration(); pause > 0 {
-		out.Backoff = frame.Duration(pause)
+		out.Backoff = framework.Duration(pause)
 	}
 	return out
 }

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/traefik/rule"
 )
 
@@ -66,7 +66,7 @@ func usualPort(scheme string) string { return map[string]string{"http": "80", "h
 const noReplacedPath = "the backend does not get the header X-Replaced-Path"
 
 // readMove returns nil, and closes, if the middleware cannot be converted: it may be what keeps clients from a path.
-func readMove(kind string, f frame.Field) *move {
+func readMove(kind string, f framework.Field) *move {
 	switch kind {
 	case "redirectScheme":
 		return toScheme(cmp.Or(f.Get("scheme").Text(), "https"), f.Get("port").Text(), redirectStatus(f.Get("permanent").Bool()))
@@ -129,7 +129,7 @@ func (r *request) redirect(to string, status int) {
 }
 
 // withPatterns applies the patterns in order, until apply returns true.
-func withPatterns(f frame.Field, patterns []string, apply func(*regexp.Regexp, *request) bool) *move {
+func withPatterns(f framework.Field, patterns []string, apply func(*regexp.Regexp, *request) bool) *move {
 	m := &move{}
 	var compiled []*regexp.Regexp
 	for _, pattern := range patterns {
@@ -299,7 +299,7 @@ type branch struct {
 // chain is the middlewares of a rule.
 type chain struct {
 	steps []*step
-	from  frame.Field
+	from  framework.Field
 	// restricts is set if no other rule may get its requests.
 	restricts bool
 }
@@ -339,10 +339,10 @@ func (c chain) branches(m rule.Match, scheme string, port int) (all []branch) {
 		case !p.paths.IsTail():
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.mark)
 		case covers && m.Path.IsTail() && !c.restricts:
-			c.from.Differs("%s", frame.PrefixDiffers(p.mark, "go to other rules", frame.WholeSegments))
+			c.from.Differs("%s", framework.PrefixDiffers(p.mark, "go to other rules", framework.WholeSegments))
 			return all
 		default:
-			c.from.Differs("%s", frame.PrefixDiffers(p.mark, "keep the prefix", frame.WholeSegments))
+			c.from.Differs("%s", framework.PrefixDiffers(p.mark, "keep the prefix", framework.WholeSegments))
 		}
 	}
 	return all

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // options are the static configuration of Traefik, by the names of its flags in lower case. Lists are joined with commas.
@@ -15,7 +15,7 @@ type options map[string]*option
 
 type option struct {
 	value string
-	from  frame.Field
+	from  framework.Field
 	read  bool
 }
 
@@ -50,7 +50,7 @@ func (o options) below(prefix string) (names []string) {
 }
 
 // flatten adds a tree of YAML.
-func (o options) flatten(key string, f frame.Field) {
+func (o options) flatten(key string, f framework.Field) {
 	key = strings.ToLower(key)
 	switch value := f.Peek().(type) {
 	case nil:
@@ -78,7 +78,7 @@ func (o options) flatten(key string, f frame.Field) {
 	}
 }
 
-func (o options) addArguments(list frame.Field) {
+func (o options) addArguments(list framework.Field) {
 	args := list.Items()
 	for i, arg := range args {
 		flag, isFlag := strings.CutPrefix(arg.Text(), "--")
@@ -104,7 +104,7 @@ func optionOf(variable string) (key string, found bool) {
 	return strings.ReplaceAll(strings.ToLower(name), "_", "."), found
 }
 
-func (o options) addEnvironment(list frame.Field) {
+func (o options) addEnvironment(list framework.Field) {
 	for _, variable := range list.Items() {
 		if key, found := optionOf(variable.Get("name").Text()); found {
 			value := variable.Get("value").Text()
@@ -133,7 +133,7 @@ func ofChart() options {
 }
 
 // addValues translates the values of the chart, in its versions since 10.
-func (o options) addValues(values frame.Field) {
+func (o options) addValues(values framework.Field) {
 	renamed := [][2]string{
 		{`^certresolvers\.([^.]+)\.`, "certificatesresolvers.$1.acme."},
 		{`^(ports\.[^.]+)\.(redirections|tls|middlewares)`, "$1.http.$2"},

@@ -10,14 +10,14 @@ import (
 	"strings"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/traefik/rule"
 )
 
 // router is a rule of Traefik with all that follows from it.
 type router struct {
-	source   *frame.Object
-	from     frame.Field
+	source   *framework.Object
+	from     framework.Field
 	matches  []rule.Match
 	priority int
 	steps    []*step
@@ -27,7 +27,7 @@ type router struct {
 }
 
 // annotation ignores letter case, as Traefik does.
-func annotation(o *frame.Object, name string) frame.Field {
+func annotation(o *framework.Object, name string) framework.Field {
 	for _, written := range o.Annotations(annotationPrefix) {
 		if strings.EqualFold(written, annotationPrefix+name) {
 			return o.Annotation(written)
@@ -43,7 +43,7 @@ var (
 )
 
 // noteIgnored lists the annotations of Traefik 1, and those of other products behind Traefik's prefix.
-func noteIgnored(o *frame.Object) {
+func noteIgnored(o *framework.Object) {
 	for _, name := range o.Annotations(annotationPrefix) {
 		switch {
 		case readAnnotation.MatchString(name):
@@ -55,7 +55,7 @@ func noteIgnored(o *frame.Object) {
 	}
 }
 
-func (t *translation) readRoutes(o *frame.Object) {
+func (t *translation) readRoutes(o *framework.Object) {
 	provider := "kubernetescrd"
 	if o.Kind == "Ingress" {
 		provider = "kubernetesingress"
@@ -92,7 +92,7 @@ func (r *router) parse(text string, priority int) {
 	r.priority = cmp.Or(priority, len(text))
 }
 
-func (t *translation) readIngressRoute(s scope, o *frame.Object) {
+func (t *translation) readIngressRoute(s scope, o *framework.Object) {
 	entryPoints := s.selected(o.Get("spec.entryPoints").Texts(), o.Get("spec.entryPoints"))
 	var tls *routerTLS
 	if f := o.Get("spec.tls"); f.Exists() {
@@ -144,7 +144,7 @@ func (in *installation) pathMatcher(matcher, path string) string {
 }
 
 // readIngress writes the rules as Traefik does, because their length is their priority.
-func (t *translation) readIngress(in *installation, o *frame.Object) {
+func (t *translation) readIngress(in *installation, o *framework.Object) {
 	named := annotation(o, "router.entrypoints")
 	middlewares := annotation(o, "router.middlewares")
 	entryPoints := in.selected(commaList(named.Text()), named)
@@ -154,7 +154,7 @@ func (t *translation) readIngress(in *installation, o *frame.Object) {
 	tls := t.readIngressTLS(in, o)
 	annotation(o, "router.rulesyntax").Use()
 	noteIgnored(o)
-	add := func(f, backend frame.Field) *router {
+	add := func(f, backend framework.Field) *router {
 		r := &router{source: o, from: f, tls: tls, service: t.readIngressBackend(in, o.Namespace, backend)}
 		r.steps = slices.Concat(steps, r.service.steps)
 		for _, e := range entryPoints {

@@ -8,19 +8,19 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/traefik/rule"
 )
 
 // addRule writes a claim, as a further match of a rule where it can.
-func (t *translation) addRule(route *frame.Route, c rule.Claim[target], scheme string) {
+func (t *translation) addRule(route *framework.Route, c rule.Claim[target], scheme string) {
 	to := c.Target
-	out := &frame.Rule{From: []frame.Field{to.router.from}}
+	out := &framework.Rule{From: []framework.Field{to.router.from}}
 	out.BackendRefs = to.service.backends
 	out.Filters = slices.Clone(to.service.mirrors)
 	out.SessionPersistence = to.service.session
 	if to.clients+to.refused != "" {
-		clients := frame.Map{}
+		clients := framework.Map{}
 		for key, list := range map[string]string{"allow": to.clients, "deny": to.refused} {
 			if list != "" {
 				clients[key] = networks(commaList(list))
@@ -28,7 +28,7 @@ func (t *translation) addRule(route *frame.Route, c rule.Claim[target], scheme s
 		}
 		t.checksOfPeer = append(t.checksOfPeer, to.router.from.Get("match"))
 		to.router.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
-		out.Policies = append(out.Policies, t.Policy(to.router.from, to.source.Name+"-clients", frame.Map{"clients": clients}))
+		out.Policies = append(out.Policies, t.Policy(to.router.from, to.source.Name+"-clients", framework.Map{"clients": clients}))
 	}
 	for _, st := range to.steps {
 		switch {
@@ -66,7 +66,7 @@ func (b branch) newPath() (*gatewayv1.HTTPPathModifier, bool) {
 }
 
 // apply gives a rule the policies and filters of the steps. It reports whether they replace a prefix, which allows only one match.
-func apply(out *frame.Rule, steps []*step, b branch, scheme string) bool {
+func apply(out *framework.Rule, steps []*step, b branch, scheme string) bool {
 	path, possible := b.newPath()
 	if b.status != 0 {
 		steps = steps[:b.stop+1]

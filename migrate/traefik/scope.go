@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // register describes an installation to the frame. Its scope is that of the provider for Ingresses.
@@ -25,7 +25,7 @@ func (t *translation) register(in *installation) {
 		scope.Classes = []string{"traefik"}
 	}
 	in.scopeOf("kubernetescrd") // its options are converted even if the input has no such object
-	in.model = t.AddInstallation(&frame.Installation{Name: in.name, From: in.from, Scope: scope})
+	in.model = t.AddInstallation(&framework.Installation{Name: in.name, From: in.from, Scope: scope})
 	in.model.PrivateDefault = in.privateDefault()
 	in.model.RisksInPlace = in.misleadingEntryPoints()
 }
@@ -64,12 +64,12 @@ func (in *installation) misleadingEntryPoints() (risks []string) {
 }
 
 // scopeOf returns the namespaces and labels that a provider watches.
-func (in *installation) scopeOf(provider string) frame.Scope {
+func (in *installation) scopeOf(provider string) framework.Scope {
 	namespaces := in.get("providers." + provider + ".namespaces")
-	scope := frame.Scope{Namespaces: frame.Setting{Value: namespaces.value, From: namespaces.from}.Namespaces()}
+	scope := framework.Scope{Namespaces: framework.Setting{Value: namespaces.value, From: namespaces.from}.Namespaces()}
 	if provider != "kubernetesgateway" { // there it selects GatewayClasses, which is reported as an unknown option
 		selector := in.get("providers." + provider + ".labelselector")
-		scope.Labels = frame.Selector(selector.from, selector.value)
+		scope.Labels = framework.Selector(selector.from, selector.value)
 	}
 	return scope
 }
@@ -89,7 +89,7 @@ func (in *installation) lacksProvider(provider string) bool {
 
 // installationFor returns the installation that serves an object, or nil. provider is kubernetescrd or kubernetesingress.
 // unwatched is set if some installation has the object's class, but watches other kinds, namespaces or labels.
-func (t *translation) installationFor(o *frame.Object, provider string) (_ *installation, unwatched bool) {
+func (t *translation) installationFor(o *framework.Object, provider string) (_ *installation, unwatched bool) {
 	byName := o.Get("spec.ingressClassName").Text()
 	class := cmp.Or(byName, o.Annotation("kubernetes.io/ingress.class").Text())
 	isIngress := provider == "kubernetesingress"
@@ -126,7 +126,7 @@ func (t *translation) guardGateways(e *entryPoint) {
 	for _, st := range t.named(e.installation, middlewares.value, middlewares.from) {
 		// A middleware that is not converted closes its routes, unless the person who migrates has accepted it as harmless.
 		if st.guards && (st.policy != nil || st.from.Closes()) || len(st.only) > 0 {
-			e.model.Guard(&frame.Check{From: st.from, Policy: st.policy, Ports: []int{e.port, e.inner}})
+			e.model.Guard(&framework.Check{From: st.from, Policy: st.policy, Ports: []int{e.port, e.inner}})
 		}
 	}
 }

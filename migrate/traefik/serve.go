@@ -10,7 +10,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/traefik/rule"
 )
 
@@ -73,7 +73,7 @@ func (t *translation) serveRequests(e *entryPoint) {
 		}
 		e.routers = nil
 	}
-	l := frame.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
+	l := framework.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
 	scheme := "http"
 	if e.terminates() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
 		l.Protocol = gatewayv1.HTTPSProtocolType
@@ -102,7 +102,7 @@ func (t *translation) serveRequests(e *entryPoint) {
 		if c.Takes != nil {
 			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", c.Takes.source)
 		}
-		var from []frame.Field
+		var from []framework.Field
 		if scheme == "https" {
 			from = t.secure(&on, e, c.Host.Name, routers)
 		}
@@ -226,8 +226,8 @@ func (t *translation) serveStreams(e *entryPoint) {
 		}
 	}
 	for _, c := range rule.Order(claims, alike) {
-		r, kind, l := c.Target.router, "TCPRoute", frame.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
-		var from []frame.Field
+		r, kind, l := c.Target.router, "TCPRoute", framework.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
+		var from []framework.Field
 		switch {
 		case e.udp:
 			kind = "UDPRoute"
@@ -244,18 +244,18 @@ func (t *translation) serveStreams(e *entryPoint) {
 		}
 		route := t.routeFor(r.source, kind, c.Host.Name, l, from)
 		route.Installation = e.model
-		route.Rules = append(route.Rules, &frame.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []frame.Field{r.from}})
+		route.Rules = append(route.Rules, &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from}})
 	}
 }
 
 // routeFor returns the route of a source for one host on one listener.
-func (t *translation) routeFor(source *frame.Object, kind, host string, l frame.Listener, from []frame.Field) *frame.Route {
+func (t *translation) routeFor(source *framework.Object, kind, host string, l framework.Listener, from []framework.Field) *framework.Route {
 	for _, r := range t.routes {
 		if r.Source == source && r.Kind == kind && r.On[0] == l && cmp.Or(r.Hostnames...) == host {
 			return r
 		}
 	}
-	t.routes = append(t.routes, &frame.Route{Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []frame.Listener{l}, From: from})
+	t.routes = append(t.routes, &framework.Route{Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []framework.Listener{l}, From: from})
 	return t.routes[len(t.routes)-1]
 }
 
@@ -281,10 +281,10 @@ func (t *translation) followTLS() {
 // addRoutes joins the routes of a source that differ only in their listeners, and then those that differ only in their hosts.
 func (t *translation) addRoutes() {
 	t.followTLS()
-	join := func(try func(into, r *frame.Route) bool) {
-		var kept []*frame.Route
+	join := func(try func(into, r *framework.Route) bool) {
+		var kept []*framework.Route
 		for _, r := range t.routes {
-			if at := slices.IndexFunc(kept, func(into *frame.Route) bool {
+			if at := slices.IndexFunc(kept, func(into *framework.Route) bool {
 				return into.Source == r.Source && into.Kind == r.Kind && reflect.DeepEqual(into.Rules, r.Rules) && try(into, r)
 			}); at >= 0 {
 				kept[at].From = append(kept[at].From, r.From...)
@@ -294,20 +294,20 @@ func (t *translation) addRoutes() {
 		}
 		t.routes = kept
 	}
-	join(func(into, r *frame.Route) (same bool) {
+	join(func(into, r *framework.Route) (same bool) {
 		if same = slices.Equal(into.Hostnames, r.Hostnames); same {
 			into.On = append(into.On, r.On...)
 		}
 		return same
 	})
-	join(func(into, r *frame.Route) (same bool) {
+	join(func(into, r *framework.Route) (same bool) {
 		if same = slices.Equal(into.On, r.On) && len(into.Hostnames) > 0 && len(r.Hostnames) > 0; same {
 			into.Hostnames = append(into.Hostnames, r.Hostnames...)
 		}
 		return same
 	})
 	for _, r := range t.routes {
-		if !slices.ContainsFunc(r.Rules, func(out *frame.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }) {
+		if !slices.ContainsFunc(r.Rules, func(out *framework.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }) {
 			r.Name = r.Source.Name + "-redirect"
 		}
 		t.AddRoute(r)

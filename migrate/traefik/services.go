@@ -8,7 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 // service is where a router sends its requests.
@@ -32,10 +32,10 @@ type servicePort struct {
 }
 
 // readServices flattens a weighted list. depth counts the TraefikServices that lead to it.
-func (t *translation) readServices(s scope, items []frame.Field, depth int) *service {
+func (t *translation) readServices(s scope, items []framework.Field, depth int) *service {
 	all := &service{}
 	total := 0.0
-	weight := func(f frame.Field) float64 {
+	weight := func(f framework.Field) float64 {
 		if !f.Get("weight").Exists() {
 			return 1
 		}
@@ -65,7 +65,7 @@ func (t *translation) readServices(s scope, items []frame.Field, depth int) *ser
 	return all
 }
 
-func (t *translation) readService(s scope, f frame.Field, depth int) *service {
+func (t *translation) readService(s scope, f framework.Field, depth int) *service {
 	name := f.Get("name").Text()
 	namespace := cmp.Or(f.Get("namespace").Text(), s.namespace)
 	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} {
@@ -106,7 +106,7 @@ func (t *translation) readService(s scope, f frame.Field, depth int) *service {
 	return out
 }
 
-func (t *translation) readTraefikService(s scope, o *frame.Object, depth int) *service {
+func (t *translation) readTraefikService(s scope, o *framework.Object, depth int) *service {
 	out := &service{}
 	if o == nil {
 		return out
@@ -134,7 +134,7 @@ func (t *translation) readTraefikService(s scope, o *frame.Object, depth int) *s
 	return out
 }
 
-func sticky(on, name frame.Field) *gatewayv1.SessionPersistence {
+func sticky(on, name framework.Field) *gatewayv1.SessionPersistence {
 	if !on.Exists() || on.Peek() == "false" {
 		return nil
 	}
@@ -146,7 +146,7 @@ func sticky(on, name frame.Field) *gatewayv1.SessionPersistence {
 	return session
 }
 
-func (t *translation) readIngressBackend(in *installation, namespace string, f frame.Field) *service {
+func (t *translation) readIngressBackend(in *installation, namespace string, f framework.Field) *service {
 	key := snapshot.Key{Namespace: namespace, Name: f.Get("service.name").Text()}
 	at := f.Get("service.port.number")
 	if !at.Exists() {
@@ -154,7 +154,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, f f
 	}
 	port := t.Port(namespace, key.Name, at)
 	out := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, key.Name, port)}}
-	of := func(name string) frame.Field {
+	of := func(name string) framework.Field {
 		annotation(f.Object(), name).Use() // Traefik reads it only on a Service
 		if o := t.Find("Service", namespace, key.Name); o != nil {
 			return annotation(o, name)
@@ -170,7 +170,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, f f
 const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
 
 // connect converts how Traefik speaks to a port of a Service.
-func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, transportAt, passHost frame.Field) {
+func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, transportAt, passHost framework.Field) {
 	key, port, scheme, external := to.Key, to.port, schemeAt.Text(), ""
 	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
 		external = o.Get("spec.externalName").Text()
@@ -221,19 +221,19 @@ func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, t
 }
 
 // timeoutPolicy returns the policy for a ServersTransport that waits longer than headgate does, or nil.
-func (t *translation) timeoutPolicy(o *frame.Object) *frame.Policy {
+func (t *translation) timeoutPolicy(o *framework.Object) *framework.Policy {
 	f := o.Get("spec.forwardingTimeouts.responseHeaderTimeout")
 	wait := cmp.Or(f.Duration(), 24*time.Hour)
 	if !f.Exists() || wait <= time.Minute {
 		return nil
 	}
-	return t.Policy(o.Field, o.Name, frame.Map{"proxy": frame.Map{"idleTimeout": *frame.Duration(wait)}})
+	return t.Policy(o.Field, o.Name, framework.Map{"proxy": framework.Map{"idleTimeout": *framework.Duration(wait)}})
 }
 
 // authorityOf returns the first one that a ServersTransport trusts.
-func authorityOf(transport frame.Field) gatewayv1.LocalObjectReference {
+func authorityOf(transport framework.Field) gatewayv1.LocalObjectReference {
 	var all []gatewayv1.LocalObjectReference
-	add := func(kind gatewayv1.Kind, name frame.Field) {
+	add := func(kind gatewayv1.Kind, name framework.Field) {
 		if name.Text() == "" {
 			return
 		}

@@ -10,7 +10,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/migrate/traefik/rule"
 )
@@ -20,7 +20,7 @@ type routerTLS struct {
 	resolver    string
 	passthrough bool
 	// option is the spec of the TLSOption that it names.
-	option frame.Field
+	option framework.Field
 }
 
 // certificate is a Secret with the hosts that it is named for. Traefik offers each for all routers.
@@ -29,7 +29,7 @@ type certificate struct {
 	hosts  []string
 }
 
-func (t *translation) readTLS(s scope, f frame.Field) *routerTLS {
+func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	tls := &routerTLS{resolver: f.Get("certResolver").Text(), passthrough: f.Get("passthrough").Bool()}
 	if name := f.Get("secretName").Text(); name != "" {
 		tls.secret = snapshot.Key{Namespace: s.namespace, Name: name}
@@ -42,7 +42,7 @@ func (t *translation) readTLS(s scope, f frame.Field) *routerTLS {
 	return tls
 }
 
-func (t *translation) readIngressTLS(in *installation, o *frame.Object) *routerTLS {
+func (t *translation) readIngressTLS(in *installation, o *framework.Object) *routerTLS {
 	options := annotation(o, "router.tls.options")
 	tls := &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
 	for _, name := range o.Annotations(annotationPrefix + "router.tls.domains.") {
@@ -58,7 +58,7 @@ func (t *translation) readIngressTLS(in *installation, o *frame.Object) *routerT
 }
 
 // findOption also finds the TLS options of files, and those that the chart makes. It closes if there is none.
-func (t *translation) findOption(s scope, name, namespace string, at frame.Field) frame.Field {
+func (t *translation) findOption(s scope, name, namespace string, at framework.Field) framework.Field {
 	if plain, isFile := strings.CutSuffix(name, "@file"); isFile && s.inFiles("tls.options", plain).Exists() {
 		return s.inFiles("tls.options", plain)
 	}
@@ -73,12 +73,12 @@ func (t *translation) findOption(s scope, name, namespace string, at frame.Field
 	if o := t.find(s, "TLSOption", name, namespace, at); o != nil {
 		return o.Get("spec")
 	}
-	return frame.Field{}
+	return framework.Field{}
 }
 
 // optionsFor returns the TLS options that the routers of a host name. Where they disagree Traefik takes the default, so that comes last.
-func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) (options []frame.Field) {
-	var shared frame.Field
+func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
+	var shared framework.Field
 	if named := e.option("http.tls.options"); named.value != "" && named.value != "default" {
 		shared = t.findOption(scope{installation: e.installation}, named.value, "", named.from)
 	}
@@ -89,7 +89,7 @@ func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) 
 			option = r.tls.option
 		}
 		if byDefault = byDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists(); option.Exists() &&
-			!slices.ContainsFunc(options, func(f frame.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
+			!slices.ContainsFunc(options, func(f framework.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
 			options = append(options, option)
 		}
 	}
@@ -141,7 +141,7 @@ func (t *translation) namesIn(secret snapshot.Key) []string {
 }
 
 // secure completes the listener for a host, and returns the fields that decide about its handshake.
-func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, routers []*router) (from []frame.Field) {
+func (t *translation) secure(l *framework.Listener, e *entryPoint, host string, routers []*router) (from []framework.Field) {
 	resolver := e.option("http.tls.certresolver").value
 	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
 		return !slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") })
@@ -160,7 +160,7 @@ func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, rout
 		from = append(from, f)
 		t.readOption(l, f)
 	}
-	var unknown []frame.Field
+	var unknown []framework.Field
 	for _, f := range t.defaults(e.installation, "TLSStore", "tlsStore", "") {
 		if name := f.Get("defaultCertificate.secretName").Text(); name != "" {
 			t.Gateway(l.Gateway).DefaultCertificate = snapshot.Key{Namespace: f.Object().Namespace, Name: name}
@@ -189,7 +189,7 @@ func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, rout
 }
 
 // defaults returns the specs with the name default: of objects, of the chart's values and of files.
-func (t *translation) defaults(in *installation, kind, inValues, inFile string) (all []frame.Field) {
+func (t *translation) defaults(in *installation, kind, inValues, inFile string) (all []framework.Field) {
 	for _, o := range t.Objects(kind) {
 		if o.Name == "default" {
 			all = append(all, o.Get("spec"))
@@ -201,11 +201,11 @@ func (t *translation) defaults(in *installation, kind, inValues, inFile string) 
 	for _, file := range in.files {
 		all = append(all, file.Get(inFile+".default"))
 	}
-	return slices.DeleteFunc(all, func(f frame.Field) bool { return !f.Exists() })
+	return slices.DeleteFunc(all, func(f framework.Field) bool { return !f.Exists() })
 }
 
 // noteVersions takes the options of a host.
-func (t *translation) noteVersions(options []frame.Field) {
+func (t *translation) noteVersions(options []framework.Field) {
 	before := len(t.modern)
 	for _, f := range options {
 		if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
@@ -227,7 +227,7 @@ func (t *translation) settleVersions() {
 }
 
 // readOption moves a listener that demands client certificates to another Gateway, because a Gateway does so for a whole port.
-func (t *translation) readOption(l *frame.Listener, f frame.Field) {
+func (t *translation) readOption(l *framework.Listener, f framework.Field) {
 	if version := f.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
 		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hosts")
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 )
 
 const (
@@ -17,8 +17,8 @@ const (
 )
 
 // Product describes Traefik.
-func Product() frame.Product {
-	p := frame.Product{
+func Product() framework.Product {
+	p := framework.Product{
 		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, Classes: []string{"traefik"},
 		Images: []string{"traefik:", "traefik@"}, Charts: []string{"traefik"}, Annotations: []string{annotationPrefix},
 		GuardingValues: strings.Fields("ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
@@ -30,7 +30,7 @@ func Product() frame.Product {
 	balancing := strings.Fields("spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
 	for _, group := range []string{"traefik.io", "traefik.containo.us"} {
 		for kind := range strings.FieldsSeq("IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
-			k := frame.Kind{Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", Routes: strings.HasPrefix(kind, "IngressRoute"), Tunes: balancing}
+			k := framework.Kind{Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", Routes: strings.HasPrefix(kind, "IngressRoute"), Tunes: balancing}
 			if kind == "ServersTransport" || kind == "TLSStore" {
 				k.Tunes = []string{"spec"}
 			}
@@ -40,8 +40,8 @@ func Product() frame.Product {
 	return p
 }
 
-func table() []frame.Row {
-	return []frame.Row{
+func table() []framework.Row {
+	return []framework.Row{
 		{From: "IngressRoute, Ingress", To: "HTTPRoute", Note: "Rules of Traefik 2 and 3. `PathPrefix` `/api` also gets a pattern for `/apis`; where it is stripped, such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. Backends get a path as the client has spelled it"},
 		{From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute", Note: "`ClientIP`, `ALPN` and a MiddlewareTCP close"},
 		{From: "`basicAuth`, `forwardAuth`, `ipAllowList`, `ClientIP`, `rateLimit`, `buffering`, `circuitBreaker`, `compress`", To: "EdgePolicy", Note: "Also in chains, entry points, `ExtensionRef` filters, and mounted YAML of the file provider"},
@@ -65,7 +65,7 @@ func table() []frame.Row {
 }
 
 type translation struct {
-	*frame.Conversion
+	*framework.Conversion
 	installations []*installation
 	// steps has each middleware that was read.
 	steps        map[string][]*step
@@ -74,42 +74,42 @@ type translation struct {
 	names map[snapshot.Key][]string
 	// lists are settings whose values add up.
 	lists  map[string]*list
-	routes []*frame.Route
+	routes []*framework.Route
 	// verifying has, for each Gateway that asks for client certificates, the one beside which it stands.
 	verifying map[string]string
 	// plain has the ports of Services that some router speaks HTTP/1 to.
 	plain map[servicePort]bool
 	// modern are the fields that demand TLS 1.3, and anyOlder is set if some host admits less.
-	modern   []frame.Field
+	modern   []framework.Field
 	anyOlder bool
 	// idle says why the routers of a source may get no requests.
-	idle map[*frame.Object][]string
+	idle map[*framework.Object][]string
 	// merged has the sources of routers whose requests a router with ClientIP serves, too.
-	merged map[*frame.Object]bool
+	merged map[*framework.Object]bool
 	// trusting are the options that list proxies whose X-Forwarded headers Traefik believes.
 	trusting []*option
 	// checksOfPeer are the lists of addresses that ignore those headers. checksForwardedIP is set if another list reads them.
-	checksOfPeer      []frame.Field
+	checksOfPeer      []framework.Field
 	checksForwardedIP bool
 }
 
 type list struct {
-	from   frame.Field
+	from   framework.Field
 	values []string
 }
 
-func (t *translation) collect(from frame.Field, key string, values ...string) {
+func (t *translation) collect(from framework.Field, key string, values ...string) {
 	if t.lists[key] == nil {
 		t.lists[key] = &list{from: from}
 	}
 	t.lists[key].values = slices.Compact(slices.Sorted(slices.Values(append(t.lists[key].values, values...))))
 }
 
-func convert(c *frame.Conversion) {
+func convert(c *framework.Conversion) {
 	t := &translation{
-		Conversion: c, steps: map[string][]*step{}, lists: map[string]*list{}, idle: map[*frame.Object][]string{},
+		Conversion: c, steps: map[string][]*step{}, lists: map[string]*list{}, idle: map[*framework.Object][]string{},
 		verifying: map[string]string{}, plain: map[servicePort]bool{}, names: map[snapshot.Key][]string{},
-		merged: map[*frame.Object]bool{},
+		merged: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
 	for _, r := range c.Routes() {

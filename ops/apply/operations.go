@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net/http"
 
-	"headgate/sync/answers/difference"
-	"headgate/sync/api"
+	"headgate/api"
+	"headgate/ops/diff"
 	"headgate/sync/source/manifeststore"
 )
 
@@ -70,14 +70,14 @@ func (s *Service) Operations() []api.Operation {
 	}
 }
 
-func (s *Service) whatIf(ctx context.Context, in diffInput) (difference.Report, error) {
+func (s *Service) whatIf(ctx context.Context, in diffInput) (diff.Report, error) {
 	if err := s.asking.take(ctx); err != nil {
-		return difference.Report{}, err
+		return diff.Report{}, err
 	}
 	defer s.asking.release()
 	objects, err := s.Manifests.WhatIf([]byte(in.Body.Manifests))
 	if err != nil {
-		return difference.Report{}, err
+		return diff.Report{}, err
 	}
 	report, _, err := s.Compare(ctx, objects)
 	return report, err

@@ -1,10 +1,10 @@
-package peers
+package backends
 
 import (
 	"context"
 	"fmt"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 // AskList gets all pages of upstreams from the daemon. The errors are those of admin.Call.

@@ -1,6 +1,6 @@
-// Package peers reports the proxy's view of an upstream's peers: which are up, draining, down or ejected, and for how long. The daemon knows
+// Package backends reports the proxy's view of an upstream's peers: which are up, draining, down or ejected, and for how long. The daemon knows
 // the upstreams, and the proxy their state. `headgate backends` prints it.
-package peers
+package backends
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package peers
+package backends
 
 import (
 	"cmp"
@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
 )

@@ -1,4 +1,4 @@
-package peers_test
+package backends_test
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
-	"headgate/sync/answers/peers"
+	"headgate/internal/sorted"
+	"headgate/ops/backends"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -40,10 +40,10 @@ func TestPodsSayWhyTheyAreOut(t *testing.T) {
 		}
 	}
 	r := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(u)}, Backends: sorted.Of(backend)}
-	_, pods, err := peers.Pods(t.Context(), ejecting{}, r, &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}, "shop/web")
+	_, pods, err := backends.Pods(t.Context(), ejecting{}, r, &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}, "shop/web")
 	var got []string
 	for _, p := range pods {
-		if got = append(got, p.Name+" "+string(p.State)); (p.Why == "") != (p.State == peers.Up) {
+		if got = append(got, p.Name+" "+string(p.State)); (p.Why == "") != (p.State == backends.Up) {
 			t.Errorf("%+v", p)
 		}
 	}
@@ -53,7 +53,7 @@ func TestPodsSayWhyTheyAreOut(t *testing.T) {
 }
 
 func TestTroubledComeFirstAlsoWithoutTheProxy(t *testing.T) {
-	got := peers.Troubled(t.Context(), ejecting{}, []*model.Upstream{{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"}})
+	got := backends.Troubled(t.Context(), ejecting{}, []*model.Upstream{{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"}})
 	if len(got) != 3 || got[0].Upstream != "c" || got[1].Upstream != "b" {
 		t.Errorf("%+v", got)
 	}
@@ -76,7 +76,7 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	}
 	s := withPod("", "old")
 	s.Clusters = []*snapshot.Cluster{{Name: "blue", Home: true}, {Name: "green", Objects: withPod("green", "new")}}
-	service, pods, err := peers.Pods(t.Context(), ejecting{}, r, s, "shop/web")
+	service, pods, err := backends.Pods(t.Context(), ejecting{}, r, s, "shop/web")
 	var got []string
 	for _, p := range pods {
 		got = append(got, p.Cluster+"/"+p.Name+" "+string(p.State))

@@ -11,9 +11,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"headgate/cmd/headgate/setup"
-	"headgate/gateway/textfile"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/internal/textfile"
+	"headgate/ops/setup"
 )
 
 // adapter rewrites the values of a configuration that describe the host of the backup: its name, addresses and interfaces.

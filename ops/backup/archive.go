@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/cmd/headgate/setup"
+	"headgate/ops/setup"
 )
 
 const (

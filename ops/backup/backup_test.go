@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/headgate/setup"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/ops/setup"
 )
 
 // otherUser stands for the daemon's unprivileged user.

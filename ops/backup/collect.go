@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/config"
-	"headgate/sync/host/account"
+	"headgate/config"
+	"headgate/internal/account"
 )
 
 // maxDepth ends the descent into a folder that contains a link to itself.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/cmd/headgate/setup"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/ops/setup"
 )
 
 // Host is the machine that is backed up or restored.

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/cmd/headgate/setup"
+	"headgate/config"
+	"headgate/ops/setup"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 // Options say how this host differs from the one of the backup. The zero value finds that out by itself.

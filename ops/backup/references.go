@@ -12,13 +12,13 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"headgate/component/acme/dns01"
+	"headgate/config"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snippet/nginxsyntax"
-	"headgate/gateway/textfile"
+	"headgate/internal/account"
+	"headgate/internal/textfile"
 	"headgate/sync/assemble"
-	"headgate/sync/component/acme/dns01"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
 	"headgate/sync/nginx/includes"
 )
 

@@ -10,7 +10,7 @@ import (
 )
 
 func TestABackupOfRelease04IsRestored(t *testing.T) {
-	const folder = "../../../test/e2e/upgrade/testdata/0.4/"
+	const folder = "../../test/e2e/upgrade/testdata/0.4/"
 	a, err := Read(bytes.NewReader(samples.File(t, folder+"backup.tar.gz")))
 	must(t, err)
 	fresh := newHost(t, "edge1", "eth0", "192.0.2.1/24")

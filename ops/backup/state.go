@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/daemon"
 	"headgate/internal/statefile"
-	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/run/daemon"
 )
 
 // stateFolder says which files of stateDir a backup carries. It carries every file that is not listed here, so a new state file is

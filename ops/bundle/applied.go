@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"regexp"
 
+	"headgate/api/admin"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 )
 

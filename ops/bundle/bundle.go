@@ -13,7 +13,7 @@ import (
 	"io"
 	"time"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Subject is what the bundle is about.

@@ -24,8 +24,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/config"
-	"headgate/sync/gossip"
+	"headgate/config"
+	"headgate/group/gossip"
 )
 
 // unpack gives the files of a bundle by name.

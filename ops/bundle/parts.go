@@ -17,14 +17,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/answers/gateways"
-	"headgate/sync/answers/peers"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/group/gossip"
+	"headgate/internal/account"
+	"headgate/ops/backends"
+	"headgate/ops/gateways"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/host/account"
 )
 
 // parts are the files, in the order in which somebody reads them.
@@ -43,7 +43,7 @@ func parts() []part {
 		{"applied.json", applied, (*scrubber).text},
 		{"state.json", state, (*scrubber).text},
 		{"peers.json", func(ctx context.Context, g *gathering) ([]byte, error) {
-			return indented(peers.AskList(ctx, g.Config.RuntimeDir))
+			return indented(backends.AskList(ctx, g.Config.RuntimeDir))
 		}, (*scrubber).text},
 		{"reach.json", operation("/reach"), (*scrubber).text},
 		{"clusters.json", clusterList, (*scrubber).text},

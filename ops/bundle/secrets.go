@@ -15,11 +15,11 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd/api"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/group/gossip"
+	"headgate/internal/account"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/host/account"
 	"headgate/sync/source/kubewatch"
 )
 

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 const (

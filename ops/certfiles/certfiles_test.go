@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/headgate/certfiles"
+	"headgate/ops/certfiles"
 )
 
 func block(label string, der []byte) string {

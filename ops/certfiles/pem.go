@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"headgate/gateway/pki"
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // keyFile is a private key from a PEM file.

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"headgate/gateway/problem"
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // traefikEntry is one certificate in acme.json. Certificate and Key are PEM, encoded in base64.

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/component/acme"
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/component/acme"
 )
 
 // Generated is the ID of the certificate that headgate makes for itself.

@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
-	"headgate/sync/answers/difference"
+	"headgate/ops/diff"
 	"headgate/sync/reconcile"
 )
 
@@ -37,8 +37,8 @@ type Entry struct {
 	Reload []plan.Reason `json:"reload,omitempty"`
 	Error  string        `json:"error,omitempty"`
 	// Objects counts what was pushed. Pushes lists the first 50; lists of entries may leave out their details.
-	Objects int                 `json:"objects"`
-	Pushes  []difference.Change `json:"pushes"`
+	Objects int           `json:"objects"`
+	Pushes  []diff.Change `json:"pushes"`
 }
 
 // record is an Entry and what its details are made from. It is never changed once it is listed.
@@ -47,7 +47,7 @@ type record struct {
 	pass     uint64
 	edits    []reconcile.Edit // in the order of Pushes; without bodies where they are not kept
 	bytes    int
-	glossary *difference.Glossary
+	glossary *diff.Glossary
 }
 
 // list has the oldest record first.
@@ -93,7 +93,7 @@ type History struct {
 	// Changes of pods have their own list, so that they do not push out the rarer changes.
 	upstreams, others list
 	lastID            uint64
-	glossary          *difference.Glossary
+	glossary          *diff.Glossary
 	generation        string // of the nginx.conf that glossary is for
 	streams           []*model.Stream
 	streamsKnown      bool
@@ -110,7 +110,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lastID++
-	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), Reload: reload.Reasons, Pushes: []difference.Change{}}
+	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), Reload: reload.Reasons, Pushes: []diff.Change{}}
 	if reload.Err != nil {
 		e.Error = reload.Err.Error()
 		h.others.takeLast(func(r *record) bool { return r.Error == e.Error })
@@ -148,12 +148,12 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 func isUpstream(e reconcile.Edit) bool { return strings.HasPrefix(e.Pointer, "upstream/") }
 
 func (r *record) add(e reconcile.Edit) {
-	action := difference.Edit
+	action := diff.Edit
 	switch {
 	case !e.Existed:
-		action = difference.Add
+		action = diff.Add
 	case e.After == nil:
-		action = difference.Remove
+		action = diff.Remove
 	}
 	switch {
 	case r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes, e.Existed && e.Before == nil:
@@ -162,17 +162,17 @@ func (r *record) add(e reconcile.Edit) {
 		e.Before, e.After = luastate.RedactedBody(e.Pointer, e.Before), luastate.RedactedBody(e.Pointer, e.After)
 	}
 	r.bytes += cap(e.Before) + cap(e.After)
-	r.Pushes = append(r.Pushes, difference.ChangeOf(action, e.Pointer))
+	r.Pushes = append(r.Pushes, diff.ChangeOf(action, e.Pointer))
 	r.edits = append(r.edits, e)
 }
 
 // glossaryOf shares one glossary among the pushes between two reloads.
-func (h *History) glossaryOf(p reconcile.Push) *difference.Glossary {
+func (h *History) glossaryOf(p reconcile.Push) *diff.Glossary {
 	if body := h.defaultBody(); h.glossary == nil || h.generation != p.Config.Generation || h.glossary.DefaultBody != body {
 		h.generation = p.Config.Generation
-		h.glossary = &difference.Glossary{
+		h.glossary = &diff.Glossary{
 			Default: p.Default, Profiles: p.Config.ProfileList, FastCGI: p.Config.FastCGI, DefaultBody: body,
-			Identities: difference.Identities(p.Config.Identities),
+			Identities: diff.Identities(p.Config.Identities),
 		}
 	}
 	return h.glossary
@@ -238,7 +238,7 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 	e.Pushes = slices.Clone(e.Pushes)
 	references := r.glossary.References(r.body)
 	for i, edit := range r.edits {
-		lines := difference.Details(edit.Pointer, edit.Before, edit.After, references)
+		lines := diff.Details(edit.Pointer, edit.Before, edit.After, references)
 		if len(lines) > maxDetails {
 			lines = append(lines[:maxDetails], "… and more")
 		}

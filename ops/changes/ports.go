@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/sync/answers/difference"
+	"headgate/ops/diff"
 )
 
 // The bounds of an entry about ports. A line may list source ranges.
@@ -23,7 +23,7 @@ func (h *History) Ports(now time.Time, streams []*model.Stream) {
 	if !known || slices.Equal(before, streams) {
 		return
 	}
-	changed := difference.PortChanges(without(before, streams), without(streams, before))
+	changed := diff.PortChanges(without(before, streams), without(streams, before))
 	if len(changed) == 0 {
 		return
 	}

@@ -1,7 +1,7 @@
-// Package comparison sends the same requests to two gateways of any make, and reports how their answers differ. The requests come from
+// Package compare sends the same requests to two gateways of any make, and reports how their answers differ. The requests come from
 // Ingresses and routes, or from an access log. It connects only to the two addresses, follows no redirect, and keeps the values of
 // queries and cookies out of its report. `headgate compare` runs it.
-package comparison
+package compare
 
 import (
 	"context"

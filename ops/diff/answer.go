@@ -1,8 +1,8 @@
-// Package difference computes what would change if the running daemon served other manifests: which hosts, paths and peers are pushed, why
+// Package diff computes what would change if the running daemon served other manifests: which hosts, paths and peers are pushed, why
 // nginx reloads, and which problems come and go. The daemon reports its applied state and its options (Answer). The caller builds, renders and
 // plans with those in its own process, and changes nothing. Bodies with secrets never leave the daemon, and are compared by their hashes.
 // `headgate diff` prints the result.
-package difference
+package diff
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"net/netip"
 
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
 	"headgate/gateway/luastate"
@@ -17,8 +19,6 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
 )
 
 // Answer is the daemon's account, as GET /v1/applied sends it.

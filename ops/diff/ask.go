@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"context"
@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 )
 

@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"cmp"
@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // object is one as luastate.Redacted writes it.

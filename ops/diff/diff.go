@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"context"
@@ -9,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/component/acme"
+	"headgate/component/pluginfolder"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/filter/authenticate/provider"
@@ -17,10 +20,7 @@ import (
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/component/acme"
-	"headgate/sync/component/pluginfolder"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"

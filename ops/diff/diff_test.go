@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"context"
@@ -15,15 +15,15 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/source/manifests"
 )

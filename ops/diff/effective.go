@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"context"
@@ -7,12 +7,12 @@ import (
 	"net/http"
 	"strings"
 
+	"headgate/api/admin"
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 )
 
 // Effective is how the daemon would build and render with another version of the ConfigMap of ingress-nginx.
@@ -24,7 +24,7 @@ type Effective struct {
 	Changed []string `json:"changed"`
 }
 
-// Foresee gives the Effective of compat.Inputs. Only the daemon can, because it knows its file, its proxy and the last good values.
+// Foresee gives the Effective of configmap.Inputs. Only the daemon can, because it knows its file, its proxy and the last good values.
 type Foresee func(context.Context, *snapshot.Snapshot) (Effective, error)
 
 // ServeHTTP answers POST /v1/applied.
@@ -72,7 +72,7 @@ func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []p
 	if names == "" || a.Foresee == nil {
 		return nil
 	}
-	inputs, _ := compat.Inputs(file, s)
+	inputs, _ := configmap.Inputs(file, s)
 	e, err := a.Foresee(ctx, inputs)
 	if err != nil {
 		c.note("ConfigMap %s is not compared: %v", names, err)

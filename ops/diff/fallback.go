@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"slices"
@@ -7,7 +7,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/source/manifeststore"
 )
 

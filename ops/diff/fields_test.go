@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"cmp"
@@ -28,7 +28,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // filled returns a value of the type of zero in which every pushed field says something.
@@ -520,7 +520,7 @@ func collect(found map[string]map[string]bool, holder string, value any) {
 func luaSource(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
-	err := filepath.WalkDir(filepath.Join("..", "..", "..", "lua", "headgate"), func(path string, _ os.DirEntry, err error) error {
+	err := filepath.WalkDir(filepath.Join("..", "..", "lua", "headgate"), func(path string, _ os.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".lua" || filepath.Base(path) == "_spec.lua" {
 			return err
 		}

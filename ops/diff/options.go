@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"encoding/json"
@@ -6,9 +6,9 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/gateway/source/ingress"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/gateway/translate/ingress"
+	"headgate/gateway/translate/services"
 )
 
 // Options are compose.Options that can be sent: the function in them is the same on both sides.

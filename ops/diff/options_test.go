@@ -1,12 +1,12 @@
-package difference
+package diff
 
 import (
 	"encoding/json"
 	"reflect"
 	"testing"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 func TestOptionsSurviveJSON(t *testing.T) {

@@ -1,4 +1,4 @@
-package difference
+package diff
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"headgate/gateway/model"
-	"headgate/sync/answers/services"
+	"headgate/ops/services"
 )
 
 const portKind = "port"

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"errors"
@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/shell"
+	"headgate/config"
+	"headgate/internal/account"
+	"headgate/internal/shell"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
 )
 
 // daemon returns the account of the packaged units if root asks, because root itself can read files that the daemon cannot. ok is false if

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"errors"
@@ -11,8 +11,8 @@ import (
 
 	"k8s.io/client-go/rest"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/needs"
 )

@@ -1,12 +1,12 @@
-package check
+package doctor
 
 import (
 	"context"
 	"errors"
 	"io/fs"
 
-	"headgate/sync/component/acme"
-	"headgate/sync/component/acme/dns01"
+	"headgate/component/acme"
+	"headgate/component/acme/dns01"
 )
 
 // acmeFiles reads the files that acme names. The daemon needs most of them only for an order, which may be months away.

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"errors"
@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"slices"
 
-	"headgate/sync/component/acme/dns01"
-	"headgate/sync/config"
+	"headgate/component/acme/dns01"
+	"headgate/config"
 )
 
 // acmeSh checks that the daemon will be able to call the DNS provider of acme.sh. It only reads: the command usually runs as root, and

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"os"
@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // installAcmeSh makes a PATH that has a link to an acme.sh, and the given programs. It returns the folder of everything.

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"strings"
 	"syscall"
 
-	"headgate/gateway/peering"
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
+	"headgate/gateway/bgpconfig"
 	"headgate/vip/bfd"
 	"headgate/vip/bgp"
 	"headgate/vip/firewall"
@@ -44,9 +44,9 @@ func (r *run) bgp(ctx context.Context) {
 	}
 }
 
-func (r *run) bgpSession(ctx context.Context, s peering.Session) {
+func (r *run) bgpSession(ctx context.Context, s bgpconfig.Session) {
 	what, fix, hasFix := strings.Cut(s.Problem(), ": ")
-	if !hasFix || s.Fault == peering.Lost || s.Fault == peering.ProtocolError || s.Fault == peering.LocalError {
+	if !hasFix || s.Fault == bgpconfig.Lost || s.Fault == bgpconfig.ProtocolError || s.Fault == bgpconfig.LocalError {
 		what = s.Problem()
 		fix = "headgate bgp status, and the log of the router"
 	}

@@ -1,9 +1,9 @@
-package check
+package doctor
 
 import (
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestCheckNamesPoolsThatGainBGP(t *testing.T) {

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 )
 
 // capability is one of capabilities(7).

@@ -1,7 +1,7 @@
-// Package check implements `headgate check` (Run) and `headgate doctor` (Doctor). Run examines the configuration and the host: proxy,
+// Package doctor implements `headgate check` (Run) and `headgate doctor` (Doctor). Run examines the configuration and the host: proxy,
 // ports, privileges, folders, limits, credentials, cluster permissions, manifests and DNS. Doctor also examines the network. Each
 // finding comes with the command that fixes it. The package changes nothing outside a temporary folder, and never shows a secret.
-package check
+package doctor
 
 import (
 	"context"
@@ -15,13 +15,13 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/internal/textfile"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/vip/firewall"
 )

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -22,8 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/client-go/rest"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
 )
 

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 // ingressClasses says what each entry of ingressClasses would serve, and warns of addresses that cannot get connections.

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -18,8 +18,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"headgate/gateway/shell"
 	"headgate/gateway/snapshot"
+	"headgate/internal/shell"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 )

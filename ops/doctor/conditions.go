@@ -1,12 +1,12 @@
-package check
+package doctor
 
 import (
 	"context"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
-	hostsocket "headgate/sync/host/socket"
+	hostsocket "headgate/internal/socket"
 )
 
 // daemonTimeout bounds each request to the daemon.

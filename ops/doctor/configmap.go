@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -8,10 +8,10 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 )
 
 // configMap reports on the ConfigMap of ingress-nginx, and has nginx try the settings that result from it.
@@ -21,8 +21,8 @@ func (r *run) configMap(ctx context.Context, s *snapshot.Snapshot) {
 	}
 	defer func(area string) { r.area = area }(r.area)
 	r.area = "configmap"
-	kept, _ := compat.Load(r.Config) // not every user may read it; wrong values are reported either way
-	result := compat.Apply(r.Config, s, kept, compat.VerifyTLS(r.Config.TLS, func(c config.Config) error {
+	kept, _ := configmap.Load(r.Config) // not every user may read it; wrong values are reported either way
+	result := configmap.Apply(r.Config, s, kept, configmap.VerifyTLS(r.Config.TLS, func(c config.Config) error {
 		if r.installed == nil {
 			return nil
 		}
@@ -54,7 +54,7 @@ func (r *run) configMap(ctx context.Context, s *snapshot.Snapshot) {
 func (r *run) readConfigMaps(ctx context.Context, client kubernetes.Interface) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	for range 2 { // the first ones may name others
-		_, wanted := compat.Inputs(r.Config, s)
+		_, wanted := configmap.Inputs(r.Config, s)
 		for _, key := range slices.DeleteFunc(wanted, func(key snapshot.Key) bool { return s.ConfigMap(key) != nil }) {
 			list, err := client.CoreV1().ConfigMaps(key.Namespace).List(ctx, metav1.ListOptions{
 				FieldSelector: fields.OneTermEqualSelector("metadata.name", key.Name).String(),

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/shell"
+	"headgate/api/admin"
+	"headgate/internal/account"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
-	"headgate/sync/host/account"
+	"headgate/internal/shell"
 )
 
 // The commands that bring a changed configuration into force. None of them costs a request.

@@ -1,10 +1,10 @@
-package check
+package doctor
 
 import (
 	"net/netip"
 	"slices"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // VIPConnections counts the established connections from clients to the listeners on the VIPs.

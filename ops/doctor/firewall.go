@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
 	"headgate/vip/firewall"
 )
 

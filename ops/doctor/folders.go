@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/shell"
+	"headgate/config"
+	"headgate/internal/account"
+	"headgate/internal/shell"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
 )
 
 // folders looks whether the daemon can make and write its folders, whether nobody else can look into those that

@@ -1,11 +1,11 @@
-package check
+package doctor
 
 import (
 	"context"
 	"net/netip"
 	"slices"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 	"headgate/vip/firewall"
 	"headgate/vip/nat"
 )

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/shell"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
+	"headgate/internal/shell"
 )
 
 // peer is a host of gossip.members.

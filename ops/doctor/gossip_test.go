@@ -1,12 +1,12 @@
-package check
+package doctor
 
 import (
 	"os"
 	"strings"
 	"testing"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/gossip"
+	"headgate/api/vipclient"
+	"headgate/group/gossip"
 	"headgate/vip/firewall"
 )
 

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -10,10 +10,10 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd/api"
 
-	"headgate/gateway/shell"
+	"headgate/component/clusters"
+	"headgate/internal/account"
+	"headgate/internal/shell"
 	"headgate/sync/assemble"
-	"headgate/sync/component/clusters"
-	"headgate/sync/host/account"
 	"headgate/sync/source/kubewatch"
 )
 

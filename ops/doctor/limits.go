@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 // limits compares the open files that nginx may have with the connections that it is told to take. A managed nginx

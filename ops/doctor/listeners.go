@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
 )
 

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/shell"
+	"headgate/internal/shell"
 	"headgate/sync/source/manifests"
 )
 

@@ -1,11 +1,11 @@
-package check
+package doctor
 
 import (
 	"context"
 	"strings"
 
-	"headgate/gateway/peering"
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
+	"headgate/gateway/bgpconfig"
 )
 
 // poolsWithBoth names MetalLB's pools that have both an L2Advertisement and a BGPAdvertisement. Release 0.3 announced them by ARP alone,
@@ -47,5 +47,5 @@ func (r *run) poolsWithBoth(ctx context.Context) {
 // A process of release 0.3 never says so, although it may have sessions for other pools.
 func (r *run) alreadyAddsBGP(ctx context.Context) bool {
 	running, err := vipclient.AskBGP(ctx, vipclient.PathsOf(r.Config))
-	return err == nil && running.AddsToARP && peering.Status{Sessions: running.Sessions}.Established()
+	return err == nil && running.AddsToARP && bgpconfig.Status{Sessions: running.Sessions}.Established()
 }

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/component/remotemetrics"
+	"headgate/component/remotemetrics"
 )
 
 // remoteMetrics looks at the listener that Prometheus scrapes, if there is one.

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"net/netip"
@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestRemoteMetrics(t *testing.T) {

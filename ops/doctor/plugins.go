@@ -1,11 +1,11 @@
-package check
+package doctor
 
 import (
 	"context"
 	"strings"
 
+	"headgate/component/pluginfolder"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component/pluginfolder"
 )
 
 // plugins parses the files in pluginDir. It says nothing if there are none.

@@ -1,10 +1,10 @@
-package check
+package doctor
 
 import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestAMisspeltTargetOfAPolicyIsReported(t *testing.T) {

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 	"headgate/vip/firewall"
 )
 

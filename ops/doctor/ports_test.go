@@ -1,10 +1,10 @@
-package check
+package doctor
 
 import (
 	"net/netip"
 	"testing"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 	"headgate/vip/firewall"
 )
 

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"errors"
@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/shell"
-	"headgate/sync/host/account"
+	"headgate/internal/account"
+	"headgate/internal/shell"
 )
 
 // program checks that the units can run a program that the configuration names under key. It reports only faults.

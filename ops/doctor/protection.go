@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -8,15 +8,15 @@ import (
 	"sync"
 	"time"
 
+	"headgate/component/pluginfolder"
+	"headgate/config"
+	"headgate/config/configmap"
+	"headgate/gateway/admission"
 	"headgate/gateway/compose"
-	"headgate/gateway/judge"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/account"
 	"headgate/sync/assemble"
-	"headgate/sync/component/pluginfolder"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
-	"headgate/sync/host/account"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
@@ -94,11 +94,11 @@ func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.Ing
 func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	var kept compose.Kept
-	var values compat.Kept
+	var values configmap.Kept
 	err = account.AsOwner(func() error {
 		// Not every user may read the state. Without it, all objects count as new.
 		kept, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
-		values, _ = compat.Load(c)
+		values, _ = configmap.Load(c)
 		if len(c.Manifests) > 0 {
 			if s, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now()); err != nil {
 				s, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
@@ -116,14 +116,14 @@ func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.R
 		return nil, defaults, err
 	}
 	r.objects = s
-	c = compat.Apply(c, s, values, nil).Config
+	c = configmap.Apply(c, s, values, nil).Config
 	builder := compose.New(assemble.Build(c))
 	builder.Remember(kept)
 	result := builder.Build(s, r.Host.Now())
 	// A second round is for the regexes of last good versions.
 	for range 2 {
 		if len(result.UnknownRegexes) > 0 {
-			builder.LearnRegexes(judge.GuessRegexes(result.UnknownRegexes))
+			builder.LearnRegexes(admission.GuessRegexes(result.UnknownRegexes))
 			result = builder.Build(s, r.Host.Now())
 		}
 	}

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -10,12 +10,12 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/component/proxyupdate"
+	"headgate/config"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
+	"headgate/internal/account"
 	"headgate/sync/assemble"
-	"headgate/sync/component/proxyupdate"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
 	"headgate/sync/nginx/nginxproc"
 )
 

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/stream/relay"
 )
 

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -6,9 +6,9 @@ import (
 	"strings"
 	"sync"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters"
-	"headgate/sync/config"
+	"headgate/api/admin"
+	"headgate/component/clusters"
+	"headgate/config"
 )
 
 // severalClusters checks the clusters other than the home, all at once, because each API server that is down costs a timeout. It then

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"cmp"
@@ -13,8 +13,8 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
-	"headgate/gateway/shell"
 	"headgate/gateway/snapshot"
+	"headgate/internal/shell"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"bytes"
@@ -15,12 +15,12 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/gateway/peering"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
 	"headgate/vip/arp"
+	"headgate/vip/drain"
 	"headgate/vip/floating"
-	"headgate/vip/flows"
 	"headgate/vip/ndp"
 )
 
@@ -47,7 +47,7 @@ func (r *run) vips(ctx context.Context) {
 	}
 	plan := r.Config.Peering()
 	for _, g := range r.Config.VIP.All() {
-		if g.Mode(plan) != peering.ARP {
+		if g.Mode(plan) != bgpconfig.ARP {
 			look.routed(g)
 			continue
 		}
@@ -212,7 +212,7 @@ func (l vipLook) kept(ip netip.Addr) (until time.Time, is bool) {
 		return until, false
 	}
 	for _, f := range l.status.Flows {
-		if f.VIP == ip.String() && f.Role == flows.Keeping.String() {
+		if f.VIP == ip.String() && f.Role == drain.Keeping.String() {
 			return f.Until, true
 		}
 	}

@@ -1,4 +1,4 @@
-package check
+package doctor
 
 import (
 	"context"
@@ -10,10 +10,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/api/admin"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/backend/hostnet"
 )

@@ -12,14 +12,14 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/compose"
 	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/routes"
-	"headgate/sync/answers/services"
-	"headgate/sync/api/admin"
+	"headgate/ops/routes"
+	"headgate/ops/services"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
 )

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/assemble"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // outcome says what happens to the request, and why if it is an error.

@@ -10,7 +10,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/answers/services"
+	"headgate/ops/services"
 	"headgate/sync/assemble"
 )
 

@@ -9,12 +9,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/api/admin"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/sync/api/admin"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/assemble"
 )
 

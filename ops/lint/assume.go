@@ -7,10 +7,10 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/sync/config"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 const (

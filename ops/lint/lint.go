@@ -12,16 +12,16 @@ import (
 	"strings"
 	"time"
 
+	"headgate/component/pluginfolder"
+	"headgate/config"
+	"headgate/config/configmap"
+	"headgate/gateway/admission"
 	"headgate/gateway/compose"
-	"headgate/gateway/judge"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/routes"
+	"headgate/ops/routes"
 	"headgate/sync/assemble"
-	"headgate/sync/component/pluginfolder"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 	"headgate/sync/source/manifests"
 )
 
@@ -45,7 +45,7 @@ type Options struct {
 	Checks bool
 	// WithProxy calls use with a running proxy for a configuration, or says why there is none. It is only called if one is needed, and
 	// may be nil.
-	WithProxy func(ctx context.Context, c config.Config, use func(judge.Proxy)) error
+	WithProxy func(ctx context.Context, c config.Config, use func(admission.Proxy)) error
 }
 
 // Report is the verdict on all files.
@@ -91,17 +91,17 @@ type Finding struct {
 func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	s := read(files, o.Namespace, now)
 	s.Plugins = pluginfolder.Read(ctx, o.Config.PluginDir, o.Config.StateDir, &snapshot.Snapshot{}).Plugins // without their faults
-	effective := compat.Apply(o.Config, s, compat.Kept{}, nil)
+	effective := configmap.Apply(o.Config, s, configmap.Kept{}, nil)
 	c := effective.Config
 	c.WatchIngressWithoutClass = true // the default class of the cluster is not known
 	invalidValues := checkSchemas(s)  // before assume rewrites the references to missing parents
 	assumed := assume(s, c, o.GatewayClass)
-	settings := judge.Config{Options: assemble.Build(c), StrictPathTypes: c.Webhook.StrictPathTypes}
-	verdict, built := judge.New(settings).All(ctx, s, now)
+	settings := admission.Config{Options: assemble.Build(c), StrictPathTypes: c.Webhook.StrictPathTypes}
+	verdict, built := admission.New(settings).All(ctx, s, now)
 	if len(verdict.Unchecked) > 0 && o.WithProxy != nil {
-		err := o.WithProxy(ctx, c, func(proxy judge.Proxy) {
+		err := o.WithProxy(ctx, c, func(proxy admission.Proxy) {
 			settings.Proxy = proxy
-			verdict, built = judge.New(settings).All(ctx, s, now)
+			verdict, built = admission.New(settings).All(ctx, s, now)
 		})
 		if err != nil {
 			verdict.Unchecked = append(verdict.Unchecked, "no proxy was started: "+err.Error())
@@ -112,7 +112,7 @@ func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	r.Notes = append(r.Notes, verdict.Unchecked...)
 	r.add(files, addSchemaProblems(assumed.apply(verdict.Problems), invalidValues, built))
 	if o.Checks {
-		r.Paths = routes.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(judge.Kinds(), route.Source.Kind) })
+		r.Paths = routes.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(admission.Kinds(), route.Source.Kind) })
 	}
 	return r
 }
@@ -149,7 +149,7 @@ func read(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 
 // count also names what was not judged, so that a wrong class does not pass for a clean result.
 func (r *Report) count(s *snapshot.Snapshot, built *compose.Result) {
-	for _, name := range judge.Kinds() {
+	for _, name := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(name)
 		for o := range kind.All(s) {
 			m := o.Metadata()

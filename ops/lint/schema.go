@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/admission"
 	"headgate/gateway/compose"
-	"headgate/gateway/judge"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
-// The API server validates an object before the admission webhook sees it, so gateway/judge tolerates values such as port 99999.
+// The API server validates an object before the admission webhook sees it, so gateway/admission tolerates values such as port 99999.
 // Files have passed no API server. This file makes up for that with the rules in schema_rules.go.
 
 // schemaCheck walks the spec of one object.
@@ -25,7 +25,7 @@ type schemaCheck struct {
 
 // checkSchemas returns a problem for each value of an Ingress, Gateway or route that the API server would refuse.
 func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
-	for _, name := range judge.Kinds() {
+	for _, name := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(name)
 		rules := rulesFor(name)
 		for o := range kind.All(s) {

@@ -12,7 +12,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func TestValuesThatTheAPIServerRefuses(t *testing.T) {

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/api/admin"
 	"headgate/gateway/claim"
-	"headgate/gateway/shell"
 	"headgate/internal/health"
-	"headgate/sync/answers/symptoms"
-	"headgate/sync/api/admin"
+	"headgate/internal/shell"
+	"headgate/ops/symptoms"
 )
 
 // perKind bounds the items of one topic and severity, so that a thousand broken Ingresses do not hide a certificate.

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
 )

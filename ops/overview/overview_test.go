@@ -12,9 +12,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/gateway/peering"
+	"headgate/api/admin"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
 )
@@ -93,7 +93,7 @@ func TestAVIPThatNoRouterKnowsIsCritical(t *testing.T) {
 		{Name: "192.0.2.10", Mode: speaker.ByAll, State: speaker.Backup},
 		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", Unrouted: true},
 	}}
-	f.Group.BGP = []peering.Session{{Peer: "tor", Fault: peering.Lost, Message: "the port is closed"}}
+	f.Group.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "the port is closed"}}
 	f.Status.Conditions = f.Group.AllConditions()
 	var got []string
 	for _, a := range Of(f).Attention {

@@ -5,9 +5,9 @@ package overview
 import (
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/api/admin"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/grade"
 )
@@ -88,7 +88,7 @@ type VIPs struct {
 	// Moves are the last ones that this host's VIP process has seen, the newest first.
 	Moves []VIPMove `json:"moves"`
 	// BGP holds the sessions of this host.
-	BGP []peering.Session `json:"bgp,omitempty"`
+	BGP []bgpconfig.Session `json:"bgp,omitempty"`
 }
 
 // VIP is one address, or a group that moves together.

@@ -13,9 +13,9 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
+	"headgate/daemon"
 	"headgate/gateway/problem"
-	"headgate/sync/config"
-	"headgate/sync/run/daemon"
 	"headgate/sync/source/pluginfile"
 )
 

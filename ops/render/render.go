@@ -1,6 +1,6 @@
-// Package preview renders folders of manifests the way the daemon would, without a proxy: one read, one
+// Package render renders folders of manifests the way the daemon would, without a proxy: one read, one
 // build, nginx.conf and the objects to push as text without secrets. `headgate render` prints it.
-package preview
+package render
 
 import (
 	"context"
@@ -11,18 +11,18 @@ import (
 	"slices"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/component/acme"
+	"headgate/component/pluginfolder"
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/redact"
+	"headgate/internal/account"
 	"headgate/lua"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/component/acme"
-	"headgate/sync/component/pluginfolder"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
-	"headgate/sync/host/account"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/manifests"
@@ -87,7 +87,7 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	}
 	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot)
 	snapshot, _ = acme.ReadOver(assemble.PathsOf(c).ACME, snapshot) // who may not read them sees what is served before the first order
-	effective := compat.Apply(c, snapshot, compat.Kept{}, nil)
+	effective := configmap.Apply(c, snapshot, configmap.Kept{}, nil)
 	c = effective.Config
 	options := assemble.Build(c)
 	here := layout(ctx, c)

@@ -10,12 +10,12 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/api/admin"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/telemetry/traffic"
 )

@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
-	"headgate/sync/answers/difference"
+	"headgate/ops/diff"
 )
 
 // Detail is a route with the settings that are not the default.
@@ -65,9 +65,9 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 	for _, o := range luastate.NewEncoder().Encode(alone).Objects() {
 		bodies[o.Pointer] = luastate.RedactedBody(o.Pointer, o.Body)
 	}
-	glossary := difference.Glossary{
+	glossary := diff.Glossary{
 		Default: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultBody: defaultBody,
-		Identities: difference.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
+		Identities: diff.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
 	}
 	for _, r := range hit.variants[1:] {
 		glossary.Profiles = append(glossary.Profiles, r.Profile)

@@ -14,8 +14,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"headgate/gateway/textfile"
-	"headgate/sync/component/remotemetrics"
+	"headgate/component/remotemetrics"
+	"headgate/internal/textfile"
 )
 
 // Options are the flags of the command.

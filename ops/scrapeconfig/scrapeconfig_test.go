@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/sync/component/remotemetrics"
+	"headgate/component/remotemetrics"
 )
 
 func target(t *testing.T, listen string, names ...string) remotemetrics.Target {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 // family is a metric that is read from a List.

@@ -7,7 +7,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Routers are the answers about BGP. The zero value changes nothing.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // ParseControlPlane reads the value of --control-plane, such as "192.0.2.9=192.0.2.21,192.0.2.22", and returns nil for an empty one.

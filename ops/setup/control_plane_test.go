@@ -6,8 +6,8 @@ import (
 	"reflect"
 	"testing"
 
-	"headgate/sync/config"
-	"headgate/sync/gossip"
+	"headgate/config"
+	"headgate/group/gossip"
 )
 
 func TestControlPlaneReachesTheSecondHostWithoutACluster(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"headgate/group/gossip"
 	"headgate/internal/statefile"
-	"headgate/sync/gossip"
 )
 
 // Writing says whether existing files may be replaced.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"unicode"
 
-	"headgate/sync/config"
-	"headgate/sync/gossip"
+	"headgate/config"
+	"headgate/group/gossip"
 )
 
 // Join is what a new member must know about the group, including its secret.

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"headgate/sync/config"
-	"headgate/sync/gossip"
+	"headgate/config"
+	"headgate/group/gossip"
 )
 
 const secretText = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="

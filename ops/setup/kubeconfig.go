@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/clientcmd/api"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 	"headgate/sync/source/kubewatch"
 )
 

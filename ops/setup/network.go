@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Interface is a network interface of this host.

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // Answers are what only the administrator knows. The zero value serves nothing: one of Kubeconfig, Manifests and Standalone is needed.

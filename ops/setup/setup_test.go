@@ -16,8 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"headgate/sync/config"
-	"headgate/sync/gossip"
+	"headgate/config"
+	"headgate/group/gossip"
 )
 
 // loaded writes c as a file and reads it back, as the daemon would.

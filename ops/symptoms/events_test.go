@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 type fixedFailures []failure.Summary

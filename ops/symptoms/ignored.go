@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // IgnoredIngress is an Ingress that no controller seems to serve: its class does not select this gateway, and its status has no address.

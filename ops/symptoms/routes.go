@@ -11,8 +11,8 @@ import (
 
 	"headgate/gateway/failure"
 	"headgate/gateway/model"
-	"headgate/gateway/shell"
 	"headgate/internal/health"
+	"headgate/internal/shell"
 	"headgate/sync/telemetry/traffic"
 )
 

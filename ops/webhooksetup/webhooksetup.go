@@ -1,6 +1,6 @@
-// Package registration stores the Secret and the ValidatingWebhookConfiguration of the admission webhook in a cluster, and asks the API
+// Package webhooksetup stores the Secret and the ValidatingWebhookConfiguration of the admission webhook in a cluster, and asks the API
 // server whether the webhook answers. It acts with the administrator's credentials, never with the daemon's. `headgate webhook` runs it.
-package registration
+package webhooksetup
 
 import (
 	"cmp"
@@ -20,8 +20,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"headgate/component/webhook"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component/webhook"
 )
 
 const (

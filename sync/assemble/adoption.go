@@ -3,12 +3,12 @@ package assemble
 import (
 	"net/netip"
 
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/sync/config"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/source/kubewatch"
 )
 

@@ -9,15 +9,15 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/config"
+	"headgate/gateway/admission"
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/foreign"
-	"headgate/gateway/judge"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 )
 
 const (
@@ -329,12 +329,12 @@ func TestAnAdoptedClass(t *testing.T) {
 	a.Spec(middleware+"edge/sso", "basicAuth: {secret: users}")
 	a.expect("public/=closed", "private/=closed")
 
-	webhook := judge.New(judge.Config{Options: a.Options})
-	state := judge.State{Objects: a.Snapshot, Served: a.Build()}
+	webhook := admission.New(admission.Config{Options: a.Options})
+	state := admission.State{Objects: a.Snapshot, Served: a.Build()}
 	webhook.Follow(t.Context(), state, composetest.Now())
 	a.ingress("new", "haproxy.org/allow-list: 10.0.0.0/8")
 	kind, _ := snapshot.KindNamed("Ingress")
-	change := judge.Change{Kind: kind, New: kind.Find(a.Snapshot, snapshot.Key{Namespace: "shop", Name: "new"})}
+	change := admission.Change{Kind: kind, New: kind.Find(a.Snapshot, snapshot.Key{Namespace: "shop", Name: "new"})}
 	problems := webhook.Review(t.Context(), state, change, composetest.Now()).Problems
 	if len(problems) == 0 || slices.ContainsFunc(problems, func(p problem.Problem) bool { return !p.Warning }) {
 		t.Errorf("the webhook must only warn about a shadowed Ingress: %v", problems)

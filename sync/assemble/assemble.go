@@ -1,5 +1,5 @@
 // Package assemble translates the configuration into what each component needs: paths, settings of the model, options of the build, and the
-// layout of nginx.conf. It also combines the components' reports into one status. sync/run/daemon passes the results on.
+// layout of nginx.conf. It also combines the components' reports into one status. daemon passes the results on.
 package assemble
 
 import (
@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
@@ -16,8 +17,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/sync/config"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lossguard"

@@ -12,13 +12,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
-	"headgate/sync/config"
+	"headgate/gateway/translate/ingress"
 	"headgate/sync/nginx/defaultcert"
 )
 

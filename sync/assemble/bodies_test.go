@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"headgate/config"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/config"
 )
 
 // places makes the folders that PlaceBodies finds.

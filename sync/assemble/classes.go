@@ -5,13 +5,13 @@ import (
 	"net/netip"
 	"slices"
 
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/snippet"
-	"headgate/gateway/source/ingress"
-	"headgate/gateway/source/services"
-	"headgate/sync/config"
+	"headgate/gateway/translate/ingress"
+	"headgate/gateway/translate/services"
 )
 
 // ingressSource says which Ingresses are served, and with which defaults.

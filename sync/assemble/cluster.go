@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 )
 

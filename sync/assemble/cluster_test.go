@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/sync/source/kubewatch"
 	"headgate/vip/grade"
 )

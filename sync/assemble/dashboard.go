@@ -3,10 +3,10 @@ package assemble
 import (
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // dashboard leaves out the address, which only the running daemon knows.

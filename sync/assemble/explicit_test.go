@@ -5,12 +5,12 @@ import (
 	"os"
 	"testing"
 
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 	"headgate/sync/nginx/defaultcert"
 )
 
@@ -78,7 +78,7 @@ func TestConfigMapSetsAnExplicitDefault(t *testing.T) {
 	settings.Name = "settings"
 	file := config.Default()
 	file.Compat.IngressNginx.ConfigMap = "edge/settings"
-	applied := compat.Apply(file, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, compat.Kept{}, nil)
+	applied := configmap.Apply(file, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, configmap.Kept{}, nil)
 	if !assemble.Build(applied.Config).Defaults.ExplicitReadTimeout {
 		t.Error("the read timeout of the ConfigMap counts as unset")
 	}

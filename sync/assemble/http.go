@@ -4,12 +4,12 @@ import (
 	"slices"
 	"time"
 
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/compose"
 	"headgate/gateway/filter/all"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 	"headgate/sync/nginx/nginxproc"
 )
 
@@ -97,7 +97,7 @@ func defaultProfile(c config.Config) model.Profile {
 }
 
 // WarnOfLacks reports what a ConfigMap asks of a proxy that cannot do it.
-func WarnOfLacks(r *compat.Result, can nginxproc.Features) {
+func WarnOfLacks(r *configmap.Result, can nginxproc.Features) {
 	if r.Config.Brotli.Enabled && can.Brotli == "" {
 		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
 	}

@@ -1,9 +1,9 @@
 package assemble
 
 import (
+	"headgate/config"
 	"headgate/gateway/filter"
 	"headgate/gateway/nginxconf"
-	"headgate/sync/config"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/nginx/nginxproc"
 )

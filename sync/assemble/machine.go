@@ -14,10 +14,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/config"
+	"headgate/internal/account"
 	"headgate/internal/statefile"
 	"headgate/lua"
-	"headgate/sync/config"
-	"headgate/sync/host/account"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/nginx/nginxproc"
 )

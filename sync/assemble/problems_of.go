@@ -3,8 +3,8 @@ package assemble
 import (
 	"slices"
 
+	"headgate/api/admin"
 	"headgate/gateway/problem"
-	"headgate/sync/api/admin"
 )
 
 // ProblemsOf picks the first 20 problems of one object from a sorted list.

@@ -3,8 +3,8 @@ package assemble
 import (
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/reach"
-	"headgate/sync/config"
 )
 
 // Reach gives the options of the planner.

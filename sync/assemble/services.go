@@ -1,11 +1,11 @@
 package assemble
 
 import (
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
 	"headgate/gateway/reach"
-	"headgate/gateway/source/services"
-	"headgate/sync/config"
+	"headgate/gateway/translate/services"
 )
 
 // withServices adds the sources of TCP and UDP services that the configuration turns on.

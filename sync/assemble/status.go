@@ -4,13 +4,13 @@ import (
 	"slices"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/sorted"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/sync/api/admin"
-	"headgate/sync/backend/health"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/internal/sorted"
+	"headgate/sync/backend/healthcheck"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
@@ -28,7 +28,7 @@ type Reports struct {
 	MasterEnded bool
 	// Logged is what the state log holds, while it alone is served.
 	Logged lastgood.State
-	Checks health.Stats
+	Checks healthcheck.Stats
 	Guard  lossguard.Condition
 }
 
@@ -80,7 +80,7 @@ func StatusWithoutCertificates(base admin.Status, t Reports) admin.Status {
 	return s
 }
 
-func checks(h health.Stats) admin.Health {
+func checks(h healthcheck.Stats) admin.Health {
 	return admin.Health{
 		Up: h.Up, Down: h.Down, Unknown: h.Unknown, Running: h.Running, LateMs: h.Late.Milliseconds(),
 		Succeeded: h.Succeeded, Failed: h.Failed, Void: h.Void, WentDown: h.WentDown, CameUp: h.CameUp,

@@ -9,13 +9,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/api/admin"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
-	"headgate/gateway/sorted"
-	"headgate/sync/api/admin"
+	"headgate/internal/sorted"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"

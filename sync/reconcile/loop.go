@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/internal/tick"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"

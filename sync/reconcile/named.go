@@ -6,7 +6,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // asking tracks the wait for objects that are read on demand.

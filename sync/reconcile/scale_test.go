@@ -24,7 +24,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -91,7 +91,7 @@ func TestAChangedEndpointAllocatesNoMoreInALargerSite(t *testing.T) {
 	const (
 		smallSite = 400 // Ingresses
 		largeSite = 2400
-		// The trees of gateway/sorted are a few levels deeper, and the race detector drops pooled objects at random. A list with a pointer
+		// The trees of internal/sorted are a few levels deeper, and the race detector drops pooled objects at random. A list with a pointer
 		// for each Service would take 8,000 bytes more.
 		spareBytes   = 4000
 		spareObjects = 50

@@ -28,14 +28,15 @@ type stage struct {
 // and belong to the first tier unless they are listed here.
 const (
 	// kernelUnits need root, because they change the kernel's network state. They belong to the third tier.
-	kernelUnits = `vip/flows vip/flowsync vip/nat vip/addr vip/arp vip/ndp vip/detect vip/firewall
+	kernelUnits = `vip/drain vip/conntracksync vip/nat vip/addr vip/arp vip/ndp vip/heartbeat vip/firewall
 		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/kit/netns test/kit/viplab`
 	// kitWithServers start an API server or a CA. They belong to the second tier.
 	kitWithServers = "test/kit/apiserver test/kit/pebble"
 )
 
 // withoutGoroutines matches the unit packages that only compute, and so gain nothing from the race detector.
-var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(reference|text)|sync/(answers/difference|config.*)|` +
+var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(reference|text)|ops/diff|config.*|` +
+	`internal/(shell|sorted|spelling|textfile|units)|` +
 	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 
 // longWithoutRaces matches the unit tests that simulate hours or draw many inputs. The race detector makes them ten times slower, and
@@ -121,7 +122,7 @@ func systemTier(t tree) tier {
 		howto = "test/system/howto"
 		// These two run heartbeats at the product's own pace, so that a busy machine would cause failovers.
 		vip    = "test/system/vip"
-		detect = "test/system/detect"
+		detect = "test/system/heartbeat"
 	)
 	// An emulated machine keeps one core busy, while the other suites mostly wait. Its clock counts instructions, so that load cannot make
 	// its tests late.

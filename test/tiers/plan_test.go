@@ -58,7 +58,7 @@ func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
 }
 
 func TestPackagesOfOneNameAreCompiledApart(t *testing.T) {
-	jobs := slices.Concat(tests("sync/config vip/config vip/arp"), raced("vip/addr"), targets("build"))
+	jobs := slices.Concat(tests("config vip/config vip/arp"), raced("vip/addr"), targets("build"))
 	var got [][]string
 	for _, batch := range compileBatches(jobs) {
 		var names []string
@@ -67,7 +67,7 @@ func TestPackagesOfOneNameAreCompiledApart(t *testing.T) {
 		}
 		got = append(got, names)
 	}
-	want := [][]string{{"sync/config", "vip/arp"}, {"vip/config"}, {"vip/addr"}}
+	want := [][]string{{"config", "vip/arp"}, {"vip/config"}, {"vip/addr"}}
 	if !slices.EqualFunc(got, want, slices.Equal) {
 		t.Errorf("the batches are %v, want %v", got, want)
 	}

@@ -1,6 +1,6 @@
 // Package addr keeps the VIPs of this host in the kernel. It turns a desired set of addresses into netlink requests, refreshes their
 // lifetimes, and signals when another program changes an address or a link. It does not decide who owns a VIP, announces nothing, and removes
-// only the addresses in its state file. sync/run/vipd runs it, and [Cleanup] is for after a crash.
+// only the addresses in its state file. daemon/vipd runs it, and [Cleanup] is for after a crash.
 package addr
 
 import (

@@ -1,6 +1,6 @@
-// Package rivals tracks who claims an address on the network. It turns the claims that vip/arp and vip/ndp receive into conflicts, and into
+// Package addrconflict tracks who claims an address on the network. It turns the claims that vip/arp and vip/ndp receive into conflicts, and into
 // answers to probes. It reads no socket and decides nothing.
-package rivals
+package addrconflict
 
 import (
 	"maps"

@@ -1,4 +1,4 @@
-package rivals_test
+package addrconflict_test
 
 import (
 	"net"
@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/vip/rivals"
+	"headgate/vip/addrconflict"
 )
 
 var (
@@ -18,19 +18,19 @@ var (
 )
 
 // next reads a conflict, or says that there is none once all goroutines wait.
-func next(b *rivals.Book) (rivals.Conflict, bool) {
+func next(b *addrconflict.Book) (addrconflict.Conflict, bool) {
 	synctest.Wait()
 	select {
 	case c := <-b.Conflicts():
 		return c, true
 	default:
-		return rivals.Conflict{}, false
+		return addrconflict.Conflict{}, false
 	}
 }
 
 func TestTheNewestClaimOfEachAddressWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := rivals.Open()
+		b := addrconflict.Open()
 		defer b.Close()
 		b.Watch([]netip.Addr{one, two})
 		// Nobody reads; nothing blocks.
@@ -61,7 +61,7 @@ func TestTheNewestClaimOfEachAddressWaits(t *testing.T) {
 
 func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := rivals.Open()
+		b := addrconflict.Open()
 		defer b.Close()
 		b.Claim(one, ann)
 		b.Watch([]netip.Addr{netip.AddrFrom16(one.As16()), two})
@@ -83,7 +83,7 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 
 func TestAProbeGetsTheFirstAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := rivals.Open()
+		b := addrconflict.Open()
 		defer b.Close()
 		first, stopFirst := b.Probe(one)
 		second, stopSecond := b.Probe(one)

@@ -1,5 +1,5 @@
 // Package arp announces IPv4 VIPs on one interface, probes for them, and reports conflicting claims (RFC 826, RFC 5227). It sets no address
-// and decides nothing. sync/run/vipd runs it.
+// and decides nothing. daemon/vipd runs it.
 package arp
 
 import (
@@ -15,12 +15,12 @@ import (
 	"github.com/mdlayher/arp"
 	"github.com/mdlayher/ethernet"
 
+	"headgate/vip/addrconflict"
 	"headgate/vip/ether"
-	"headgate/vip/rivals"
 )
 
 // Conflict is the claim of somebody else on a watched VIP.
-type Conflict = rivals.Conflict
+type Conflict = addrconflict.Conflict
 
 // ErrNotIPv4 says that the address is not one that ARP is for.
 var ErrNotIPv4 = errors.New("ARP is for IPv4 addresses")
@@ -39,7 +39,7 @@ const (
 type Link struct {
 	log    *slog.Logger
 	socket *ether.Socket
-	book   *rivals.Book
+	book   *addrconflict.Book
 	closed chan struct{}
 	once   sync.Once
 	reader sync.WaitGroup
@@ -52,7 +52,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Link{log: log.With("iface", iface), socket: socket, book: rivals.Open(), closed: make(chan struct{})}
+	l := &Link{log: log.With("iface", iface), socket: socket, book: addrconflict.Open(), closed: make(chan struct{})}
 	l.reader.Go(l.listen)
 	return l, nil
 }

@@ -15,7 +15,7 @@ import (
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bfd"
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/rawio"
 )
 
@@ -47,7 +47,7 @@ type Status struct {
 }
 
 // Open opens the sockets, which needs CAP_NET_RAW. Run closes them.
-func Open(ctx context.Context, local netip.Addr, peer peering.Peer) (*Link, error) {
+func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, error) {
 	l := &Link{session: newSession(peer.BFD), to: netip.AddrPortFrom(peer.Address.Addr(), SingleHopPort)}
 	l.status.Store(&Status{State: "down"})
 	if peer.Multihop {

@@ -8,7 +8,7 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bfd"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // slowInterval is the shortest transmit interval of a session that is not up (section 6.8.3).
@@ -16,7 +16,7 @@ const slowInterval = time.Second
 
 // session is the state machine. It is given the time, and touches no socket.
 type session struct {
-	timers        peering.BFD
+	timers        bgpconfig.BFD
 	discriminator uint32
 
 	state      packet.StateType
@@ -30,7 +30,7 @@ type session struct {
 	jitter     time.Duration    // percent of the interval
 }
 
-func newSession(timers peering.BFD) *session {
+func newSession(timers bgpconfig.BFD) *session {
 	return &session{timers: timers, discriminator: rand.Uint32() | 1, state: packet.StateDown, remote: packet.BFDHeader{RequiredMinRxInterval: 1}}
 }
 

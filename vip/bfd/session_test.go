@@ -6,7 +6,7 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bfd"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 var start = time.Unix(1000, 0)
@@ -14,8 +14,8 @@ var start = time.Unix(1000, 0)
 // pair brings up a session at 50 ms x 3 with one at 20 ms to send, 100 ms to receive, x 5.
 func pair(t *testing.T) (a, b *session) {
 	t.Helper()
-	a = newSession(peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3})
-	b = newSession(peering.BFD{Transmit: 20 * time.Millisecond, Receive: 100 * time.Millisecond, Multiplier: 5})
+	a = newSession(bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3})
+	b = newSession(bgpconfig.BFD{Transmit: 20 * time.Millisecond, Receive: 100 * time.Millisecond, Multiplier: 5})
 	if a.interval() != time.Second {
 		t.Errorf("a session that is down sends every %s", a.interval())
 	}
@@ -74,7 +74,7 @@ func TestPacketsOfOtherSessionsAreRefused(t *testing.T) {
 }
 
 func TestPathIsBrokenFromAFailureUntilItIsUpOrTurnedOff(t *testing.T) {
-	if fresh := newSession(peering.BFD{Multiplier: 3}); fresh.expire(start) || fresh.broken() {
+	if fresh := newSession(bgpconfig.BFD{Multiplier: 3}); fresh.expire(start) || fresh.broken() {
 		t.Error("a session that was never up is broken")
 	}
 	a, b := pair(t)

@@ -9,12 +9,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // fault says why a session is down, and what to do about it.
 type fault struct {
-	kind    peering.Fault
+	kind    bgpconfig.Fault
 	message string
 	// ifRefused is set if the router has said why it will refuse further connections. It is the message for those.
 	ifRefused string
@@ -22,7 +22,7 @@ type fault struct {
 
 func (f *fault) Error() string { return f.message }
 
-func failf(kind peering.Fault, format string, args ...any) error {
+func failf(kind bgpconfig.Fault, format string, args ...any) error {
 	return &fault{kind: kind, message: fmt.Sprintf(format, args...)}
 }
 
@@ -35,27 +35,27 @@ const (
 //
 // TCP drops segments with a wrong signature silently, and does not answer signed ones at a closed port either. So after a timeout an unsigned
 // connection is tried, which carries no message.
-func connect(ctx context.Context, p peering.Peer, at site, password peering.Password) (*net.TCPConn, error) {
+func connect(ctx context.Context, p bgpconfig.Peer, at site, password bgpconfig.Password) (*net.TCPConn, error) {
 	conn, err := dial(ctx, p, at.source, password, dialTimeout)
 	if isTimeout(err) && password != "" {
 		var probe *net.TCPConn
 		if probe, err = dial(ctx, p, at.source, "", probeTimeout); err == nil {
 			_ = probe.Close() // nothing was written
-			return nil, failf(peering.WrongPassword, "the router accepts connections from %s only without a password: set the password for this neighbor there", at.source)
+			return nil, failf(bgpconfig.WrongPassword, "the router accepts connections from %s only without a password: set the password for this neighbor there", at.source)
 		}
 	}
 	switch {
 	case err == nil:
 		return conn, nil
 	case errors.Is(err, unix.ECONNREFUSED):
-		return nil, failf(peering.PortClosed, "the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, at.source)
+		return nil, failf(bgpconfig.PortClosed, "the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, at.source)
 	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH), isTimeout(err) && at.nextHopIsSilent():
-		return nil, failf(peering.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), at.source)
+		return nil, failf(bgpconfig.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), at.source)
 	case isTimeout(err) && password != "":
-		return nil, failf(peering.WrongPassword, "%s ignores connections with and without the password, as a router does that has another one: "+
+		return nil, failf(bgpconfig.WrongPassword, "%s ignores connections with and without the password, as a router does that has another one: "+
 			"compare the passwords; if they are equal, a firewall drops the packets", p.Address)
 	case isTimeout(err):
-		return nil, failf(peering.NoAnswer, "%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)
+		return nil, failf(bgpconfig.NoAnswer, "%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)
 	case errors.Is(err, unix.ECONNRESET):
 		return nil, rejected(at)
 	}
@@ -68,5 +68,5 @@ func isTimeout(err error) bool {
 }
 
 func rejected(at site) error {
-	return failf(peering.Rejected, "the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", at.source)
+	return failf(bgpconfig.Rejected, "the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", at.source)
 }

@@ -13,7 +13,7 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
@@ -52,7 +52,7 @@ type scriptedRouter struct {
 	speaker  *Speaker
 }
 
-func newScriptedRouter(t *testing.T, peer peering.Peer) *scriptedRouter {
+func newScriptedRouter(t *testing.T, peer bgpconfig.Peer) *scriptedRouter {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func newScriptedRouter(t *testing.T, peer peering.Peer) *scriptedRouter {
 	peer.ASN = 64500
 	peer.LocalASN = 64512
 	s := New("edge1", slog.New(slog.DiscardHandler))
-	s.Configure(peering.Plan{Peers: []peering.Peer{peer}})
+	s.Configure(bgpconfig.Plan{Peers: []bgpconfig.Peer{peer}})
 	t.Cleanup(start(context.WithoutCancel(t.Context()), func(ctx context.Context) { _ = s.Run(ctx) }))
 	return &scriptedRouter{t: t, listener: listener, speaker: s}
 }
@@ -81,7 +81,7 @@ func (s *scriptedRouter) accept() (router, uint16) {
 	return r, binary.BigEndian.Uint16(r.expect(packet.BGP_MSG_OPEN)[3:])
 }
 
-func (s *scriptedRouter) shows(fault peering.Fault, text string) {
+func (s *scriptedRouter) shows(fault bgpconfig.Fault, text string) {
 	s.t.Helper()
 	if session := s.speaker.Status().Sessions[0]; session.Fault != fault || !strings.Contains(session.Message, text) {
 		s.t.Errorf("the status is %q %q, want %q %q", session.Fault, session.Message, fault, text)
@@ -96,7 +96,7 @@ func TestRefusedHoldTime(t *testing.T) {
 	t.Parallel()
 	refusal := notification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNACCEPTABLE_HOLD_TIME)
 	for isDefault, offers := range map[bool][]uint16{true: {9, 90, 180}, false: {9}} {
-		s := newScriptedRouter(t, peering.Peer{HoldTime: peering.DefaultHoldTime, HoldTimeIsDefault: isDefault})
+		s := newScriptedRouter(t, bgpconfig.Peer{HoldTime: bgpconfig.DefaultHoldTime, HoldTimeIsDefault: isDefault})
 		for _, want := range offers {
 			r, offered := s.accept()
 			if offered != want {
@@ -108,7 +108,7 @@ func TestRefusedHoldTime(t *testing.T) {
 		if _, offered := s.accept(); offered != offers[len(offers)-1] {
 			t.Errorf("default: %t; the speaker goes on with %d s", isDefault, offered)
 		}
-		s.shows(peering.WrongHoldTime, "write a longer holdTime")
+		s.shows(bgpconfig.WrongHoldTime, "write a longer holdTime")
 	}
 }
 
@@ -127,13 +127,13 @@ func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, 9, 'x'), "administrative shutdown", "(administrative shutdown)"},
 		{cease(packet.BGP_ERROR_SUB_PEER_DECONFIGURED), "peer deconfigured", "as a neighbor"},
 	} {
-		s := newScriptedRouter(t, peering.Peer{HoldTime: 10 * time.Minute})
+		s := newScriptedRouter(t, bgpconfig.Peer{HoldTime: 10 * time.Minute})
 		r, _ := s.accept()
 		r.send(encode(open), encode(packet.NewBGPKeepAliveMessage()), c.notification)
 		r, _ = s.accept()
-		s.shows(peering.Lost, c.reason)
+		s.shows(bgpconfig.Lost, c.reason)
 		r.Close()
 		s.accept()
-		s.shows(peering.Rejected, c.then)
+		s.shows(bgpconfig.Rejected, c.then)
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // notified explains a NOTIFICATION of the router.
@@ -16,17 +16,17 @@ func (s *session) notified(n *packet.BGPNotification) error {
 	refusesOpen := n.ErrorCode == packet.BGP_ERROR_OPEN_MESSAGE_ERROR
 	switch {
 	case refusesOpen && n.ErrorSubcode == packet.BGP_ERROR_SUB_BAD_PEER_AS:
-		return failf(peering.WrongLocalASN, "the router does not expect ASN %d from %s: "+
+		return failf(bgpconfig.WrongLocalASN, "the router does not expect ASN %d from %s: "+
 			"correct bgp.asn, or the neighbor's ASN on the router", s.peer.LocalASN, s.at.source)
 	case refusesOpen && n.ErrorSubcode == packet.BGP_ERROR_SUB_UNACCEPTABLE_HOLD_TIME:
-		return failf(peering.WrongHoldTime, "the router refuses a hold time of %.0fs: write a longer holdTime for this peer, "+
+		return failf(bgpconfig.WrongHoldTime, "the router refuses a hold time of %.0fs: write a longer holdTime for this peer, "+
 			"or lower the minimum on the router", s.peer.offer.holdTime.Seconds())
 	case n.ErrorCode == packet.BGP_ERROR_CEASE:
 		return s.ceased(n)
 	case n.ErrorCode == packet.BGP_ERROR_HOLD_TIMER_EXPIRED:
-		return failf(peering.Lost, "the router has closed the session: %s", what)
+		return failf(bgpconfig.Lost, "the router has closed the session: %s", what)
 	}
-	return failf(peering.ProtocolError, "the router reports an error: %s; see its log", what)
+	return failf(bgpconfig.ProtocolError, "the router reports an error: %s; see its log", what)
 }
 
 // ceased explains why the router has ended or refused a session on purpose (RFC 4486).
@@ -46,12 +46,12 @@ func (s *session) ceased(n *packet.BGPNotification) error {
 	case packet.BGP_ERROR_SUB_ADMINISTRATIVE_RESET:
 		reason = "administrative reset" + shutdownMessage(n.Data)
 	}
-	f := &fault{kind: peering.Lost, message: "the router has closed the session: " + reason}
+	f := &fault{kind: bgpconfig.Lost, message: "the router has closed the session: " + reason}
 	if advice != "" {
 		f.ifRefused = fmt.Sprintf("the router refuses connections since it closed the session (%s): %s", reason, advice)
 	}
 	if !s.established {
-		f.kind = peering.Rejected
+		f.kind = bgpconfig.Rejected
 		f.message = fmt.Sprintf("the router refuses the session with %s: %s", s.at.source, reason)
 	}
 	return f

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // offer holds the parts of this host's OPEN that are adapted to a router which has refused an earlier one.
@@ -22,11 +22,11 @@ func (p *peer) adaptOffer(err error) bool {
 	}
 	longer := longerHoldTime(p.offer.holdTime)
 	switch {
-	case f.kind == peering.WrongHoldTime && p.HoldTimeIsDefault && longer != 0:
+	case f.kind == bgpconfig.WrongHoldTime && p.HoldTimeIsDefault && longer != 0:
 		p.log.Info("the router refuses the hold time; offering a longer one", "refused", p.offer.holdTime, "holdTime", longer)
 		p.offer.holdTime = longer
 		return true
-	case f.kind == peering.ProtocolError && p.offer.extended != p.offer.heardExtended:
+	case f.kind == bgpconfig.ProtocolError && p.offer.extended != p.offer.heardExtended:
 		// With extended-optional-parameters, FRR 8.4 reads only the format that it sends, although RFC 9072 requires both.
 		p.offer.extended = p.offer.heardExtended
 		return true

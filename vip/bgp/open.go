@@ -10,28 +10,28 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
-func wireFamily(f peering.Family) packet.Family {
-	if f == peering.IPv4 {
+func wireFamily(f bgpconfig.Family) packet.Family {
+	if f == bgpconfig.IPv4 {
 		return packet.RF_IPv4_UC
 	}
 	return packet.RF_IPv6_UC
 }
 
 // offered lists the families that this host offers.
-func (s *session) offered() []peering.Family {
+func (s *session) offered() []bgpconfig.Family {
 	if len(s.peer.Families) > 0 {
 		return s.peer.Families
 	}
-	return []peering.Family{peering.IPv4, peering.IPv6}
+	return []bgpconfig.Family{bgpconfig.IPv4, bgpconfig.IPv6}
 }
 
 // routerID is an IPv4 address of this host, or else made from its name (RFC 6286).
 func (s *session) routerID() netip.Addr {
 	hash := sha256.Sum256([]byte(s.peer.speaker.host))
-	return cmp.Or(s.peer.RouterID, s.at.own[peering.IPv4], netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}))
+	return cmp.Or(s.peer.RouterID, s.at.own[bgpconfig.IPv4], netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}))
 }
 
 // open exchanges OPEN and KEEPALIVE messages.
@@ -72,7 +72,7 @@ func (s *session) ownOpen() (*packet.BGPMessage, error) {
 	for _, f := range s.offered() {
 		capabilities = append(capabilities, packet.NewCapMultiProtocol(wireFamily(f)))
 		kept = append(kept, packet.NewCapGracefulRestartTuple(wireFamily(f), true))
-		if f == peering.IPv4 && s.prefersIPv6NextHop() {
+		if f == bgpconfig.IPv4 && s.prefersIPv6NextHop() {
 			tuple := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
 			capabilities = append(capabilities, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{tuple}))
 		}
@@ -96,7 +96,7 @@ func (s *session) ownOpen() (*packet.BGPMessage, error) {
 // prefersIPv6NextHop reports whether IPv4 routes should have an IPv6 next hop. An unnumbered link has no IPv4 network, so the router
 // could not reach an IPv4 address of this host, even if the interface has one.
 func (s *session) prefersIPv6NextHop() bool {
-	return s.peer.Unnumbered() || !s.at.own[peering.IPv4].IsValid()
+	return s.peer.Unnumbered() || !s.at.own[bgpconfig.IPv4].IsValid()
 }
 
 // negotiate checks the router's OPEN, and settles families and next hops.
@@ -107,23 +107,23 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	}
 	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN {
 		s.notify(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
-		return failf(peering.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router", s.asn, s.asn)
+		return failf(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router", s.asn, s.asn)
 	}
 	theirs, takesIPv6NextHop := s.readCapabilities(open)
-	s.families = slices.DeleteFunc(slices.Clone(s.offered()), func(f peering.Family) bool { return !slices.Contains(theirs, wireFamily(f)) })
+	s.families = slices.DeleteFunc(slices.Clone(s.offered()), func(f bgpconfig.Family) bool { return !slices.Contains(theirs, wireFamily(f)) })
 	if !s.fourOctets && p.LocalASN > math.MaxUint16 {
 		s.notify(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
-		return failf(peering.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
+		return failf(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
 	}
-	s.nextHops = map[peering.Family][]netip.Addr{}
+	s.nextHops = map[bgpconfig.Family][]netip.Addr{}
 	for family, a := range s.at.own {
 		s.nextHops[family] = []netip.Addr{a}
 	}
 	if local := s.at.source.WithZone(""); local.Is6() && local.IsLinkLocalUnicast() { // RFC 2545 section 3
-		s.nextHops[peering.IPv6] = []netip.Addr{cmp.Or(s.at.own[peering.IPv6], local), local}
+		s.nextHops[bgpconfig.IPv6] = []netip.Addr{cmp.Or(s.at.own[bgpconfig.IPv6], local), local}
 	}
 	if s.prefersIPv6NextHop() && takesIPv6NextHop { // RFC 8950
-		s.nextHops[peering.IPv4] = s.nextHops[peering.IPv6]
+		s.nextHops[bgpconfig.IPv4] = s.nextHops[bgpconfig.IPv6]
 	}
 	return nil
 }

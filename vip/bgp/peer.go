@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/wakeup"
 	"headgate/vip/bfd"
 )
@@ -26,7 +26,7 @@ const penalty = 5 * time.Minute
 
 // peer connects to one router again and again.
 type peer struct {
-	peering.Peer
+	bgpconfig.Peer
 	speaker   *Speaker
 	log       *slog.Logger
 	stop      func()
@@ -40,27 +40,27 @@ type peer struct {
 	link      linkState
 
 	mu       sync.Mutex // guards the rest
-	state    peering.Session
-	password peering.Password // of the last connection
+	state    bgpconfig.Session
+	password bgpconfig.Password // of the last connection
 	bfd      *bfd.Link
-	conn     *net.TCPConn                        // nil unless established
-	carried  []peering.Family                    // by conn
-	sent     map[netip.Prefix]peering.Attributes // replaced, never changed
-	revision uint64                              // of sent
+	conn     *net.TCPConn                          // nil unless established
+	carried  []bgpconfig.Family                    // by conn
+	sent     map[netip.Prefix]bgpconfig.Attributes // replaced, never changed
+	revision uint64                                // of sent
 }
 
-func newPeer(s *Speaker, settings peering.Peer) *peer {
+func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 	p := &peer{
 		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), outdated: make(chan struct{}, 1), pathDown: make(chan struct{}, 1), stopBFD: func() {},
 		offer: offer{holdTime: settings.HoldTime}, link: linkState{advertising: settings.Unnumbered()},
-		state: peering.Session{Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now()},
+		state: bgpconfig.Session{Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now()},
 	}
-	if p.AO != (peering.AO{}) {
+	if p.AO != (bgpconfig.AO{}) {
 		p.state.Authentication = "tcp-ao"
 	} else if p.Password != "" || p.PasswordFile != "" {
 		p.state.Authentication = "md5"
 	}
-	if p.BFD != (peering.BFD{}) {
+	if p.BFD != (bgpconfig.BFD{}) {
 		p.state.BFD = "down"
 	}
 	return p
@@ -71,7 +71,7 @@ func (p *peer) run(ctx context.Context) {
 	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
 		err := p.attempt(ctx)
 		if ctx.Err() != nil {
-			p.down(ctx, failf(peering.Lost, "this host has closed the session"), slog.LevelInfo)
+			p.down(ctx, failf(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
 			return
 		}
 		if was := p.status(); was.Established && time.Since(was.Since) > lastRetry {
@@ -122,12 +122,12 @@ func (p *peer) attempt(ctx context.Context) error {
 
 // watchPath keeps BFD running from the source address. It outlives sessions, because some routers accept none before BFD is up. It outlives
 // ctx until run returns: FRR takes the end of BFD for a failure, and then drops the routes of a session that has not closed yet.
-func (p *peer) watchPath(ctx context.Context, router peering.Peer, at site) error {
+func (p *peer) watchPath(ctx context.Context, router bgpconfig.Peer, at site) error {
 	ends := [2]netip.Addr{at.source, router.Address.Addr()}
 	if ends == p.watched {
 		return nil
 	}
-	if p.BFD != (peering.BFD{}) {
+	if p.BFD != (bgpconfig.BFD{}) {
 		router.Multihop = router.Multihop || at.distant // an internal peer may be distant without that setting
 		link, err := bfd.Open(ctx, at.source, router)
 		if err != nil {
@@ -159,7 +159,7 @@ func (p *peer) up(s *session) {
 	p.change(func() {
 		p.conn = s.conn
 		p.revision = 0
-		p.carried = slices.DeleteFunc(slices.Clone(s.families), func(f peering.Family) bool { return s.nextHops[f] == nil })
+		p.carried = slices.DeleteFunc(slices.Clone(s.families), func(f bgpconfig.Family) bool { return s.nextHops[f] == nil })
 		p.state.Established = true
 		p.state.Since = time.Now()
 		p.state.Fault = ""
@@ -176,21 +176,21 @@ func (p *peer) up(s *session) {
 
 // down records a failure, and logs it unless it is the same as before.
 func (p *peer) down(ctx context.Context, err error, level slog.Level) {
-	f := &fault{kind: peering.LocalError, message: err.Error()}
+	f := &fault{kind: bgpconfig.LocalError, message: err.Error()}
 	errors.As(err, &f)
 	was := p.status()
 	switch {
 	case f.ifRefused != "":
 		p.ifRefused = f.ifRefused
-	case f.kind == peering.Rejected && p.ifRefused != "":
-		f = &fault{kind: peering.Rejected, message: p.ifRefused}
-	case f.kind == peering.Rejected && p.Interface() != "":
+	case f.kind == bgpconfig.Rejected && p.ifRefused != "":
+		f = &fault{kind: bgpconfig.Rejected, message: p.ifRefused}
+	case f.kind == bgpconfig.Rejected && p.Interface() != "":
 		p.link.advertising = true
 	}
 	switch f.kind {
-	case peering.WrongPeerASN, peering.WrongLocalASN, peering.WrongHoldTime, peering.ProtocolError:
+	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
 		p.refusedAt = time.Now()
-	case peering.Rejected, peering.PortClosed:
+	case bgpconfig.Rejected, bgpconfig.PortClosed:
 		if !p.refusedAt.IsZero() && time.Since(p.refusedAt) < penalty {
 			return
 		}
@@ -218,7 +218,7 @@ func (p *peer) down(ctx context.Context, err error, level slog.Level) {
 	}
 }
 
-func (p *peer) status() peering.Session {
+func (p *peer) status() bgpconfig.Session {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.state
@@ -242,13 +242,13 @@ func (p *peer) pathIsBroken() bool {
 	return p.bfd != nil && p.bfd.Status().Broken
 }
 
-func (p *peer) carries(family peering.Family) bool {
+func (p *peer) carries(family bgpconfig.Family) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Contains(p.carried, family)
 }
 
-func (p *peer) routes() map[netip.Prefix]peering.Attributes {
+func (p *peer) routes() map[netip.Prefix]bgpconfig.Attributes {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.sent

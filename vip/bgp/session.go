@@ -14,7 +14,7 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/wakeup"
 )
 
@@ -39,11 +39,11 @@ type session struct {
 	asn         uint32
 	fourOctets  bool
 	holdTime    time.Duration
-	families    []peering.Family
-	nextHops    map[peering.Family][]netip.Addr
+	families    []bgpconfig.Family
+	nextHops    map[bgpconfig.Family][]netip.Addr
 	established bool
 
-	sent     map[netip.Prefix]peering.Attributes
+	sent     map[netip.Prefix]bgpconfig.Attributes
 	complete bool // the End-of-RIB marker has been sent
 }
 
@@ -99,7 +99,7 @@ func (s *session) speak(ctx context.Context, ended <-chan error, refresh <-chan 
 		case <-s.peer.pathDown:
 			const bfdDown = 10 // RFC 9384
 			s.notify(packet.BGP_ERROR_CEASE, bfdDown, nil)
-			return failf(peering.Lost, "BFD has failed: the link or the router is down, or one side was too busy to keep the interval")
+			return failf(bgpconfig.Lost, "BFD has failed: the link or the router is down, or one side was too busy to keep the interval")
 		case <-ctx.Done():
 			s.leave(ended)
 			return ctx.Err()
@@ -193,11 +193,11 @@ func (s *session) broken(err error) error {
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		s.notify(packet.BGP_ERROR_HOLD_TIMER_EXPIRED, 0, nil)
-		return failf(peering.Lost, "the router has not answered for %s", s.holdTime)
+		return failf(bgpconfig.Lost, "the router has not answered for %s", s.holdTime)
 	case !s.established:
 		return rejected(s.at)
 	}
-	return failf(peering.Lost, "the connection to the router has ended: %v", err)
+	return failf(bgpconfig.Lost, "the connection to the router has ended: %v", err)
 }
 
 // refuse tells the router what is wrong with its message.
@@ -205,7 +205,7 @@ func (s *session) refuse(err error) error {
 	e := &packet.MessageError{TypeCode: packet.BGP_ERROR_MESSAGE_HEADER_ERROR}
 	errors.As(err, &e)
 	s.notify(e.TypeCode, e.SubTypeCode, e.Data)
-	return failf(peering.ProtocolError, "the router has sent an invalid message: %v", err)
+	return failf(bgpconfig.ProtocolError, "the router has sent an invalid message: %v", err)
 }
 
 // notify sends the last message of a session, if the connection still takes it.

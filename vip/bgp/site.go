@@ -9,14 +9,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // site is how this host is connected to a peer.
 type site struct {
 	source netip.Addr
 	// own holds this host's next hop in each family in which the interface of source has an address.
-	own map[peering.Family]netip.Addr
+	own map[bgpconfig.Family]netip.Addr
 	// link and nextHop are where packets to the peer go.
 	link    int
 	nextHop net.IP
@@ -25,23 +25,23 @@ type site struct {
 }
 
 // locate asks the kernel for the way to a peer.
-func locate(p peering.Peer) (site, error) {
+func locate(p bgpconfig.Peer) (site, error) {
 	to := p.Address.Addr()
 	routes, err := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{Oif: to.Zone(), SrcAddr: p.Source.AsSlice()})
 	if err != nil || len(routes) == 0 {
 		if p.Source.IsValid() {
-			return site{}, failf(peering.Unreachable, "no route leads from %s to %s: check that the source is an address of this host, and the link", p.Source, to)
+			return site{}, failf(bgpconfig.Unreachable, "no route leads from %s to %s: check that the source is an address of this host, and the link", p.Source, to)
 		}
-		return site{}, failf(peering.Unreachable, "no route leads to %s: check the address and the link", to)
+		return site{}, failf(bgpconfig.Unreachable, "no route leads to %s: check the address and the link", to)
 	}
 	route := routes[0]
 	at := site{source: cmp.Or(p.Source, addrOf(route.Src)), link: route.LinkIndex, nextHop: to.AsSlice()}
 	if !at.source.IsValid() {
-		return site{}, failf(peering.Unreachable, "this host has no address from which to reach %s", to)
+		return site{}, failf(bgpconfig.Unreachable, "this host has no address from which to reach %s", to)
 	}
 	if route.Gw != nil {
 		if !p.Multihop && !p.Internal() {
-			return site{}, failf(peering.Unreachable, "%s is not on a network of this host, but behind %s: write multihop: true, or check the address and the link", to, route.Gw)
+			return site{}, failf(bgpconfig.Unreachable, "%s is not on a network of this host, but behind %s: write multihop: true, or check the address and the link", to, route.Gw)
 		}
 		at.nextHop = route.Gw
 		at.distant = true
@@ -54,14 +54,14 @@ func locate(p peering.Peer) (site, error) {
 }
 
 // ownAddresses picks an address of each family from the interface that has the source. VIPs expire, so a permanent address comes first.
-func ownAddresses(source netip.Addr) (map[peering.Family]netip.Addr, error) {
+func ownAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, error) {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && len(all) == 0 { // a list that was interrupted by a change is good enough
 		return nil, err
 	}
-	own := map[peering.Family]netip.Addr{}
+	own := map[bgpconfig.Family]netip.Addr{}
 	if source.IsGlobalUnicast() || source.Is4() {
-		own[peering.FamilyOf(source)] = source
+		own[bgpconfig.FamilyOf(source)] = source
 	}
 	at := slices.IndexFunc(all, func(a netlink.Addr) bool { return addrOf(a.IP) == source })
 	if at < 0 {
@@ -74,7 +74,7 @@ func ownAddresses(source netip.Addr) (map[peering.Family]netip.Addr, error) {
 		const unfit = unix.IFA_F_DEPRECATED | unix.IFA_F_TEMPORARY | unix.IFA_F_DADFAILED
 		const longestLifeOfVIP = 60 // seconds
 		fit := a.LinkIndex == link && ip.IsGlobalUnicast() && a.Flags&unfit == 0 && a.ValidLft > longestLifeOfVIP
-		if family := peering.FamilyOf(ip); fit && !own[family].IsValid() {
+		if family := bgpconfig.FamilyOf(ip); fit && !own[family].IsValid() {
 			own[family] = ip
 		}
 	}

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/wakeup"
 )
 
@@ -40,7 +40,7 @@ type Speaker struct {
 
 // wanted is what the peers should hear.
 type wanted struct {
-	plan      peering.Plan
+	plan      bgpconfig.Plan
 	addresses []netip.Addr
 	revision  uint64
 }
@@ -54,7 +54,7 @@ func New(host string, log *slog.Logger) *Speaker {
 }
 
 // Configure replaces the plan. Only the sessions of peers whose settings or password have changed start anew.
-func (s *Speaker) Configure(plan peering.Plan) {
+func (s *Speaker) Configure(plan bgpconfig.Plan) {
 	s.want(func(w *wanted) { w.plan = plan })
 	wakeup.Send(s.configured)
 	wakeup.Send(s.changed)
@@ -116,7 +116,7 @@ func (s *Speaker) Reach(a netip.Addr) Reach {
 	best := Unreached
 	for _, p := range peers {
 		switch {
-		case !p.carries(peering.FamilyOf(a)) || !w.plan.Announces(s.host, p.Name, a):
+		case !p.carries(bgpconfig.FamilyOf(a)) || !w.plan.Announces(s.host, p.Name, a):
 		case p.pathIsBroken():
 			best = Doubtful
 		default:
@@ -139,9 +139,9 @@ func (s *Speaker) Changed() <-chan struct{} { return s.changed }
 func (s *Speaker) KeepRoutes() { s.keepRoutes.Store(true) }
 
 // Status returns the state of the sessions.
-func (s *Speaker) Status() peering.Status {
+func (s *Speaker) Status() bgpconfig.Status {
 	_, peers := s.current()
-	status := peering.Status{Sessions: make([]peering.Session, len(peers))}
+	status := bgpconfig.Status{Sessions: make([]bgpconfig.Session, len(peers))}
 	for i, p := range peers {
 		status.Sessions[i] = p.status()
 	}
@@ -149,20 +149,20 @@ func (s *Speaker) Status() peering.Status {
 }
 
 // Routes returns what the peers have been sent, sorted by prefix.
-func (s *Speaker) Routes() []peering.Route {
+func (s *Speaker) Routes() []bgpconfig.Route {
 	type key struct {
 		prefix     netip.Prefix
 		attributes string
 	}
 	_, peers := s.current()
-	routes := map[key]peering.Route{}
+	routes := map[key]bgpconfig.Route{}
 	for _, p := range peers {
 		for prefix, attributes := range p.routes() {
 			k := key{prefix, attributes.String()}
-			routes[k] = peering.Route{Prefix: prefix, Attributes: attributes, Peers: append(routes[k].Peers, p.Name)}
+			routes[k] = bgpconfig.Route{Prefix: prefix, Attributes: attributes, Peers: append(routes[k].Peers, p.Name)}
 		}
 	}
-	return slices.SortedFunc(maps.Values(routes), func(a, b peering.Route) int {
+	return slices.SortedFunc(maps.Values(routes), func(a, b bgpconfig.Route) int {
 		return cmp.Or(a.Prefix.Compare(b.Prefix), slices.Compare(a.Peers, b.Peers))
 	})
 }
@@ -182,7 +182,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 }
 
 // setPeers ends the old sessions before it starts new ones, because a router takes one session from an address.
-func (s *Speaker) setPeers(ctx context.Context, settings []peering.Peer) {
+func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	_, old := s.current()
 	var next, added []*peer
 	for _, one := range settings {

@@ -15,7 +15,7 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 // router is the other end of a session on loopback. It is an old one, without capabilities.
@@ -32,9 +32,9 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 	defer listener.Close()
 	vip := netip.MustParseAddr("198.51.100.1")
 	s := New("edge1", slog.New(slog.DiscardHandler))
-	s.Configure(peering.Plan{
-		Peers:          []peering.Peer{{Name: "router", Address: netip.MustParseAddrPort(listener.Addr().String()), ASN: 64500, LocalASN: 64512, HoldTime: holdTime, RouterID: vip}},
-		Advertisements: []peering.Advertisement{{Ranges: peering.Ranges{{First: vip, Last: vip}}, From: peering.All}},
+	s.Configure(bgpconfig.Plan{
+		Peers:          []bgpconfig.Peer{{Name: "router", Address: netip.MustParseAddrPort(listener.Addr().String()), ASN: 64500, LocalASN: 64512, HoldTime: holdTime, RouterID: vip}},
+		Advertisements: []bgpconfig.Advertisement{{Ranges: bgpconfig.Ranges{{First: vip, Last: vip}}, From: bgpconfig.All}},
 	})
 	s.Announce([]netip.Addr{vip})
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))

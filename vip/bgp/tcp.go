@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/vip/bfd"
 )
 
-func dial(ctx context.Context, p peering.Peer, source netip.Addr, password peering.Password, timeout time.Duration) (*net.TCPConn, error) {
+func dial(ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration) (*net.TCPConn, error) {
 	dialer := net.Dialer{
 		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
 		Control: bfd.Control(func(fd int) error { return errors.Join(bfd.MarkAsControl(fd, source), sign(fd, p, password)) }),
@@ -28,7 +28,7 @@ func dial(ctx context.Context, p peering.Peer, source netip.Addr, password peeri
 }
 
 // readPassword returns the peer's password, which is empty if it has none.
-func readPassword(p peering.Peer) (peering.Password, error) {
+func readPassword(p bgpconfig.Peer) (bgpconfig.Password, error) {
 	if p.PasswordFile == "" {
 		return p.Password, nil
 	}
@@ -41,19 +41,19 @@ func readPassword(p peering.Peer) (peering.Password, error) {
 		return "", fmt.Errorf("passwordFile: %w: write the password there, with mode 0640 and the group headgate", err)
 	}
 	password := strings.TrimRight(string(data), "\r\n")
-	if password == "" || len(password) > peering.MaxPassword {
-		return "", fmt.Errorf("passwordFile: %s must hold a password of 1 to %d bytes", p.PasswordFile, peering.MaxPassword)
+	if password == "" || len(password) > bgpconfig.MaxPassword {
+		return "", fmt.Errorf("passwordFile: %s must hold a password of 1 to %d bytes", p.PasswordFile, bgpconfig.MaxPassword)
 	}
-	return peering.Password(password), nil
+	return bgpconfig.Password(password), nil
 }
 
 // sign makes the kernel sign the socket's segments, and drop those of the peer that are not signed.
-func sign(fd int, p peering.Peer, password peering.Password) error {
+func sign(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	if password == "" {
 		return nil
 	}
 	name, option, key := "TCP MD5", unix.TCP_MD5SIG, any(md5Key(p.Address.Addr(), password))
-	if p.AO != (peering.AO{}) {
+	if p.AO != (bgpconfig.AO{}) {
 		const addKey = 38 // TCP_AO_ADD_KEY
 		name, option, key = "TCP-AO", addKey, aoKey(p.Address.Addr(), p.AO, password)
 	}
@@ -64,10 +64,10 @@ func sign(fd int, p peering.Peer, password peering.Password) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, unix.ENOPROTOOPT) && p.AO != (peering.AO{}):
-		return failf(peering.LocalError, "this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
+	case errors.Is(err, unix.ENOPROTOOPT) && p.AO != (bgpconfig.AO{}):
+		return failf(bgpconfig.LocalError, "this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
 	}
-	return failf(peering.LocalError, "the kernel refuses the key for %s: %v", name, err)
+	return failf(bgpconfig.LocalError, "the kernel refuses the key for %s: %v", name, err)
 }
 
 // sockaddr is struct __kernel_sockaddr_storage.
@@ -91,10 +91,10 @@ type tcpMD5Sig struct {
 	_         uint16
 	KeyLength uint16
 	_         uint32
-	Key       [peering.MaxPassword]byte
+	Key       [bgpconfig.MaxPassword]byte
 }
 
-func md5Key(peer netip.Addr, password peering.Password) tcpMD5Sig {
+func md5Key(peer netip.Addr, password bgpconfig.Password) tcpMD5Sig {
 	k := tcpMD5Sig{Address: sockaddrOf(peer)}
 	k.KeyLength = uint16(copy(k.Key[:], password))
 	return k
@@ -106,16 +106,16 @@ type tcpAOAdd struct {
 	Algorithm                                                       [64]byte
 	_                                                               [10]byte // interface, flags, reserved
 	PrefixLength, SendID, ReceiveID, MACLength, KeyFlags, KeyLength uint8
-	Key                                                             [peering.MaxPassword]byte
+	Key                                                             [bgpconfig.MaxPassword]byte
 }
 
-func aoKey(peer netip.Addr, ao peering.AO, password peering.Password) tcpAOAdd {
+func aoKey(peer netip.Addr, ao bgpconfig.AO, password bgpconfig.Password) tcpAOAdd {
 	k := tcpAOAdd{Address: sockaddrOf(peer), PrefixLength: uint8(peer.BitLen()), SendID: ao.SendID, ReceiveID: ao.ReceiveID, MACLength: 12}
 	algorithm := "hmac(sha1)"
 	switch ao.Algorithm {
-	case peering.AES128CMAC:
+	case bgpconfig.AES128CMAC:
 		algorithm = "cmac(aes128)"
-	case peering.HMACSHA256:
+	case bgpconfig.HMACSHA256:
 		algorithm = "hmac(sha256)"
 		k.MACLength = 16
 	}

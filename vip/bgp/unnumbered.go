@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/internal/tick"
 	"headgate/vip/ether"
 	"headgate/vip/ndp"
@@ -39,7 +39,7 @@ func (l *linkState) timer() <-chan time.Time {
 }
 
 // resolve makes this host known to the router if that is needed, and returns the peer's settings with the address to connect to.
-func (p *peer) resolve(ctx context.Context) (peering.Peer, error) {
+func (p *peer) resolve(ctx context.Context) (bgpconfig.Peer, error) {
 	if !p.link.advertising {
 		return p.Peer, nil
 	}
@@ -47,7 +47,7 @@ func (p *peer) resolve(ctx context.Context) (peering.Peer, error) {
 	if undiscovered || time.Since(p.link.advertised) >= discoveryInterval {
 		p.link.advertised = time.Now()
 		if err := p.discover(ctx); err != nil {
-			return peering.Peer{}, p.explainDiscovery(err)
+			return bgpconfig.Peer{}, p.explainDiscovery(err)
 		}
 	}
 	resolved := p.Peer
@@ -75,13 +75,13 @@ func (p *peer) discover(ctx context.Context) error {
 func (p *peer) explainDiscovery(err error) error {
 	switch {
 	case errors.Is(err, ether.ErrNoInterface):
-		return failf(peering.Unreachable, "this host has no interface %s: write the one that leads to the router. "+
+		return failf(bgpconfig.Unreachable, "this host has no interface %s: write the one that leads to the router. "+
 			"An entry of bgp.peers replaces MetalLB's BGPPeer of the same name", p.Interface())
 	case errors.Is(err, ndp.ErrNoRouter):
-		return failf(peering.NoAnswer, "no IPv6 router advertisement arrives on %s: configure the router's port as an unnumbered neighbor, "+
+		return failf(bgpconfig.NoAnswer, "no IPv6 router advertisement arrives on %s: configure the router's port as an unnumbered neighbor, "+
 			"and let ICMPv6 pass the firewall of this host", p.Interface())
 	}
-	return failf(peering.Unreachable, "router discovery fails on %s (%v): check that the interface is up and has a link-local IPv6 address",
+	return failf(bgpconfig.Unreachable, "router discovery fails on %s (%v): check that the interface is up and has a link-local IPv6 address",
 		p.Interface(), err)
 }
 

@@ -10,7 +10,7 @@ import (
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 )
 
 const (
@@ -45,18 +45,20 @@ func (s *session) update() error {
 
 // dropUnsendable removes the routes of families that the session cannot carry. It says why, unless that is as intended: the family is not
 // offered, or another peer has an address of that family.
-func (s *session) dropUnsendable(routes map[netip.Prefix]peering.Attributes, plan peering.Plan) (why string) {
-	for _, family := range []peering.Family{peering.IPv4, peering.IPv6} {
+func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, plan bgpconfig.Plan) (why string) {
+	for _, family := range []bgpconfig.Family{bgpconfig.IPv4, bgpconfig.IPv6} {
 		if s.peer.carries(family) {
 			continue
 		}
 		before := len(routes)
-		maps.DeleteFunc(routes, func(prefix netip.Prefix, _ peering.Attributes) bool { return peering.FamilyOf(prefix.Addr()) == family })
-		hasOwnPeer := slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(o peering.Peer) bool {
-			return o.Name != s.peer.Name && peering.FamilyOf(o.Address.Addr()) == family
+		maps.DeleteFunc(routes, func(prefix netip.Prefix, _ bgpconfig.Attributes) bool {
+			return bgpconfig.FamilyOf(prefix.Addr()) == family
+		})
+		hasOwnPeer := slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(o bgpconfig.Peer) bool {
+			return o.Name != s.peer.Name && bgpconfig.FamilyOf(o.Address.Addr()) == family
 		})
 		switch {
-		case len(routes) == before, !slices.Contains(s.offered(), family), hasOwnPeer && peering.FamilyOf(s.at.source) != family:
+		case len(routes) == before, !slices.Contains(s.offered(), family), hasOwnPeer && bgpconfig.FamilyOf(s.at.source) != family:
 		case slices.Contains(s.families, family):
 			why = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family", family, s.at.source, family)
 		default:
@@ -80,16 +82,16 @@ func (s *session) endOfRIB() error {
 }
 
 // announcements packs the routes that differ from the known ones.
-func (s *session) announcements(routes, known map[netip.Prefix]peering.Attributes) (messages []*packet.BGPMessage) {
+func (s *session) announcements(routes, known map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
 	alike := map[string][]netip.Prefix{}
 	for prefix, attributes := range routes {
 		if old, found := known[prefix]; !found || !reflect.DeepEqual(old, attributes) {
-			key := string(peering.FamilyOf(prefix.Addr())) + attributes.String()
+			key := string(bgpconfig.FamilyOf(prefix.Addr())) + attributes.String()
 			alike[key] = append(alike[key], prefix)
 		}
 	}
 	for _, prefixes := range alike {
-		family := peering.FamilyOf(prefixes[0].Addr())
+		family := bgpconfig.FamilyOf(prefixes[0].Addr())
 		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
 			attributes := s.pathAttributes(routes[chunk[0]])
 			plain := nlri(chunk)
@@ -110,11 +112,11 @@ func (s *session) announcements(routes, known map[netip.Prefix]peering.Attribute
 }
 
 // withdrawals packs the prefixes that were sent and are not among the routes.
-func (s *session) withdrawals(routes map[netip.Prefix]peering.Attributes) (messages []*packet.BGPMessage) {
-	gone := map[peering.Family][]netip.Prefix{}
+func (s *session) withdrawals(routes map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
+	gone := map[bgpconfig.Family][]netip.Prefix{}
 	for prefix := range s.sent {
 		if _, stays := routes[prefix]; !stays {
-			family := peering.FamilyOf(prefix.Addr())
+			family := bgpconfig.FamilyOf(prefix.Addr())
 			gone[family] = append(gone[family], prefix)
 		}
 	}
@@ -140,7 +142,7 @@ func nlri(prefixes []netip.Prefix) []packet.PathNLRI {
 }
 
 // pathAttributes returns all but the next hop.
-func (s *session) pathAttributes(a peering.Attributes) []packet.PathAttributeInterface {
+func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeInterface {
 	list := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.path(a.Prepend))}
 	if s.peer.Internal() {
 		list = append(list, packet.NewPathAttributeLocalPref(*cmp.Or(a.LocalPref, new(uint32(defaultLocalPref)))))

@@ -1,7 +1,7 @@
-// Package flowsync copies the connections that the kernel forwards from the owner of their address to the other hosts, which put them
+// Package conntracksync copies the connections that the kernel forwards from the owner of their address to the other hosts, which put them
 // into their kernels at once. A takeover therefore needs no work. The connections of an address that all hosts serve go from each host to
 // all others. It never decides who owns an address. The VIP process runs it.
-package flowsync
+package conntracksync
 
 import (
 	"cmp"

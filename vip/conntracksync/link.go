@@ -1,4 +1,4 @@
-package flowsync
+package conntracksync
 
 import (
 	"context"

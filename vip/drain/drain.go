@@ -1,6 +1,6 @@
-// Package flows drains established TCP connections after a planned move of a VIP. On the new owner, nftables forwards packets without a local
+// Package drain drains established TCP connections after a planned move of a VIP. On the new owner, nftables forwards packets without a local
 // socket to the old owner. The old owner keeps the VIP on its loopback interface and answers the clients directly. All kernel state expires by
-// itself. The package decides nothing; sync/run/vipd runs it.
+// itself. The package decides nothing; daemon/vipd runs it.
 //
 // A client's packet reaches the new owner. A prerouting rule matches TCP packets, other than a first SYN, for which the socket lookup finds at
 // most a listener. It sends a copy to another host's hardware address, changing only the hop limit, and drops the original. That host finds
@@ -11,7 +11,7 @@
 // connection. nftables needs the socket and dup expressions, and the new owner's firewall must let untracked packets out.
 //
 // Routers may send the packets of an address that BGP announces to any host, at any time. For those, the ring goes through a [Tunnel].
-package flows
+package drain
 
 import (
 	"context"

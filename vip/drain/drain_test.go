@@ -1,4 +1,4 @@
-package flows_test
+package drain_test
 
 import (
 	"errors"

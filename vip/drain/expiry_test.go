@@ -1,4 +1,4 @@
-package flows_test
+package drain_test
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"headgate/test/kit/netns"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 func TestAllExpiresByItself(t *testing.T) {
@@ -91,7 +91,7 @@ func TestANewProcessGoesOn(t *testing.T) {
 				t.Errorf("%s: adopted %+v", e.name, status)
 			}
 		}
-		if got := l.fresh.flows.Status()[0]; got.Role != flows.Forwarding || got.To != n.old.Addr() {
+		if got := l.fresh.flows.Status()[0]; got.Role != drain.Forwarding || got.To != n.old.Addr() {
 			t.Errorf("adopted %+v", got)
 		}
 		if got := alive(before, waitTimeout); got != 5 {

@@ -1,4 +1,4 @@
-package flows_test
+package drain_test
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 
 	"headgate/test/kit/netns"
 	"headgate/test/kit/seed"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 // childState tells the test's own binary to be the process that is killed; it holds the state file.
@@ -33,7 +33,7 @@ const childKeep = 1500 * time.Millisecond
 
 // child does everything that Flows do, again and again, until it is killed.
 func child(state string) error {
-	f, err := flows.New(flows.Config{StateFile: state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
+	f, err := drain.New(drain.Config{StateFile: state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package flows_test
+package drain_test
 
 import (
 	"bufio"
@@ -21,7 +21,7 @@ import (
 
 	"headgate/test/kit/netns"
 	"headgate/vip/arp"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 	"headgate/vip/ndp"
 )
 
@@ -70,7 +70,7 @@ type edge struct {
 	name  string
 	net   network
 	state string
-	flows *flows.Flows
+	flows *drain.Flows
 }
 
 func newEdge(t *testing.T, lan *netns.LAN, name string, own netip.Prefix, n network) *edge {
@@ -81,11 +81,11 @@ func newEdge(t *testing.T, lan *netns.LAN, name string, own netip.Prefix, n netw
 	return e
 }
 
-func (e *edge) open() *flows.Flows {
+func (e *edge) open() *drain.Flows {
 	e.t.Helper()
-	var f *flows.Flows
+	var f *drain.Flows
 	e.do(func() (err error) {
-		f, err = flows.New(flows.Config{StateFile: e.state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
+		f, err = drain.New(drain.Config{StateFile: e.state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
 		return err
 	})
 	e.t.Cleanup(f.Close)

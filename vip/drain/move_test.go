@@ -1,4 +1,4 @@
-package flows_test
+package drain_test
 
 import (
 	"net"
@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"headgate/test/kit/netns"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 const flowCount = 50
@@ -118,14 +118,14 @@ func TestARingEnds(t *testing.T) {
 		sent := l.old.sentOn() + l.fresh.sentOn()
 		l.sendUnknown()
 		netns.Eventually(t, limit, "a packet that nobody knows was sent on", func() bool {
-			return l.old.sentOn()+l.fresh.sentOn() == sent+flows.MaxHops
+			return l.old.sentOn()+l.fresh.sentOn() == sent+drain.MaxHops
 		})
 		// A flow that answers now came after it.
 		if got := alive(first, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live", got)
 		}
-		if got := l.old.sentOn() + l.fresh.sentOn() - sent; got > flows.MaxHops+10 {
-			t.Errorf("sent on %d times, want %d", got, flows.MaxHops)
+		if got := l.old.sentOn() + l.fresh.sentOn() - sent; got > drain.MaxHops+10 {
+			t.Errorf("sent on %d times, want %d", got, drain.MaxHops)
 		}
 	})
 }

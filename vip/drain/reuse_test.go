@@ -1,4 +1,4 @@
-package flows_test
+package drain_test
 
 import (
 	"encoding/binary"
@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/test/kit/netns"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 // hostRing is hosts that share the VIP, each of which sends on to the next one.
@@ -59,7 +59,7 @@ func (c *hostRing) pass(host int) {
 		}
 	}
 	next := ring[(slices.Index(ring, host)+1)%len(ring)]
-	e, ahead := c.hosts[host], flows.Ring{Hosts: len(ring), Copies: known}
+	e, ahead := c.hosts[host], drain.Ring{Hosts: len(ring), Copies: known}
 	if host == c.owner {
 		ahead.Take = c.take
 	}
@@ -128,7 +128,7 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 		l.old.leave(n.vip)
 		again := l.dialAgain(from)
 		l.old.do(func() error {
-			return l.old.flows.Pass([]netip.Addr{n.vip}, n.fresh.Addr(), flows.Ring{Take: 1}, time.Now().Add(keep))
+			return l.old.flows.Pass([]netip.Addr{n.vip}, n.fresh.Addr(), drain.Ring{Take: 1}, time.Now().Add(keep))
 		})
 		l.old.take(n.vip)
 		l.old.announce(n.vip)

@@ -1,4 +1,4 @@
-package flows
+package drain
 
 import (
 	"net/netip"

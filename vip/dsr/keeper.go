@@ -1,7 +1,7 @@
-// Package direct decides which ports a host serves with direct server return. When the set of nodes changes, it keeps the hosts in
+// Package dsr decides which ports a host serves with direct server return. When the set of nodes changes, it keeps the hosts in
 // agreement about which node each existing connection belongs to. vip/nat writes the kernel's rules. The VIP process runs this
 // package; docs/design/0043-direct-return.md explains the design.
-package direct
+package dsr
 
 import (
 	"context"

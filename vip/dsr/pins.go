@@ -1,4 +1,4 @@
-package direct
+package dsr
 
 import (
 	"cmp"

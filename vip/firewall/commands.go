@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"headgate/gateway/shell"
+	"headgate/internal/shell"
 	"headgate/vip/conntrack"
 )
 

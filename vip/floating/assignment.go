@@ -3,7 +3,7 @@
 //
 // The owner of a VIP runs the hook until it succeeds; see Assigner. Until then the provider may still send traffic to any other host, so
 // the other hosts accept that traffic and keep asking the owner; see Watcher. The package starts no program and sends no packet itself.
-// sync/run/vipd provides the functions that do.
+// daemon/vipd provides the functions that do.
 package floating
 
 import "fmt"

@@ -1,4 +1,4 @@
-// Package detect is the failure detector of the VIP process. It exchanges heartbeats with the other hosts, reports whether they are
+// Package heartbeat is the failure detector of the VIP process. It exchanges heartbeats with the other hosts, reports whether they are
 // alive, and carries the state of vip/speaker between them.
 //
 // Three detectors run side by side: a TCP session to each member, a broadcast heartbeat on the link (EtherType 0x88B5,
@@ -12,7 +12,7 @@
 // after a verdict of death it believes nothing but such an answer again: recordings prove nothing.
 //
 // The package says what it sees. What follows from it is the caller's.
-package detect
+package heartbeat
 
 import (
 	"context"

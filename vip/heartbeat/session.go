@@ -1,4 +1,4 @@
-package detect
+package heartbeat
 
 import (
 	"bufio"

@@ -13,7 +13,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/vip/direct"
+	"headgate/vip/dsr"
 )
 
 // With direct return, the priority of a packet holds the hash of its flow, and its mark the number of its node. nft 1.0.6 can load neither
@@ -22,7 +22,7 @@ const (
 	// directMap leads from a port to its chain "known".
 	directMap = "direct"
 	// A flow is forgotten after these times without a packet. openTimeout is longer than the default keep-alive of TCP.
-	openTimeout, briefTimeout, udpTimeout = 3 * time.Hour, direct.BriefTimeout, 2 * time.Minute
+	openTimeout, briefTimeout, udpTimeout = 3 * time.Hour, dsr.BriefTimeout, 2 * time.Minute
 	// directHops bounds how often a packet returns from a node that does not serve the address. It is even, so that this host drops the
 	// packet in the end: the node would send an ICMP error, which ends a handshake.
 	directHops = 16
@@ -87,8 +87,8 @@ func (t *table) removeChain(c *nftables.Chain) {
 
 func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	p.addSet(&nftables.Set{Name: p.named(flowsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian,
-		IsMap: true, DataType: nftables.TypeMark, Dynamic: true, HasTimeout: true, Size: direct.MaxFlows})
-	p.addSet(&nftables.Set{Name: p.named("closing"), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true, HasTimeout: true, Size: direct.MaxFlows})
+		IsMap: true, DataType: nftables.TypeMark, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
+	p.addSet(&nftables.Set{Name: p.named("closing"), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
 	p.addSet(&nftables.Set{Name: p.ready, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian})
 	p.addSet(&nftables.Set{Name: p.slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
 	var ready, filled []nftables.SetElement

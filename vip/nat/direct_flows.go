@@ -18,25 +18,25 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/vip/direct"
+	"headgate/vip/dsr"
 	"headgate/vip/nfnetlink"
 )
 
 // These maps of a port with direct return outlive changes and restarts.
 const (
 	flowsMap = "flows" // from a hash to a mark; packets write it
-	pinsMap  = "pins"  // likewise; vip/direct decides what it holds
+	pinsMap  = "pins"  // likewise; vip/dsr decides what it holds
 	nodesMap = "nodes" // from a mark to an address. It never shrinks, because connections stay with nodes that get no new ones.
 )
 
 // directState is what the maps of a port hold.
 type directState struct {
 	marks map[netip.Addr]uint32
-	pins  *direct.Pins
+	pins  *dsr.Pins
 }
 
 // Pin sets the pins that Apply writes.
-func (r *Rules) Pin(pins map[forward.Key]*direct.Pins) {
+func (r *Rules) Pin(pins map[forward.Key]*dsr.Pins) {
 	for _, t := range r.tables {
 		t.pins = pins
 	}
@@ -57,8 +57,8 @@ func (t *table) writePins(s *forward.Service) {
 	if pins == state.pins {
 		return
 	}
-	old := cmp.Or(state.pins, &direct.Pins{}).Nodes
-	next := cmp.Or(pins, &direct.Pins{}).Nodes
+	old := cmp.Or(state.pins, &dsr.Pins{}).Nodes
+	next := cmp.Or(pins, &dsr.Pins{}).Nodes
 	var deleted, added []nftables.SetElement
 	for hash, node := range old {
 		if next[hash] != node {
@@ -117,18 +117,18 @@ func (t *table) nodes(k forward.Key) (map[uint32]netip.Addr, error) {
 }
 
 // flowsIn reads flowsMap or pinsMap.
-func (t *table) flowsIn(k forward.Key, what string) (list []direct.Flow, err error) {
+func (t *table) flowsIn(k forward.Key, what string) (list []dsr.Flow, err error) {
 	nodes, err := t.nodes(k)
 	err = errors.Join(err, t.elements(name(k, what), func(key, e nfnetlink.Attributes) {
 		if node := nodes[binary.NativeEndian.Uint32(valueOf(e))]; node.IsValid() {
-			list = append(list, direct.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, Left: time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
+			list = append(list, dsr.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, Left: time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
 		}
 	}))
 	return list, err
 }
 
 // DirectFlows reads the flow table of a port with direct return. It may run beside the methods of Rules.
-func DirectFlows(k forward.Key, rest func()) ([]direct.Flow, error) {
+func DirectFlows(k forward.Key, rest func()) ([]dsr.Flow, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
@@ -139,13 +139,13 @@ func DirectFlows(k forward.Key, rest func()) ([]direct.Flow, error) {
 }
 
 // IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
-func IsOpen(k forward.Key, f direct.Flow) bool {
-	return f.Established() || k.Transport == model.UDP && f.Hash&direct.ClientBit == 0
+func IsOpen(k forward.Key, f dsr.Flow) bool {
+	return f.Established() || k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0
 }
 
 // DirectPorts lists the ports that have rules for direct return in the kernel, each with its pins.
-func (r *Rules) DirectPorts() (map[forward.Key]*direct.Pins, error) {
-	ports := map[forward.Key]*direct.Pins{}
+func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
+	ports := map[forward.Key]*dsr.Pins{}
 	errs := []error(nil)
 	for _, t := range r.tables {
 		var keys []forward.Key
@@ -156,7 +156,7 @@ func (r *Rules) DirectPorts() (map[forward.Key]*direct.Pins, error) {
 		}))
 		for _, key := range keys {
 			pins, err := t.flowsIn(key, pinsMap)
-			ports[key] = &direct.Pins{Nodes: map[uint32]netip.Addr{}}
+			ports[key] = &dsr.Pins{Nodes: map[uint32]netip.Addr{}}
 			errs = append(errs, err)
 			for _, p := range pins {
 				ports[key].Nodes[p.Hash] = p.Node

@@ -10,7 +10,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 // directHooks are the base chains, which exist only while a port has direct return. Fragments are joined before the first.
@@ -18,7 +18,7 @@ func directHooks() (known, errors, copies *nftables.Chain) {
 	hook := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
-	return hook("direct_known", nftables.ChainHookPrerouting, flows.Priority-2), hook("direct_errors", nftables.ChainHookPrerouting, afterConntrack),
+	return hook("direct_known", nftables.ChainHookPrerouting, drain.Priority-2), hook("direct_errors", nftables.ChainHookPrerouting, afterConntrack),
 		hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
 }
 

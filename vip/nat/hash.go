@@ -6,7 +6,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"headgate/gateway/forward"
-	"headgate/vip/direct"
+	"headgate/vip/dsr"
 )
 
 // clientFields say where a packet names its client.
@@ -32,10 +32,10 @@ func (f family) hash(c clientFields, modulus, offset uint32) part {
 	return setMeta(expr.MetaKeyPRIORITY, slices.Concat(c.address, c.port, part{&expr.Hash{SourceRegister: first, DestRegister: first, Length: length, Modulus: modulus, Seed: seed, Offset: offset}}))
 }
 
-func (f family) flowHash(c clientFields) part { return f.hash(c, direct.ClientBit, 0) }
+func (f family) flowHash(c clientFields) part { return f.hash(c, dsr.ClientBit, 0) }
 
 func (f family) clientHash(c clientFields) part {
-	return f.hash(clientFields{address: c.address}, direct.ClientBit, direct.ClientBit)
+	return f.hash(clientFields{address: c.address}, dsr.ClientBit, dsr.ClientBit)
 }
 
 func (f family) slotHash(s *forward.Service, c clientFields, slots int) part {

@@ -15,7 +15,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/internal/statefile"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 	"headgate/vip/nfnetlink"
 )
 
@@ -66,7 +66,7 @@ func Open(file string, rest func()) (*Rules, error) {
 	if r.reader, err = nfnetlink.Open(); err != nil {
 		return nil, err
 	}
-	inherited := flows.Addresses()
+	inherited := drain.Addresses()
 	for _, f := range families() {
 		t := &table{family: f, rest: rest, reader: r.reader, kept: map[string]bool{}}
 		t.keep(inherited...)

@@ -93,7 +93,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	})
 }
 
-// vip/flows goes on with an address after its process has lost the port, and after a restart.
+// vip/drain goes on with an address after its process has lost the port, and after a restart.
 func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {

@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 const sortChain, spreadChain = "sort", "spread"
@@ -95,13 +95,13 @@ func (t *table) fromService(lowest, highest uint16) part {
 		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: spare, RegProtoMax: spare + 1})
 }
 
-// sorted matches packets that are marked as one of the kinds of vip/flows.
+// sorted matches packets that are marked as one of the kinds of vip/drain.
 func sorted(kind uint32) part {
 	return compare(masked(meta(expr.MetaKeyMARK, first), native(markBits), native(0)), expr.CmpOpEq, native(kind)...)
 }
 
-// writeSort tells vip/flows what connection tracking knows of a packet to a routed address. One that is accepted here skips the screens, which would
-// drop it. vip/flows never delivers it on this host, unless it comes back from all others and passes the screens then.
+// writeSort tells vip/drain what connection tracking knows of a packet to a routed address. One that is accepted here skips the screens, which would
+// drop it. vip/drain never delivers it on this host, unless it comes back from all others and passes the screens then.
 func (t *table) writeSort() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
 	rule := t.chain(&nftables.Chain{Name: sortChain})
@@ -114,8 +114,8 @@ func (t *table) writeSort() {
 	rule(state(expr.CtStateBitUNTRACKED), back)
 	onAll := slices.Concat(notIn(t.ip(destination, first), pooledSet), in(portKey(destination, first), kernelSet+anyAddress))
 	for _, service := range []part{in(t.key(destination), serviceSet), onAll} {
-		rule(service, mark(flows.Stranger), back) // source ranges apply, and direct return may take it
+		rule(service, mark(drain.Stranger), back) // source ranges apply, and direct return may take it
 	}
 	rule(notIn(t.ip(destination, first), pooledSet), hasSocket(), back)
-	rule(compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...), mark(flows.Stray), accept())
+	rule(compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...), mark(drain.Stray), accept())
 }

@@ -8,14 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/vip/conntrack"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 // The sets of a table. The last four are keyed by address, protocol and port; with anyAddress appended, by protocol and port.
 const (
 	pooledSet   = "service_addresses"
 	sharedSet   = "shared_addresses"   // service addresses and VIPs
-	keptSet     = "kept_addresses"     // those of them whose packets vip/flows may send to another host
+	keptSet     = "kept_addresses"     // those of them whose packets vip/drain may send to another host
 	hardwareSet = "hardware_addresses" // of the host's interfaces
 	serviceSet  = "services"           // the keys of both maps: before Linux 6.5, a rule cannot use a map as a set
 	kernelSet   = "in_kernel"
@@ -35,7 +35,7 @@ const (
 
 const (
 	forwardChain = "forward"
-	lowestPort   = flows.LowestPort
+	lowestPort   = drain.LowestPort
 	// afterConntrack is the first priority at which a request can be told from a reply to the same port.
 	afterConntrack = -199
 )
@@ -114,24 +114,24 @@ func mayBeReply() part {
 	return append(protocol(unix.IPPROTO_TCP), compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...)...)
 }
 
-// writeExemption hides forwarded packets from vip/flows, which would send them to the previous owner because they have no socket.
+// writeExemption hides forwarded packets from vip/drain, which would send them to the previous owner because they have no socket.
 func (t *table) writeExemption() {
-	rule := t.hook("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.Priority-1)
+	rule := t.hook("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
 	rule(notIn(t.ip(destination, first), keptSet), accept())
-	rule(in(t.key(destination), kernelSet), mark(flows.Exempt), accept())
-	rule(in(portKey(destination, first), kernelSet+anyAddress), notIn(t.key(destination), serviceSet), mark(flows.Exempt), accept())
+	rule(in(t.key(destination), kernelSet), mark(drain.Exempt), accept())
+	rule(in(portKey(destination, first), kernelSet+anyAddress), notIn(t.key(destination), serviceSet), mark(drain.Exempt), accept())
 	rule(mayBeReply(), hasSocket(), accept())
-	rule(mayBeReply(), mark(flows.Exempt))
+	rule(mayBeReply(), mark(drain.Exempt))
 }
 
-// writeMarks clears the marks that were meant for vip/flows, and sets those for routing rules.
+// writeMarks clears the marks that were meant for vip/drain, and sets those for routing rules.
 func (t *table) writeMarks() {
-	rule := t.hook("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, flows.LatePriority+1)
+	rule := t.hook("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.LatePriority+1)
 	rule(anyBit(meta(expr.MetaKeyMARK, first), markBits), in(t.ip(destination, first), keptSet), mark(0))
 	t.writeRoutingMarks()
 }
 
-const markBits = flows.Exempt | flows.Foreign
+const markBits = drain.Exempt | drain.Foreign
 
 // mark sets our bits of the packet mark.
 func mark(bits uint32) part {
@@ -148,14 +148,14 @@ func (t *table) writeScreen() {
 	t.writeSort()
 
 	rule = t.hook("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
-	rule(sorted(flows.Unsorted), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
+	rule(sorted(drain.Unsorted), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
 	rule(reply(), accept())
 	rule(ours(), dispatch(t.key(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.yield(rule)
 	unknown := state(expr.CtStateBitNEW | expr.CtStateBitINVALID)
 	// A process may listen on the address itself: at any port of a service address, and at the port of a service on a configured VIP.
 	for _, listens := range []part{in(t.ip(destination, first), pooledSet), in(t.key(destination), serviceSet)} {
-		rule(unknown, syn(expr.CmpOpNeq), listens, notIn(t.key(destination), kernelSet), in(t.ip(destination, first), keptSet), mark(flows.Foreign))
+		rule(unknown, syn(expr.CmpOpNeq), listens, notIn(t.key(destination), kernelSet), in(t.ip(destination, first), keptSet), mark(drain.Foreign))
 	}
 	t.toService(rule, destination, screenMap, nil)
 	rule(in(t.ip(destination, first), pooledSet), goTo("closed"))

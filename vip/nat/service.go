@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/vip/conntrack"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 const (
@@ -142,7 +142,7 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 	sets = append(sets, t.writeDirect(s, rule)...)
 	if !s.Local { // such packets are not translated, and would reach the host itself
 		untranslated := state(expr.CtStateBitINVALID | expr.CtStateBitUNTRACKED)
-		rule(untranslated, protocol(unix.IPPROTO_TCP), sorted(flows.Stranger), accept()) // vip/flows sends it to other hosts
+		rule(untranslated, protocol(unix.IPPROTO_TCP), sorted(drain.Stranger), accept()) // vip/drain sends it to other hosts
 		rule(untranslated, drop())
 	}
 	rule(count(name(s.Key, "in")), accept())

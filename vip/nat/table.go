@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/forward"
-	"headgate/vip/direct"
+	"headgate/vip/dsr"
 	"headgate/vip/nfnetlink"
 )
 
@@ -56,7 +56,7 @@ type table struct {
 	sourceRouted []netip.Prefix
 	passage      passage
 
-	pins   map[forward.Key]*direct.Pins // as desired
+	pins   map[forward.Key]*dsr.Pins // as desired
 	direct map[forward.Key]*directState
 	// directChanged is set when ports have got or lost direct return, and directUnhooked while its base chains are missing.
 	directChanged, directUnhooked bool

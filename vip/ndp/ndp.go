@@ -1,5 +1,5 @@
 // Package ndp announces IPv6 VIPs on one interface, probes for them, and reports conflicting claims (RFC 4861, RFC 4862). It sets no address
-// and decides nothing. sync/run/vipd runs it. vip/bgp uses its router discovery for unnumbered peers.
+// and decides nothing. daemon/vipd runs it. vip/bgp uses its router discovery for unnumbered peers.
 //
 // It sends whole frames, and listens on an unbound raw ICMPv6 socket. So it works without a link-local address, or while that is tentative. If
 // there is one, probes are sent from it.
@@ -20,12 +20,12 @@ import (
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
+	"headgate/vip/addrconflict"
 	"headgate/vip/ether"
-	"headgate/vip/rivals"
 )
 
 // Conflict is the claim of somebody else on a watched VIP.
-type Conflict = rivals.Conflict
+type Conflict = addrconflict.Conflict
 
 // ErrNotIPv6 says that the address is not one that Neighbor Discovery is for.
 var ErrNotIPv6 = errors.New("neighbor discovery is for IPv6 addresses")
@@ -46,7 +46,7 @@ type Link struct {
 	log      *slog.Logger
 	sender   *ether.Socket
 	messages *ipv6.PacketConn
-	book     *rivals.Book
+	book     *addrconflict.Book
 	closed   chan struct{}
 	once     sync.Once
 	reader   sync.WaitGroup
@@ -70,7 +70,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	}
 	l := &Link{
 		log: log.With("iface", iface), sender: sender, messages: messages, local: local,
-		book: rivals.Open(), closed: make(chan struct{}),
+		book: addrconflict.Open(), closed: make(chan struct{}),
 	}
 	l.reader.Go(l.listen)
 	return l, nil

@@ -1,5 +1,5 @@
 // Package pathprobe sends probes along the path of direct server return: to the hardware address of a node, with the service address
-// as their destination. A probe never completes a TCP handshake, so the application does not see it. vip/direct decides what is probed
+// as their destination. A probe never completes a TCP handshake, so the application does not see it. vip/dsr decides what is probed
 // and what the results mean; docs/design/0043-direct-return.md explains the method.
 package pathprobe
 

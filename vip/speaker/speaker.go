@@ -1,7 +1,7 @@
 // Package speaker is the state machine that decides which VIPs this host serves. It runs in the VIP process.
 //
 // Its inputs are the heartbeats of the other members, the health of the proxy, and events from the kernel. Its outputs are addresses,
-// announcements and this host's own heartbeat. sync/run/vipd connects all of these through interfaces. The machine runs in one
+// announcements and this host's own heartbeat. daemon/vipd connects all of these through interfaces. The machine runs in one
 // goroutine and never reads a clock, so the simulation in the tests runs exactly the code that a host runs.
 //
 // Each VIP is in the state Init, Backup or Active. Start reading at step in machine.go, and then decide.go. The rules are:

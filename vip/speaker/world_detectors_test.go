@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// What the detectors of the world do; vip/detect does the same with its defaults.
+// What the detectors of the world do; vip/heartbeat does the same with its defaults.
 const (
 	heartbeat  = 50 * time.Millisecond
 	deadAfter  = 3 * heartbeat

@@ -203,7 +203,7 @@ func (h *simHost) sleep() { h.asleep = h.machine != nil }
 
 func (h *simHost) vanish() { h.vanished = !h.off }
 
-// wakeUp ends sleep and vanish. What waited is handled before anything is judged: so does vip/detect.
+// wakeUp ends sleep and vanish. What waited is handled before anything is judged: so does vip/heartbeat.
 func (h *simHost) wakeUp(since time.Duration) {
 	if !h.asleep && !h.vanished {
 		return

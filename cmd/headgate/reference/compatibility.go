@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"strings"
 
+	"headgate/config/configmap"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/all"
 	"headgate/gateway/model"
 	"headgate/gateway/snippet"
-	"headgate/sync/config/compat"
 )
 
 func compatibility() string {
@@ -57,7 +57,7 @@ func compatibleAnnotations(b *strings.Builder) {
 func compatibleKeys(b *strings.Builder) {
 	var rows strings.Builder
 	served := 0
-	for _, k := range compat.Keys() {
+	for _, k := range configmap.Keys() {
 		if len(k.Settings) == 0 {
 			tableRow(&rows, k.Name, "reported", "Has no effect because "+k.Note+".", k.Test)
 			continue
@@ -70,7 +70,7 @@ func compatibleKeys(b *strings.Builder) {
 
 %d of %d keys set a key of [headgate.yaml](configuration.md), which also gives their ranges. See [how the ConfigMap is read](ingress-nginx-configmap.md).
 TestKeysReachTheirSettings follows a value to its setting, and TestConfigMapDirectives into the nginx.conf of a running proxy; the other tests of served keys send requests.
-%s%s`, served, len(compat.Keys()), tableHead("key"), &rows)
+%s%s`, served, len(configmap.Keys()), tableHead("key"), &rows)
 }
 
 func tableHead(what string) string {

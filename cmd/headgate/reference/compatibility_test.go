@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/config/configmap"
 	"headgate/gateway/filter/all"
-	"headgate/sync/config/compat"
 )
 
 // testBodies returns the text of every test function in the repository, by name.
@@ -28,7 +28,7 @@ func testBodies(t *testing.T) map[string]string {
 		}
 		return err
 	}
-	for _, room := range []string{"gateway", "sync", "test"} {
+	for _, room := range []string{"config", "gateway", "ops", "sync", "test"} {
 		if err := filepath.WalkDir(filepath.Join("../../..", room), read); err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +47,7 @@ func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 			t.Errorf("%s: there is no test %q; annotations name theirs in proofs.go or in filter.Kind.Proofs", row[1], row[2])
 		}
 	}
-	for _, k := range compat.Keys() {
+	for _, k := range configmap.Keys() {
 		if len(k.Settings) > 0 && !strings.Contains(tests[k.Test], k.Name) {
 			t.Errorf("%s does not set %s", k.Test, k.Name)
 		}

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/api/admin"
+	"headgate/config"
 	"headgate/gateway/annotations"
 	"headgate/gateway/filter/all"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
 )
 
 // tree is a small command line: cmd/headgate's own is package main.

@@ -7,9 +7,9 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/api/access"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/dashboard"
+	"headgate/api/admin"
+	"headgate/api/auth"
+	"headgate/api/dashboard"
 )
 
 // LinkAdvice says how to open a link to the dashboard of a host from elsewhere.
@@ -27,7 +27,7 @@ func LinkAdvice(w io.Writer, l dashboard.Link, host string) error {
 }
 
 // Credentials prints tokens and sessions.
-func Credentials(w io.Writer, list []access.Credential) error {
+func Credentials(w io.Writer, list []auth.Credential) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "NAME\tKIND\tROLE\tEXPIRES\tISSUED BY")
 	for _, c := range list {

@@ -6,8 +6,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/answers/apply"
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
+	"headgate/ops/apply"
 	"headgate/sync/source/manifeststore"
 )
 

@@ -7,14 +7,14 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/answers/peers"
+	"headgate/ops/backends"
 	"headgate/sync/nginx/luapush"
 )
 
 const columnGap = 2
 
 // Upstreams prints a table of all upstreams.
-func Upstreams(w io.Writer, l peers.List) error {
+func Upstreams(w io.Writer, l backends.List) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintln(t, "UPSTREAM\tENDPOINTS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
 	for _, u := range l.Upstreams {
@@ -26,7 +26,7 @@ func Upstreams(w io.Writer, l peers.List) error {
 	return nil
 }
 
-func upstreamNote(u peers.Upstream) string {
+func upstreamNote(u backends.Upstream) string {
 	switch {
 	case u.Peers == 0:
 		return "no endpoints: 503"

@@ -7,13 +7,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/sync/answers/peers"
+	"headgate/ops/backends"
 	"headgate/sync/nginx/luapush"
 )
 
 func TestPeers(t *testing.T) {
 	var out bytes.Buffer
-	if err := Upstreams(&out, peers.List{Revision: 5, Upstreams: []peers.Upstream{
+	if err := Upstreams(&out, backends.List{Revision: 5, Upstreams: []backends.Upstream{
 		{Upstream: "a/b/80"}, {Upstream: "shop/web/80", Peers: 12, Ejected: 7, InFlight: 3, Panic: true},
 		{Upstream: "shop/web/81", Peers: 2, Draining: 1, Down: 1}, {Upstream: "shop/web/82", Peers: 2},
 	}}); err != nil {

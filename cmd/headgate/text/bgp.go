@@ -8,9 +8,9 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/gateway/peering"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/gateway/bgpconfig"
 )
 
 // mostRoutes keeps the sessions on the screen.
@@ -49,7 +49,7 @@ func BGPStatus(w io.Writer, s vipclient.BGP) error {
 	return t.Flush()
 }
 
-func sessionState(s peering.Session) string {
+func sessionState(s bgpconfig.Session) string {
 	if s.Established {
 		return "established"
 	}

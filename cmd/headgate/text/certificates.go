@@ -8,9 +8,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/claim"
-	"headgate/sync/answers/certificates"
-	"headgate/sync/api/admin"
+	"headgate/ops/certificates"
 )
 
 // Certificates prints a table, and below it what is wrong.

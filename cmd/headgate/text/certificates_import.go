@@ -7,8 +7,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/component/acme"
+	"headgate/api/admin"
+	"headgate/component/acme"
 )
 
 // ImportReport is the answer of `headgate certificates import`.

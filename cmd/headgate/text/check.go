@@ -5,15 +5,15 @@ import (
 	"io"
 	"strings"
 
-	"headgate/sync/answers/check"
+	"headgate/ops/doctor"
 )
 
 // Checks prints the report of check or doctor. Failures are in capitals.
-func Checks(w io.Writer, r check.Report) error {
+func Checks(w io.Writer, r doctor.Report) error {
 	var b strings.Builder
 	for _, l := range r.Lines {
 		word := string(l.Verdict)
-		if l.Verdict == check.Fail {
+		if l.Verdict == doctor.Fail {
 			word = "FAIL"
 		}
 		fmt.Fprintf(&b, "%-4s  %-10s  %s\n", word, l.Area, l.Message)
@@ -21,7 +21,7 @@ func Checks(w io.Writer, r check.Report) error {
 			fmt.Fprintf(&b, "%-4s  %-10s  -> %s\n", "", "", l.Fix)
 		}
 	}
-	fmt.Fprintf(&b, "\nok: %d, warnings: %d, failed: %d\n", r.Count(check.OK), r.Count(check.Warn), r.Count(check.Fail))
+	fmt.Fprintf(&b, "\nok: %d, warnings: %d, failed: %d\n", r.Count(doctor.OK), r.Count(doctor.Warn), r.Count(doctor.Fail))
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the report: %w", err)
 	}

@@ -6,17 +6,17 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/sync/answers/check"
+	"headgate/ops/doctor"
 )
 
 func TestChecks(t *testing.T) {
-	lines := []check.Line{
-		{Area: "proxy", Verdict: check.OK, Message: "fine"},
-		{Area: "proxy", Verdict: check.Fail, Message: "first; second  [31m", Fix: "apt-get install x"},
-		{Area: "listeners", Verdict: check.Warn, Message: "hm", Fix: "look"},
+	lines := []doctor.Line{
+		{Area: "proxy", Verdict: doctor.OK, Message: "fine"},
+		{Area: "proxy", Verdict: doctor.Fail, Message: "first; second  [31m", Fix: "apt-get install x"},
+		{Area: "listeners", Verdict: doctor.Warn, Message: "hm", Fix: "look"},
 	}
 	var out bytes.Buffer
-	if err := Checks(&out, check.Report{Lines: lines}); err != nil {
+	if err := Checks(&out, doctor.Report{Lines: lines}); err != nil {
 		t.Fatal(err)
 	}
 	const want = `ok    proxy       fine

@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters"
+	"headgate/api/admin"
+	"headgate/component/clusters"
 )
 
 // shownMissing is how many missing Services of one cluster the text lists.

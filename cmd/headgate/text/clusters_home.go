@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"headgate/sync/component/clusters/home"
+	"headgate/component/clusters/home"
 )
 
 // HomeChange prints the difference between two homes, then what would be lost, and the outcome last.

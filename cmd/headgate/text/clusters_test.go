@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/component/clusters"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters"
 )
 
 func TestClusters(t *testing.T) {

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/answers/comparison"
+	"headgate/ops/compare"
 )
 
 // shownObjects is how many objects of one difference get an example.
 const shownObjects = 10
 
 // Comparison prints the report of compare, with the summary last.
-func Comparison(w io.Writer, r comparison.Report) error {
+func Comparison(w io.Writer, r compare.Report) error {
 	p := &page{labelWidth: 9, control: ' '}
 	for _, d := range r.Differences {
 		p.line("differs", "%s (requests: %d, objects: %d)", d.Title(), d.Requests, len(d.Objects))

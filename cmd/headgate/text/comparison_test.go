@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestComparison(t *testing.T) { printAll(t, "sync/answers/comparison", "comparison", Comparison) }
+func TestComparison(t *testing.T) { printAll(t, "ops/compare", "comparison", Comparison) }
 
 func TestBar(t *testing.T) {
 	var log, screen strings.Builder

@@ -5,13 +5,13 @@ import (
 	"io"
 	"strings"
 
-	"headgate/sync/answers/difference"
+	"headgate/ops/diff"
 )
 
 // Difference prints what would change. Reloads come first, because they matter most.
-func Difference(w io.Writer, r difference.Report) error {
+func Difference(w io.Writer, r diff.Report) error {
 	var b strings.Builder
-	sign := map[difference.Action]string{difference.Add: "+", difference.Edit: "~", difference.Remove: "-"}
+	sign := map[diff.Action]string{diff.Add: "+", diff.Edit: "~", diff.Remove: "-"}
 	for _, reload := range r.Reloads {
 		fmt.Fprintf(&b, "reload for %s", reload.Reason)
 		if reload.Detail != "" {
@@ -41,11 +41,11 @@ func Difference(w io.Writer, r difference.Report) error {
 	return nil
 }
 
-func differenceSummary(r difference.Report) string {
+func differenceSummary(r diff.Report) string {
 	if r.Empty() {
 		return fmt.Sprintf("nothing would change at revision %d", r.Revision)
 	}
-	count := map[difference.Action]int{}
+	count := map[diff.Action]int{}
 	for _, change := range r.Pushes {
 		count[change.Action]++
 	}
@@ -54,5 +54,5 @@ func differenceSummary(r difference.Report) string {
 		reload = "one reload"
 	}
 	return fmt.Sprintf("objects: %d to add, %d to change, %d to remove; %s; problems: %d new, %d gone",
-		count[difference.Add], count[difference.Edit], count[difference.Remove], reload, len(r.Problems.New), len(r.Problems.Gone))
+		count[diff.Add], count[diff.Edit], count[diff.Remove], reload, len(r.Problems.New), len(r.Problems.Gone))
 }

@@ -3,21 +3,21 @@ package text
 import (
 	"testing"
 
+	"headgate/api/admin"
 	"headgate/gateway/plan"
-	"headgate/sync/answers/difference"
-	"headgate/sync/api/admin"
+	"headgate/ops/diff"
 )
 
 func TestDifference(t *testing.T) {
-	r := difference.Report{Revision: 7}
+	r := diff.Report{Revision: 7}
 	if got := printed(t, Difference, r); got != "nothing would change at revision 7\n" {
 		t.Errorf("without changes: %q", got)
 	}
-	r.Reloads = []difference.Reload{{Reason: plan.FirstStart}, {Reason: plan.Listener, Detail: "+ http 127.0.0.1:81"}}
-	r.Pushes = []difference.Change{
-		{Action: difference.Add, Kind: "host", Name: "store.test"},
-		{Action: difference.Remove, Kind: "host", Name: "shop.test"},
-		{Action: difference.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ endpoint 192.0.2.11:8080", "- endpoint 192.0.2.10:8080"}},
+	r.Reloads = []diff.Reload{{Reason: plan.FirstStart}, {Reason: plan.Listener, Detail: "+ http 127.0.0.1:81"}}
+	r.Pushes = []diff.Change{
+		{Action: diff.Add, Kind: "host", Name: "store.test"},
+		{Action: diff.Remove, Kind: "host", Name: "shop.test"},
+		{Action: diff.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ endpoint 192.0.2.11:8080", "- endpoint 192.0.2.10:8080"}},
 	}
 	r.Problems.New = []admin.Problem{{Origin: "site.yaml:1", Reason: "Unreadable", Message: "not YAML"}}
 	r.Problems.Gone = []admin.Problem{{Kind: "Ingress", Namespace: "shop", Name: "web", Reason: "BackendNotFound", Message: "no Service"}}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/failure"
-	"headgate/sync/answers/explain"
+	"headgate/ops/explain"
 	"headgate/sync/nginx/luapush"
 )
 

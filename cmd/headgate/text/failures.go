@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/failure"
-	"headgate/sync/api/admin"
 )
 
 const maxFailureRows = 10

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"headgate/sync/answers/gateways"
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
+	"headgate/ops/gateways"
 )
 
 // Gateways prints each Gateway with a table of its listeners and one of its routes.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 // GossipStatus prints members and keys, starting with what is wrong.

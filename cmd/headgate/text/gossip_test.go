@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 func TestGossipStatus(t *testing.T) { synctest.Test(t, gossipStatus) } // the clock stands still

@@ -7,7 +7,7 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/lint"
+	"headgate/ops/lint"
 )
 
 // Lint prints findings as compilers do, so that editors can jump to them.

@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // page collects lines that begin with a label.

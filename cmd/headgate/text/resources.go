@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 // fullestOfEachKind returns one resource for each kind, in the order of the list.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"headgate/sync/answers/services"
+	"headgate/ops/services"
 )
 
 // Services prints a table of the TCP and UDP ports, and one of the address pools.

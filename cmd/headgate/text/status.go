@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
 )
 
 // Status prints the status of the host, starting with what is wrong.

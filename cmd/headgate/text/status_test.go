@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {

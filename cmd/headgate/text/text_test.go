@@ -11,14 +11,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-func TestStatus(t *testing.T)      { printAll(t, "sync/api/admin", "status", Status) }
-func TestVIPStatus(t *testing.T)   { printAll(t, "sync/run/vipd", "vip", VIPStatus) }
-func TestExplanation(t *testing.T) { printAll(t, "sync/answers/explain", "explain", Explanation) }
+func TestStatus(t *testing.T)      { printAll(t, "api/admin", "status", Status) }
+func TestVIPStatus(t *testing.T)   { printAll(t, "daemon/vipd", "vip", VIPStatus) }
+func TestExplanation(t *testing.T) { printAll(t, "ops/explain", "explain", Explanation) }
 
 func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {
 	const message = "first\nMAINPID=1\x1b[31m"

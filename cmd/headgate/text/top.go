@@ -9,10 +9,10 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/internal/health"
-	"headgate/sync/answers/overview"
-	"headgate/sync/answers/services"
-	"headgate/sync/api/admin"
+	"headgate/ops/overview"
+	"headgate/ops/services"
 	"headgate/sync/telemetry/traffic"
 )
 

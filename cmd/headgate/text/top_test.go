@@ -2,8 +2,8 @@ package text
 
 import "testing"
 
-func TestTop(t *testing.T) { printAll(t, "sync/answers/overview", "top", TopView{}.Top) }
+func TestTop(t *testing.T) { printAll(t, "ops/overview", "top", TopView{}.Top) }
 
 func TestTopInASmallTerminal(t *testing.T) {
-	printAll(t, "sync/answers/overview", "top-small", TopView{Width: 79, Height: 23}.Top)
+	printAll(t, "ops/overview", "top-small", TopView{Width: 79, Height: 23}.Top)
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/api/vipclient"
-	"headgate/vip/detect"
+	"headgate/api/vipclient"
+	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
 
@@ -179,7 +179,7 @@ func more(n int) string {
 }
 
 func (p *vipPage) hosts(s vipclient.Status) {
-	detectors := map[string]detect.MemberStatus{}
+	detectors := map[string]heartbeat.MemberStatus{}
 	for _, d := range s.Detectors {
 		detectors[d.Host] = d
 	}
@@ -197,7 +197,7 @@ func (p *vipPage) hosts(s vipclient.Status) {
 	}
 }
 
-func (p *vipPage) member(member speaker.MemberStatus, d detect.MemberStatus) {
+func (p *vipPage) member(member speaker.MemberStatus, d heartbeat.MemberStatus) {
 	state := stateWord(vipclient.StateOf(member))
 	if member.Alive {
 		state += choose(member.Since.IsZero(), "", ", up"+p.since(member.Since))

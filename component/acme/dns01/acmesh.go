@@ -15,7 +15,7 @@ import (
 	"strings"
 	"sync"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 //go:embed acmesh.sh

@@ -17,7 +17,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // These tests use a stand-in for acme.sh. test/system/acme uses the real one.

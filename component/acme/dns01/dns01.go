@@ -17,8 +17,8 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"github.com/miekg/dns"
 
+	"headgate/config"
 	"headgate/internal/grace"
-	"headgate/sync/config"
 )
 
 const (

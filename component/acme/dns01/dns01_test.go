@@ -15,7 +15,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"github.com/miekg/dns"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"github.com/libdns/libdns"
 	"github.com/miekg/dns"
 
-	"headgate/gateway/textfile"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/internal/textfile"
 )
 
 // ttl is the lifetime of a TXT record in caches, in seconds.

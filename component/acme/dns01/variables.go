@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // Variable is one line of the credentials file of acme.sh.

@@ -17,8 +17,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	typed "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"headgate/component/acme/replica"
 	"headgate/internal/tick"
-	"headgate/sync/component/acme/replica"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"headgate/component/acme/replica"
 	"headgate/internal/wakeup"
-	"headgate/sync/component/acme/replica"
 )
 
 // emptyCluster is an API server without Secrets, whose watches never end by themselves. began receives when one is opened.

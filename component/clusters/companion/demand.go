@@ -7,7 +7,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Demands has an entry for each Service of one cluster that has a companion or needs one. The key is that of the original Service.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"headgate/gateway/reach"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func TestOnlyChangedEndpointsLeaveTheDemandsAlone(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"headgate/sync/component/clusters"
-	"headgate/sync/config"
+	"headgate/component/clusters"
+	"headgate/config"
 	"headgate/sync/source/kubewatch"
 )
 

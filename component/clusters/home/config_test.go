@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/component/clusters"
-	"headgate/sync/config"
+	"headgate/component/clusters"
+	"headgate/config"
 )
 
 // fileWith returns a configuration in which the kubeconfig of cluster NAME is /NAME.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // fakeHome is the source and the proxy of a host. Without objects, its API server is down.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"headgate/sync/gossip"
-	"headgate/sync/group"
+	"headgate/group"
+	"headgate/group/gossip"
 )
 
 const (

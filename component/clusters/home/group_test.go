@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"testing"
 
-	"headgate/sync/group"
+	"headgate/group"
 )
 
 // partner is a channel to one other host.

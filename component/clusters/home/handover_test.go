@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
 	"headgate/gateway/luastate"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/source/manifests"
 )
 

@@ -15,19 +15,19 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/api"
+	"headgate/api/admin"
+	"headgate/component"
+	"headgate/component/clusters"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
+	"headgate/group"
+	"headgate/group/gossip"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/sync/answers/difference"
-	"headgate/sync/api"
-	"headgate/sync/api/admin"
+	"headgate/ops/diff"
 	"headgate/sync/assemble"
-	"headgate/sync/component"
-	"headgate/sync/component/clusters"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/group"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/layers"
 )
@@ -46,7 +46,7 @@ type Daemon struct {
 	// Clusters returns the manager of the component clusters.
 	Clusters func() *clusters.Manager
 	// Applied returns what the proxy serves, to compare with.
-	Applied func(context.Context) (difference.Moment, error)
+	Applied func(context.Context) (diff.Moment, error)
 	// PreviewAbove adds the layers above the given one to a snapshot.
 	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
 	// Pointers returns the objects in the proxy with their hashes. known is false if the state log cannot tell.

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/all"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 )
 
 // Loss is one reason to refuse a change of the home.

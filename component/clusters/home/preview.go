@@ -8,14 +8,14 @@ import (
 	"sync"
 	"time"
 
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/difference"
+	"headgate/ops/diff"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lastgood"
 )
@@ -28,7 +28,7 @@ const (
 
 // preview is what a change of the home would do.
 type preview struct {
-	report   difference.Report
+	report   diff.Report
 	result   *compose.Result
 	losses   []Loss
 	handover *handover
@@ -59,7 +59,7 @@ func (k *Keeper) preview(ctx context.Context, name string) (*preview, error) {
 			return nil, err
 		}
 		known := len(secrets) + len(configMaps)
-		_, ofSettings := compat.Inputs(*c, objects)
+		_, ofSettings := configmap.Inputs(*c, objects)
 		secrets = union(secrets, p.result.PeerSecrets, p.result.CertificateSecrets)
 		configMaps = union(configMaps, p.result.ConfigMaps, ofSettings)
 		if len(secrets)+len(configMaps) == known {

@@ -3,7 +3,7 @@ package home
 import (
 	"testing"
 
-	"headgate/sync/group"
+	"headgate/group"
 	"headgate/test/kit/samples"
 )
 
@@ -12,7 +12,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 }
 
 func TestFilesOfRelease04(t *testing.T) {
-	const folder = "../../../../test/e2e/upgrade/testdata/0.4/cluster-state/clusters/"
+	const folder = "../../../test/e2e/upgrade/testdata/0.4/cluster-state/clusters/"
 	samples.Decode[handover](t, samples.File(t, folder+"handover.json"))
 
 	file := samples.Decode[checksummed](t, samples.File(t, folder+"home.json"))
@@ -28,7 +28,7 @@ func TestFilesOfRelease04(t *testing.T) {
 
 // A host may be upgraded while its home cluster is down. It must then still be able to send the traffic to the standby cluster.
 func TestTheCopyOfRelease04IsServed(t *testing.T) {
-	stored, err := readStoredHome("../../../../test/e2e/upgrade/testdata/0.4/cluster-state/clusters/home.json")
+	stored, err := readStoredHome("../../../test/e2e/upgrade/testdata/0.4/cluster-state/clusters/home.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // Now is the time at which every case is built.

@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/ingress"
 )
 
 // Dump writes a result as text, for people and goldens. What every route has by default is left out.

@@ -14,7 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // objects is a parsed in.yaml.

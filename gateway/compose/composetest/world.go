@@ -14,8 +14,8 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/gateway/source/ingress"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/gateway/translate/ingress"
 )
 
 // World is a set of objects of any kind that a test edits one by one, and a Builder that follows them. It begins with the

@@ -7,8 +7,8 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/jwk"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/webkey"
 	"headgate/test/kit/filtertest"
 )
 
@@ -44,7 +44,7 @@ func TestJWTWithAProvider(t *testing.T) {
 	}
 
 	w = &blocktest.World{Fetched: &snapshot.Provider{
-		Endpoints: snapshot.ProviderEndpoints{Keys: "http://keys.auth.svc/a?b"}, Keys: []webkey.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
+		Endpoints: snapshot.ProviderEndpoints{Keys: "http://keys.auth.svc/a?b"}, Keys: []jwk.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
 		Origins: []string{"https://refused.test:443"}, Err: "it is down",
 	}}
 	w.Pushed(t, Kind(), policy)

@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 // Kind describes the filter.

@@ -1,5 +1,5 @@
 // Package snippet runs the program that snippets and the headgate.io annotations of an Ingress become (docs/design/0012-snippets.md).
-// They depend on all other annotations, so gateway/source/ingress has gateway/snippet translate them and calls New.
+// They depend on all other annotations, so gateway/translate/ingress has gateway/snippet translate them and calls New.
 package snippet
 
 import (

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 const (

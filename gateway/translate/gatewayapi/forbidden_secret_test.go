@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 func TestAListenerWithAForbiddenSecretNamesTheGrant(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 func httpsListener(name, more string) string {

@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 // randomEdits are names and objects in which <x|y> stands for one of x and y.

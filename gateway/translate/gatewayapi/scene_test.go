@@ -10,7 +10,7 @@ import (
 
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 const (

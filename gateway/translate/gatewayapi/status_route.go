@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // takeProblems finds the rules that failed after their translation.

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/ingress"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/ingress"
+	"headgate/gateway/translate/services"
 )
 
 func TestAnAddressIsServedOnceItIsInTheStatus(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/services"
+	"headgate/gateway/translate/services"
 )
 
 type failer interface {

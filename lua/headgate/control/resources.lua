@@ -1,5 +1,5 @@
 --- Reports how full the proxy's finite resources are, for GET /v1/resources. The daemon turns the
--- report into metrics and status lines; sync/component/resources/kinds.go lists the kinds.
+-- report into metrics and status lines; component/resources/kinds.go lists the kinds.
 local descriptors = require "headgate.ffi.descriptors"
 local filter_counters = require "headgate.telemetry.filter_counters"
 

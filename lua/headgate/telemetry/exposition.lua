@@ -2,7 +2,7 @@
 --
 -- Most of them are in Prometheus's text format 0.0.4. A route would take about 30 lines in that
 -- format, so each route and each upstream gets one compact line instead. The daemon expands those
--- lines; the Go package sync/api/proxymetrics describes their fields. Nothing is kept from one
+-- lines; the Go package api/proxymetrics describes their fields. Nothing is kept from one
 -- route to the next, so a scrape does not make the worker grow.
 local buffer = require "string.buffer"
 local ffi = require "ffi"

@@ -1,5 +1,5 @@
 --- Reads the compact lines of telemetry/exposition.lua, so that specs can ask for series by name.
--- In the product, the Go package sync/api/proxymetrics does that, and also escapes the labels.
+-- In the product, the Go package api/proxymetrics does that, and also escapes the labels.
 local metrics = require "headgate.telemetry.metrics"
 
 local function read_histogram(add, name, labels, field)

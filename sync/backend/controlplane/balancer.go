@@ -15,15 +15,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/internal/wakeup"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/backend/health"
-	"headgate/sync/config"
+	"headgate/sync/backend/healthcheck"
 )
 
 // A silent node is left after at most fall × (interval + timeout) = 2.6 s, and one that announces its shutdown after fall × interval.
@@ -45,7 +45,7 @@ type Balancer struct {
 	vip       netip.Addr
 	apiPort   uint16
 	endpoints []netip.AddrPort
-	checker   *health.Checker
+	checker   *healthcheck.Checker
 	changed   chan struct{} // capacity 1: an endpoint has begun or ceased to accept connections, or to be alive
 
 	mu          sync.Mutex // guards the rest
@@ -59,7 +59,7 @@ func New(c config.ControlPlane, log *slog.Logger) *Balancer {
 		vip: c.VIP(), apiPort: uint16(c.Port), endpoints: c.Endpoints(),
 		changed: make(chan struct{}, 1), results: map[netip.AddrPort]result{},
 	}
-	b.checker = health.New(health.Config{Probe: b.probe, Logger: log})
+	b.checker = healthcheck.New(healthcheck.Config{Probe: b.probe, Logger: log})
 	check := &compose.Check{
 		Upstream: config.ControlPlaneVIP,
 		Check:    model.HealthCheck{Protocol: model.ProtocolTCP, Interval: interval, Timeout: timeout, Fall: fall, Rise: rise},

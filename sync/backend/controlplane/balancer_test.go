@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 // startSlowServer starts an API server that responds with status, but too late to count as healthy.

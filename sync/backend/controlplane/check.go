@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 
-	"headgate/sync/backend/health"
+	"headgate/sync/backend/healthcheck"
 )
 
 // result is the outcome of one check. The zero value means that there has been none.
@@ -33,7 +33,7 @@ func (r result) alive() bool {
 func (r result) String() string {
 	switch {
 	case r.err != nil:
-		return health.StableError(r.err).Error()
+		return healthcheck.StableError(r.err).Error()
 	case r.refused():
 		return fmt.Sprintf("alive, but its readiness is unknown: /readyz returns %d without valid credentials", r.status)
 	case r.status != 0:
@@ -95,7 +95,7 @@ func (b *Balancer) request(ctx context.Context, endpoint netip.AddrPort, c *cred
 		head += "Authorization: Bearer " + c.Token + "\r\n"
 	}
 	if _, r.err = io.WriteString(secure, head+"\r\n"); r.err == nil {
-		r.status, r.err = health.ReadStatus(secure)
+		r.status, r.err = healthcheck.ReadStatus(secure)
 	}
 	return r
 }

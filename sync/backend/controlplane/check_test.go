@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
 )
 
 func must(t *testing.T, err error) {

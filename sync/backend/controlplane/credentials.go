@@ -5,8 +5,8 @@ import (
 	"crypto/x509"
 	"strings"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/backend/health"
+	"headgate/api/vipclient"
+	"headgate/sync/backend/healthcheck"
 )
 
 // credentials are parsed vipclient.ClusterCredentials. They never change.
@@ -41,7 +41,7 @@ func parseCredentials(given vipclient.ClusterCredentials) *credentials {
 // tlsConfig accepts every server, because the CA is unknown before the cluster exists and after it was rebuilt. It sets verified if the
 // server belongs to the cluster, and only then offers the client certificate. c may be nil.
 func (c *credentials) tlsConfig(verified *bool) *tls.Config {
-	config := health.UnverifiedTLS()
+	config := healthcheck.UnverifiedTLS()
 	if c == nil {
 		return config
 	}

@@ -1,7 +1,7 @@
 // Package externalname resolves the names of ExternalName Services. It asks for A and AAAA records, asks again when the TTL is over, and keeps
 // the last good answer if an attempt fails. gateway/compose decides which addresses may be used.
 //
-// sync/run/daemon runs the resolver. The loop calls Want after a build, and puts Resolutions into the next snapshot.
+// daemon runs the resolver. The loop calls Want after a build, and puts Resolutions into the next snapshot.
 package externalname
 
 import (

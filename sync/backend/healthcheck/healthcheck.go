@@ -1,10 +1,10 @@
-// Package health runs active health checks over HTTP, HTTPS or TCP, and turns their results into a snapshot.Verdict for each peer that is
+// Package healthcheck runs active health checks over HTTP, HTTPS or TCP, and turns their results into a snapshot.Verdict for each peer that is
 // down. It checks only the addresses that a build has admitted, follows no redirects, and decides nothing about traffic: the build sets
 // Peer.Down, and the proxy uses all peers of an upstream if all are down.
 //
-// sync/run/daemon runs the checker. The loop calls Want after a build, and puts Verdicts into the next snapshot. The VIP process runs
+// daemon runs the checker. The loop calls Want after a build, and puts Verdicts into the next snapshot. The VIP process runs
 // another one for the control plane (sync/backend/controlplane).
-package health
+package healthcheck
 
 import (
 	"cmp"
@@ -21,7 +21,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/internal/wakeup"
 )
 

@@ -1,4 +1,4 @@
-package health
+package healthcheck
 
 import (
 	"bytes"
@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/script"
 )
 

@@ -1,4 +1,4 @@
-package health
+package healthcheck
 
 import (
 	"bufio"
@@ -19,7 +19,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // impatient is a check of which one is always on its way, and of which one failure is enough.

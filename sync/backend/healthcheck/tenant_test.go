@@ -1,4 +1,4 @@
-package health
+package healthcheck
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/script"
 )
 

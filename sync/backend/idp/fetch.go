@@ -1,4 +1,4 @@
-package providers
+package idp
 
 import (
 	"context"
@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/jwk"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/webkey"
 )
 
 const (
@@ -39,7 +39,7 @@ type attempt struct {
 // result has only origins if the attempt has failed.
 type result struct {
 	endpoints snapshot.ProviderEndpoints
-	keys      []webkey.Key
+	keys      []jwk.Key
 	lifetime  time.Duration
 	origins   []string
 }
@@ -65,7 +65,7 @@ func (a *attempt) run(ctx context.Context) (r result, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.keys, err = webkey.Published(set.body); err != nil {
+	if r.keys, err = jwk.Published(set.body); err != nil {
 		return r, failed(set.url, err)
 	}
 	r.endpoints.Keys, r.lifetime = set.url, lifetime(set.header)

@@ -1,9 +1,9 @@
-// Package providers keeps the keys and endpoints of identity providers current, and keeps the last good ones on disk. It resolves no
+// Package idp keeps the keys and endpoints of identity providers current, and keeps the last good ones on disk. It resolves no
 // name: it connects only to peers of the model's upstreams, which have passed the deny-list. A server that discovery or a redirect
 // names goes into the next snapshot, and the fetch waits for the build that finds its upstream.
 //
-// sync/run/daemon runs the Keeper. The loop calls Want after a build, and puts Known into the next snapshot.
-package providers
+// daemon runs the Keeper. The loop calls Want after a build, and puts Known into the next snapshot.
+package idp
 
 import (
 	"context"
@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/internal/statefile"
 	"headgate/internal/wakeup"
 )

@@ -1,4 +1,4 @@
-package providers
+package idp
 
 import (
 	"context"
@@ -29,7 +29,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

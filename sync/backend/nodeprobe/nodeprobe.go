@@ -1,5 +1,5 @@
 // Package nodeprobe tests with TCP connections whether this host can reach the pods of each node (Prober) and of each Service (Services).
-// It tests the network path and not the application, so one response from any pod is enough, even a reset. sync/backend/health checks
+// It tests the network path and not the application, so one response from any pod is enough, even a reset. sync/backend/healthcheck checks
 // individual backends. gateway/reach decides what to probe and acts on the results. The daemon runs the probes, without any capability.
 package nodeprobe
 

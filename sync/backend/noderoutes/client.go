@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"headgate/gateway/reach"
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 	"headgate/test/kit/netns"
 )
 

@@ -1,6 +1,6 @@
 // Package defaultcert keeps the self-signed certificate for names that have none of their own. It is generated once and stored in the state
 // directory, so that clients and monitoring see the same one after a restart. It never replaces a valid pair, and deletes nothing.
-// sync/run/daemon calls it at the start.
+// daemon calls it at the start.
 package defaultcert
 
 import (

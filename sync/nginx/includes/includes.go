@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"headgate/gateway/nginxconf"
-	"headgate/gateway/textfile"
+	"headgate/internal/adminfile"
 	"headgate/internal/statefile"
-	"headgate/sync/host/adminfile"
+	"headgate/internal/textfile"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"net/url"
 	"time"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // Config says where the control socket is and how long a call may take.

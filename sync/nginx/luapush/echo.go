@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"headgate/internal/rawio"
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // ErrNoEcho means that the proxy runs the Lua code of a release without GET /v1/echo.

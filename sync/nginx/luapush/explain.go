@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"headgate/gateway/failure"
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // Explainer asks the proxy what happens to a request. Its requests run through nginx's own parser and

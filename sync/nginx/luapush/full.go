@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 const (

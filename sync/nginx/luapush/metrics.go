@@ -9,7 +9,7 @@ import (
 // maxMetricsBytes is far above what 10,000 hosts make (about 2 MiB, and 50 MiB with the proxy of release 0.4).
 const maxMetricsBytes = 512 << 20
 
-// Metrics asks for the proxy's metrics, in the format that sync/api/proxymetrics reads.
+// Metrics asks for the proxy's metrics, in the format that api/proxymetrics reads.
 func (c *Client) Metrics(ctx context.Context) ([]byte, error) {
 	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/metrics", limit: maxMetricsBytes})
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package statelog stores the pushed state in a checksummed log, which nginx loads when its shared dict is empty
 // (docs/internals/interfaces.md). It encodes pushes as batches, and decodes the file after a restart. It never guesses at a file that it does
 // not understand. A full or read-only disk costs durability, not traffic: the state stays in memory, and the file is rewritten once that works
-// again. sync/reconcile appends, and sync/run/daemon calls Run.
+// again. sync/reconcile appends, and daemon calls Run.
 package statelog
 
 import (

@@ -1,6 +1,6 @@
 package kubewatch
 
-import "headgate/sync/api/vipclient"
+import "headgate/api/vipclient"
 
 // CheckCredentials returns the newest credentials for health checks of the API servers. They are empty if the kubeconfig cannot verify
 // those servers. Credentials from an exec plugin are left out.

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/clientcmd/api"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 const (

@@ -1,5 +1,5 @@
 // Package kubewatch keeps an immutable snapshot of a cluster up to date, using informers that store trimmed copies. It decides nothing, and
-// writes nothing to the cluster. sync/run/daemon runs it, and the loop reads Snapshot after Changed.
+// writes nothing to the cluster. daemon runs it, and the loop reads Snapshot after Changed.
 //
 // No failure here ends the daemon. Without an API server or a valid kubeconfig, the source keeps trying and reports that in Health and the
 // log, and a snapshot that was once complete stays. A replaced kubeconfig is tried with a second session, which takes over once it is

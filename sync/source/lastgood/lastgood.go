@@ -1,5 +1,5 @@
 // Package lastgood stores the last good versions of objects across a restart of the daemon; gateway/compose holds them while it runs. The loop
-// hands them over after a pass, and a goroutine of sync/run/daemon writes the file. It has the private keys for TLS to backends, and only its
+// hands them over after a pass, and a goroutine of daemon writes the file. It has the private keys for TLS to backends, and only its
 // mode protects it.
 package lastgood
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func TestCompanionsAreNotCounted(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // cluster makes snapshots as sources do: what did not change keeps its pointer.

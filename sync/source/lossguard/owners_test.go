@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func listingOfOnePod(namespace, service, pod, address string) *snapshot.Snapshot {

@@ -15,7 +15,7 @@ import (
 	yaml "go.yaml.in/yaml/v3"
 	kyaml "sigs.k8s.io/yaml"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // document is one value of a file, as JSON, with the tree that knows its lines.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/spelling"
+	"headgate/internal/spelling"
 )
 
 // foreignKind finds the policy of another product that a manifest is meant to be, also with a typing error in its kind or group.

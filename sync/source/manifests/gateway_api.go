@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// checkGatewayAPI requires the fields without which an object would be ignored in silence. gateway/source/gatewayapi checks the rest.
+// checkGatewayAPI requires the fields without which an object would be ignored in silence. gateway/translate/gatewayapi checks the rest.
 func checkGatewayAPI(in any) []finding {
 	var r required
 	switch in := in.(type) {

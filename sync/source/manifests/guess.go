@@ -14,7 +14,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/spelling"
+	"headgate/internal/spelling"
 )
 
 var (

@@ -109,7 +109,7 @@ func checkName(h header, k *kind) []finding {
 	return findings
 }
 
-// checkIngress refuses what the API server refuses and gateway/source/ingress could not make sense of. Hosts are checked there.
+// checkIngress refuses what the API server refuses and gateway/translate/ingress could not make sense of. Hosts are checked there.
 func checkIngress(in *networkingv1.Ingress) []finding {
 	var findings []finding
 	if in.Spec.DefaultBackend != nil {

@@ -15,7 +15,7 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // identity names an object over all files.

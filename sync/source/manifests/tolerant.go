@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"headgate/gateway/spelling"
+	"headgate/internal/spelling"
 )
 
 // tolerant makes a value of JSON fit a Go type, as its author probably meant it. The result is a guess, and is never served.

@@ -10,9 +10,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"headgate/api"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
-	"headgate/sync/api"
+	"headgate/internal/textfile"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/pluginfile"
 )

@@ -18,8 +18,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/api"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/pluginfile"
 )

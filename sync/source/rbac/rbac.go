@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/sync/config"
 )
 
 // Options say what headgate will be told to do. The zero value reads the whole cluster and writes nothing.

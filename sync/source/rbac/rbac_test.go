@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"sigs.k8s.io/yaml"
 
-	"headgate/sync/config"
+	"headgate/config"
 )
 
 func options(change func(*config.Config)) Options {

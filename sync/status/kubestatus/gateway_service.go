@@ -22,7 +22,7 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/status/programmed"
 )
 

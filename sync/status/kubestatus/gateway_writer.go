@@ -13,7 +13,7 @@ import (
 
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/internal/wakeup"
 )
 

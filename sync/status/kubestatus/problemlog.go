@@ -4,7 +4,7 @@ import (
 	"log/slog"
 
 	"headgate/gateway/problem"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // maxLines bounds what one pass logs. Ten thousand Problems at once usually have one cause.

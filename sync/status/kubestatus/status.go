@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 const statusDenied = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +

@@ -3,7 +3,7 @@
 // count, so that they can take over without repeating Events. The exception are Events about blocked Services, which each
 // host writes for its own source addresses, and Events about failing requests, which the host with the traffic writes.
 //
-// sync/run/daemon runs it if the source is a cluster and status is enabled, and the loop calls Update after each pass. ProblemLog writes the
+// daemon runs it if the source is a cluster and status is enabled, and the loop calls Update after each pass. ProblemLog writes the
 // same Problems to the log of every host, and needs no cluster.
 package kubestatus
 
@@ -30,8 +30,8 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/internal/sorted"
 	"headgate/internal/wakeup"
 	"headgate/sync/status/programmed"
 )

@@ -17,8 +17,8 @@ import (
 
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
-	"headgate/sync/host/socket"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/internal/socket"
 )
 
 const maxQuestionBytes = 4096

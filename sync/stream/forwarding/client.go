@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"headgate/gateway/forward"
+	"headgate/internal/socket"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/sync/host/socket"
 )
 
 const (

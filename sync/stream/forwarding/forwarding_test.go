@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/forward"
-	"headgate/gateway/peering"
 )
 
 // fakeProcess is a Server and its kernel, without a socket.
@@ -87,12 +87,12 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 }
 
 func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
-	p, known := fakeProcess{applied: make(chan forward.Desired, 1)}, peering.Plan{Peers: []peering.Peer{{Name: "tor", Password: "sesame"}}}
+	p, known := fakeProcess{applied: make(chan forward.Desired, 1)}, bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
 	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Rest: func() {}}
 	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
 		t.Fatalf("not stored: %v", err)
 	}
-	for _, step := range [][2]peering.Plan{{{Incomplete: true}, known}, {{}, {}}} {
+	for _, step := range [][2]bgpconfig.Plan{{{Incomplete: true}, known}, {{}, {}}} {
 		var body strings.Builder
 		_ = writeLines(&body, difference(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Rest)
 		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body.String())))

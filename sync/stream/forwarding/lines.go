@@ -12,8 +12,8 @@ import (
 	"maps"
 	"net/netip"
 
+	"headgate/gateway/bgpconfig"
 	"headgate/gateway/forward"
-	"headgate/gateway/peering"
 )
 
 const (
@@ -31,7 +31,7 @@ type line struct {
 	Service   *forward.Service `json:"service,omitempty"`
 	Address   netip.Addr       `json:"address,omitzero"`
 	Interface string           `json:"interface,omitempty"`
-	Peering   *peering.Plan    `json:"peering,omitempty"`
+	Peering   *bgpconfig.Plan  `json:"peering,omitempty"`
 	// Remove takes Service or Address away.
 	Remove  bool            `json:"remove,omitempty"`
 	Figures forward.Figures `json:"figures,omitzero"` // of Service, in answers

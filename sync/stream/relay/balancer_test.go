@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 func numbered(n int) netip.AddrPort {

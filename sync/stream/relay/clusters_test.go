@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // inTwoClusters returns a backend with the peers 0 to 2 in blue, and peer 3 in green. Blue has the weight that green leaves of 100.

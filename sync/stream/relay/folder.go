@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // folder is the descriptors of the lock and the two unix sockets. They stay open during an upgrade, so that callers wait and no

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/socket"
 	"headgate/internal/wakeup"
-	"headgate/sync/host/socket"
 )
 
 // Config says how the relay runs.

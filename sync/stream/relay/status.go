@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/sync/host/socket"
+	"headgate/internal/socket"
 )
 
 // Key identifies a stream.

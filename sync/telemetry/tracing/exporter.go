@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/model"
 	"headgate/internal/wakeup"
-	"headgate/sync/config"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"headgate/config"
 	"headgate/gateway/model"
-	"headgate/sync/config"
 	"headgate/sync/telemetry/traffic"
 )
 

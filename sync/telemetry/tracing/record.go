@@ -1,5 +1,5 @@
 // Package tracing turns the proxy's records of traced requests into OpenTelemetry spans, and exports them by OTLP/HTTP. The proxy
-// decides what is traced (lua/headgate/telemetry/tracing.lua). sync/run/daemon runs it.
+// decides what is traced (lua/headgate/telemetry/tracing.lua). daemon runs it.
 package tracing
 
 import (

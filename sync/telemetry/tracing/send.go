@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"headgate/gateway/textfile"
-	"headgate/sync/config"
+	"headgate/config"
+	"headgate/internal/textfile"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/failure"
-	"headgate/sync/group"
+	"headgate/group"
 )
 
 const (

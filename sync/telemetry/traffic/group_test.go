@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
 )
 
 // otherHosts are of an older release where they are nil.

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"headgate/sync/group"
+	"headgate/group"
 	"headgate/test/kit/samples"
 )
 

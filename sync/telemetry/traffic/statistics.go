@@ -1,6 +1,6 @@
 // Package traffic keeps statistics of the requests that the proxy has answered: for the host over the last hour, and for each route over the
 // last half minute. Workers report only routes that had requests, so the cost depends neither on the number of routes nor on the readers.
-// sync/run/daemon runs it.
+// daemon runs it.
 package traffic
 
 import (

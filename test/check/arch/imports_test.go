@@ -12,15 +12,15 @@ import (
 var order = strings.Fields(`
 	cmd migrate
 
-	sync/run sync/component/webhook sync/component/clusters/home sync/answers sync/component
+	daemon component/webhook component/clusters/home ops component
 	sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
-	sync/api sync/group sync/gossip sync/config sync/host
+	api group group/gossip config internal
 
 	vip vip/speaker vip/election vip/served vip/grade
 
-	gateway/compose/composetest gateway/judge gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
+	gateway/compose/composetest gateway/admission gateway/translate gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
 	gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
-	gateway/redact gateway gateway/sorted
+	gateway/redact gateway internal/sorted
 
 	internal web lua`)
 
@@ -30,70 +30,70 @@ var apart = map[string]string{
 	"cmd/headgate/text": "k8s.io",
 	"migrate":           "k8s.io/client-go",
 	// A source knows neither another source nor what is made of its claims.
-	"gateway/source": "gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate",
+	"gateway/translate": "gateway/translate gateway/plan gateway/nginxconf gateway/compose gateway/luastate",
 	// The output depends on the model alone.
 	"gateway/plan":      "gateway/compose gateway/claim gateway/snapshot",
 	"gateway/nginxconf": "gateway/compose gateway/claim gateway/snapshot",
 	"gateway/luastate":  "gateway/claim gateway/snapshot",
 	// The VIP process works without the daemon and the cluster.
-	"sync/run/vipd": "sync/run sync/answers sync/reconcile sync/status sync/source",
+	"daemon/vipd": "daemon ops sync/reconcile sync/status sync/source",
 	// The loop reaches everything but nginx through its own interfaces.
-	"sync/reconcile": "sync/status sync/source sync/stream sync/backend sync/api vip",
+	"sync/reconcile": "sync/status sync/source sync/stream sync/backend api vip",
 	// Nearly everything depends on these, so a new condition would recompile the whole tree.
-	"gateway":     "internal/health",
-	"vip":         "internal/health",
-	"sync/config": "internal/health",
+	"gateway": "internal/health",
+	"vip":     "internal/health",
+	"config":  "internal/health",
 	// All hosts must come to the same result.
 	"vip/election": "time",
 }
 
 // libraries says which folders may import a library. An unlisted one is refused.
 var libraries = map[string]string{
-	"k8s.io/api": "sync/component cmd migrate sync/answers sync/status sync/source " +
-		"gateway/compose/composetest gateway/source gateway/snapshot",
-	"k8s.io/apimachinery": "sync/component cmd migrate sync/answers sync/status sync/source " +
-		"gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
-	"sigs.k8s.io/gateway-api": "cmd migrate sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
-	"k8s.io/client-go":        "sync/component cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
+	"k8s.io/api": "component cmd migrate ops sync/status sync/source " +
+		"gateway/compose/composetest gateway/translate gateway/snapshot",
+	"k8s.io/apimachinery": "component cmd migrate ops sync/status sync/source " +
+		"gateway/compose/composetest gateway/translate gateway/snapshot gateway/ipam",
+	"sigs.k8s.io/gateway-api": "cmd migrate ops sync/status sync/source gateway/translate gateway/filter gateway/snapshot",
+	"k8s.io/client-go":        "component cmd ops/doctor ops/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests gateway/snapshot",
 	"sigs.k8s.io/yaml":        "cmd migrate sync/source gateway/compose/composetest gateway/filter/blocktest",
 	"sigs.k8s.io/kustomize":   "migrate/gitops",
 	"gopkg.in/evanphx":        "migrate/gitops",
-	"go.yaml.in/yaml":         "cmd migrate sync/source/manifests sync/config",
+	"go.yaml.in/yaml":         "cmd migrate sync/source/manifests config",
 
 	"golang.org/x/net/publicsuffix": "gateway/filter/authenticate/oidc",
 
-	"github.com/coreos/go-systemd":        "cmd sync/run sync/nginx/nginxproc",
-	"github.com/go-jose/go-jose":          "gateway/webkey",
-	"github.com/go-viper/mapstructure":    "sync/config",
-	"github.com/google/nftables":          "vip/flows vip/nat",
+	"github.com/coreos/go-systemd":        "cmd daemon sync/nginx/nginxproc",
+	"github.com/go-jose/go-jose":          "gateway/jwk",
+	"github.com/go-viper/mapstructure":    "config",
+	"github.com/google/nftables":          "vip/drain vip/nat",
 	"github.com/google/renameio":          "internal/statefile",
-	"github.com/hashicorp/memberlist":     "sync/gossip",
+	"github.com/hashicorp/memberlist":     "group/gossip",
 	"github.com/mdlayher":                 "sync/backend vip",
-	"github.com/libdns":                   "sync/component/acme/dns01",
-	"github.com/mholt/acmez":              "sync/component/acme",
-	"github.com/miekg/dns":                "sync/component/acme/dns01 sync/answers/check sync/backend/externalname",
+	"github.com/libdns":                   "component/acme/dns01",
+	"github.com/mholt/acmez":              "component/acme",
+	"github.com/miekg/dns":                "component/acme/dns01 ops/doctor sync/backend/externalname",
 	"github.com/oschwald":                 "sync/source/geoip",
 	"github.com/osrg/gobgp/v4/pkg/packet": "vip/bgp vip/bfd", // and not its server, which brings gRPC
-	"github.com/prometheus": "sync/component sync/run/vipd sync/answers/services " +
-		"sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
+	"github.com/prometheus": "component daemon/vipd ops/services " +
+		"api/admin api/nginxmetrics api/vipmetrics",
 	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
 	"github.com/spf13/cobra":           "cmd",
 	"github.com/spf13/pflag":           "cmd",
-	"github.com/spf13/viper":           "sync/config",
+	"github.com/spf13/viper":           "config",
 	"github.com/systemd/slog-journal":  "cmd",
 	"github.com/yuin/gopher-lua/ast":   "sync/source/pluginfile", // and not the package above, which runs Lua
 	"github.com/yuin/gopher-lua/parse": "sync/source/pluginfile",
-	"github.com/vishvananda/netlink":   "sync/answers sync/backend sync/nginx/nginxproc vip",
+	"github.com/vishvananda/netlink":   "ops sync/backend sync/nginx/nginxproc vip",
 	"golang.org/x":                     "cmd migrate sync vip internal/rawio internal/tick",
-	"github.com/klauspost/compress":    "sync/api/admin",
-	"google.golang.org/protobuf":       "sync/telemetry/tracing sync/api/admin",
+	"github.com/klauspost/compress":    "api/admin",
+	"google.golang.org/protobuf":       "sync/telemetry/tracing api/admin",
 }
 
 // The pure folders only compute, and import none of the impure packages.
 const (
-	pure   = "cmd/headgate/text migrate cmd/headgate/scrapeconfig sync/source/rbac vip/election vip/served gateway"
+	pure   = "cmd/headgate/text migrate ops/scrapeconfig sync/source/rbac vip/election vip/served gateway"
 	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
 )
 
@@ -183,25 +183,25 @@ func TestRefusal(t *testing.T) {
 		from, to string
 		refused  bool
 	}{
-		{"cmd/headgate", module + "/sync/run/daemon", false},
+		{"cmd/headgate", module + "/daemon", false},
 		{"cmd/headgate", module + "/vip/speaker", false},
 		{"cmd/headgate", module + "/bench/load", true},
-		{"sync/run/daemon", module + "/cmd/headgate/setup", true},
-		{"sync/run/vipd", module + "/vip/speaker", false},
-		{"sync/run/vipd", module + "/sync/source/kubewatch", true},
-		{"sync/answers/check", module + "/sync/run/vipd", true},
+		{"daemon", module + "/ops/setup", true},
+		{"daemon/vipd", module + "/vip/speaker", false},
+		{"daemon/vipd", module + "/sync/source/kubewatch", true},
+		{"ops/doctor", module + "/daemon/vipd", true},
 		{"sync/nginx/luapush", module + "/sync/reconcile", true},
 		{"sync/reconcile", module + "/gateway/plan", false},
 		{"sync/reconcile", "k8s.io/client-go/rest", true},
-		{"vip/speaker", module + "/sync/gossip", true},
+		{"vip/speaker", module + "/group/gossip", true},
 		{"vip/speaker", module + "/vip/addr", true},
 		{"vip/speaker", "github.com/hashicorp/memberlist", true},
-		{"gateway/plan", module + "/sync/config", true},
-		{"gateway/source/ingress", "k8s.io/api/networking/v1", false},
-		{"gateway/source/ingress", module + "/gateway/source/services", true},
+		{"gateway/plan", module + "/config", true},
+		{"gateway/translate/ingress", "k8s.io/api/networking/v1", false},
+		{"gateway/translate/ingress", module + "/gateway/translate/services", true},
 		{"gateway/compose/part", module + "/gateway/snapshot", false},
 		{"gateway/compose", module + "/gateway/compose/part", false},
-		{"gateway/compose", module + "/gateway/source/ingress", true},
+		{"gateway/compose", module + "/gateway/translate/ingress", true},
 		{"gateway/compose", "k8s.io/api/networking/v1", true},
 		{"gateway/compose", "k8s.io/client-go/kubernetes", true},
 		{"gateway/compose", "log/slog", true},

@@ -15,7 +15,7 @@ import (
 )
 
 // encodingFolders hold the code that stores JSON, or exchanges it with other processes and hosts.
-const encodingFolders = "sync vip internal gateway/model gateway/compose/internal cmd/headgate/backup cmd/headgate/setup"
+const encodingFolders = "daemon ops component sync api group config vip internal gateway/model gateway/compose/internal"
 
 // Without a name in its tag, a field is encoded under its Go name. Renaming the field would then silently drop its value from the
 // files and messages of an older release.

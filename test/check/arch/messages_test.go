@@ -12,7 +12,7 @@ import (
 
 // mayReadMessages are the places that format a message, or parse one that nginx or net/http has written.
 const mayReadMessages = `test bench gateway/problem/problem.go sync/nginx/nginxproc/conf.go sync/nginx/includes/accept.go
-	sync/answers/check/proxy.go sync/component/remotemetrics`
+	ops/doctor/proxy.go component/remotemetrics`
 
 // Messages are for people, and must be free to change. Code reads Reason, Effect and Missing of a problem.
 func TestNoCodeMatchesOnAMessage(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 // Answers are data, so that commands, an API and a dashboard can show the same. Only cmd/ lays them out for a terminal.
 func TestOnlyCommandsPrint(t *testing.T) {
 	checked := func(path string) bool {
-		return isGo(path) && !strings.HasSuffix(path, "_test.go") && inAny(path, "sync vip gateway internal")
+		return isGo(path) && !strings.HasSuffix(path, "_test.go") && inAny(path, "daemon ops component sync api group config vip gateway internal")
 	}
 	for _, f := range files(t, checked) {
 		for _, name := range printers(t, f.text) {

@@ -71,7 +71,8 @@ func TestTheTwoCommands(t *testing.T) {
 // A code span that begins with a folder of this tree is a path of it, and one that ends in .go or .lua is the end of a path.
 // Spans with a space are commands, those that start with / lie on the host, and those with <name> or after "Write" are yet to be written.
 func TestPathsOfEveryPage(t *testing.T) {
-	const folders = `cmd|migrate|gateway|sync|vip|lua|web|test|bench|packaging|systemd|ansible|docs|examples|scripts|tools|\.ci`
+	const folders = `cmd|migrate|daemon|ops|component|sync|api|group|config|vip|gateway|internal|` +
+		`lua|web|test|bench|packaging|systemd|ansible|docs|examples|scripts|tools|\.ci`
 	top := regexp.MustCompile(`^(` + folders + `)/[\w./*-]*$`)
 	code := regexp.MustCompile(`^\w[\w./-]*\.(go|lua)$`)
 	future := regexp.MustCompile("Write `[^`]+`")

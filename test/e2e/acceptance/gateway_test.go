@@ -16,7 +16,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/backend"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/product"
 )
 

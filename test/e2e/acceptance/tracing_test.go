@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/answers/overview"
+	"headgate/ops/overview"
 	"headgate/sync/telemetry/traffic"
 	"headgate/test/kit/product"
 )

@@ -5,16 +5,16 @@ import (
 	"slices"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/component/quarantine"
+	"headgate/component/servedstate"
+	"headgate/config"
+	"headgate/gateway/bgpconfig"
+	"headgate/group/drift"
+	"headgate/group/gossip"
 	"headgate/internal/health"
-	"headgate/sync/answers/symptoms"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/component/quarantine"
-	"headgate/sync/component/servedstate"
-	"headgate/sync/config"
-	"headgate/sync/gossip"
-	"headgate/sync/group/agreement"
+	"headgate/ops/symptoms"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/floating"
 	"headgate/vip/served"
@@ -189,7 +189,7 @@ func vipCauses() []cause {
 			h.vip.Diagnose(health.New(health.VIPSetupIncomplete, "the port is in use"))
 		}},
 		{health.BGPSessionFailing, noFailure, func(h *host) {
-			h.vip.BGP = []peering.Session{{Peer: "tor", Fault: peering.Lost, Message: "closed"}}
+			h.vip.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "closed"}}
 		}},
 		{health.ForwardingFailed, statusAndDoctorFail, func(h *host) {
 			h.vip.Services = &vipclient.Services{Unserved: []string{"no table"}}
@@ -222,7 +222,7 @@ func outsideCauses() []cause {
 		{health.HostNameClash, noFailure, func(h *host) { h.vip.Gossip = &gossip.Status{Clash: "another host is called edge1"} }},
 		{health.GroupTooLarge, noFailure, func(h *host) { h.vip.Members = slices.Repeat(h.vip.Members, speaker.MaxHosts) }},
 		{health.HostsDiffer, noFailure, func(h *host) {
-			h.Group.Differences = []agreement.Difference{{Hosts: []string{"edge2"}, Part: agreement.Version, Items: []string{"v0"}}}
+			h.Group.Differences = []drift.Difference{{Hosts: []string{"edge2"}, Part: drift.Version, Items: []string{"v0"}}}
 		}},
 		{health.CountsNotShared, noFailure, func(h *host) { h.Group.Replication.Behind = map[string]string{"edge2": "timeout"} }},
 		{health.RouteFailing, noFailure, func(h *host) {

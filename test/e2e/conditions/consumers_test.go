@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/api/admin"
 	"headgate/cmd/headgate/text"
+	"headgate/config"
+	"headgate/daemon/notify"
 	"headgate/internal/health"
-	"headgate/sync/answers/check"
-	"headgate/sync/answers/overview"
-	"headgate/sync/api/admin"
-	"headgate/sync/config"
-	"headgate/sync/run/notify"
+	"headgate/ops/doctor"
+	"headgate/ops/overview"
 	"headgate/sync/telemetry/traffic"
 	"headgate/test/kit/product"
 	"headgate/vip/grade"
@@ -104,11 +104,11 @@ func (e expectation) inStatus(t *testing.T, s admin.Status) {
 }
 
 func (e expectation) inDoctor(t *testing.T, runtimeDir string) {
-	want := check.Warn
+	want := doctor.Warn
 	if e.effect == statusAndDoctorFail {
-		want = check.Fail
+		want = doctor.Fail
 	}
-	got := check.Conditions(t.Context(), check.Subject{Config: config.Config{RuntimeDir: runtimeDir}}).Lines
+	got := doctor.Conditions(t.Context(), doctor.Subject{Config: config.Config{RuntimeDir: runtimeDir}}).Lines
 	if len(got) != 1 || got[0].Verdict != want || got[0].Code != e.Code || got[0].Message != e.Message || got[0].Fix == "" {
 		t.Errorf("doctor reports %+v, want the verdict %s", got, want)
 	}

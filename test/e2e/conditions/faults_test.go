@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"headgate/api/admin"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/product"
 	"headgate/vip/grade"
 )

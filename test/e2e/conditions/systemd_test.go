@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/api/admin"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
 	"headgate/test/kit/product"
 )
 

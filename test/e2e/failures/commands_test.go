@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/api/admin"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

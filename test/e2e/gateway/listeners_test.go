@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"headgate/config"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/answers/explain"
+	"headgate/ops/explain"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"

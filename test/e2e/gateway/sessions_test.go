@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/cmd/headgate/echo"
+	"headgate/ops/echo"
 	"headgate/test/kit/httpclient"
 )
 

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
 )

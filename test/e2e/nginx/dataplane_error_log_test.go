@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // TestErrorLogHoldsNoQueries: what nginx says about a request names client, path, host and peer, and no query, wherever that stood. Of bodies

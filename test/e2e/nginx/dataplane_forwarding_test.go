@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // dpForged are headers by which backends take somebody for a proxy, in all spellings that one could try.

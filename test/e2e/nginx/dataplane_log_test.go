@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/product"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // dpBack is an upstream that leads back to a gateway.

@@ -19,10 +19,10 @@ import (
 	"github.com/prometheus/common/expfmt"
 	prometheus "github.com/prometheus/common/model"
 
+	"headgate/api/proxymetrics"
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/lua"
-	"headgate/sync/api/proxymetrics"
 	"headgate/test/kit/product"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/product"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/product"
 )
 

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

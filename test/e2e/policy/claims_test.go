@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/cmd/headgate/echo"
+	"headgate/ops/echo"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"headgate/cmd/headgate/echo"
+	"headgate/ops/echo"
 )
 
 // aliasOf replaces the site's Service "web" with an ExternalName for the Service "web" of another site.

@@ -5,7 +5,7 @@ import (
 	"net"
 	"testing"
 
-	"headgate/cmd/headgate/echo"
+	"headgate/ops/echo"
 )
 
 func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/cmd/headgate/echo"
+	"headgate/ops/echo"
 	"headgate/test/kit/backend"
 )
 

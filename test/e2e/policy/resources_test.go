@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -14,7 +14,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"headgate/cmd/headgate/echo"
+	"headgate/ops/echo"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

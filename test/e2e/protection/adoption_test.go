@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/api/admin"
 	"headgate/gateway/snapshot"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"

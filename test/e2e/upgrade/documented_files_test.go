@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/cmd/headgate/backup"
+	"headgate/ops/backup"
 	"headgate/test/kit/product"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 	"headgate/test/kit/markdown"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"

@@ -17,9 +17,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"headgate/sync/component/acme/replica"
-	"headgate/sync/component/acme/secrets"
-	"headgate/sync/component/webhook"
+	"headgate/component/acme/replica"
+	"headgate/component/acme/secrets"
+	"headgate/component/webhook"
 	"headgate/test/kit/product"
 )
 

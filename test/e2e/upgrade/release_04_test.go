@@ -4,12 +4,12 @@ import (
 	"testing"
 	"time"
 
-	"headgate/cmd/headgate/setup"
+	"headgate/component/webhook"
+	"headgate/config"
+	"headgate/config/configmap"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component/webhook"
-	"headgate/sync/config"
-	"headgate/sync/config/compat"
+	"headgate/ops/setup"
 	"headgate/sync/stream/relay"
 	"headgate/test/kit/product"
 	"headgate/test/kit/samples"
@@ -45,7 +45,7 @@ func TestRelease04IsServedWithoutADaemon(t *testing.T) {
 func TestFilesOfRelease04LoseNoField(t *testing.T) {
 	samples.Decode[compose.Kept](t, read(t, release04+"/state/last-good.json"))
 	samples.Decode[[]snapshot.Provider](t, read(t, release04+"/state/providers.json"))
-	samples.Decode[compat.Kept](t, read(t, release04+"/state/configmap.json"))
+	samples.Decode[configmap.Kept](t, read(t, release04+"/state/configmap.json"))
 	samples.Decode[relay.Table](t, read(t, release04+"/state/streams.json"))
 	samples.Decode[webhook.Keys](t, read(t, release04+"/cluster-state/webhook.json"))
 }

@@ -3,7 +3,7 @@
 // The samples were written by the binaries of the releases, and must never be regenerated. Their keys and tokens protect nothing.
 // For testdata/first-release, release 0.1 served the manifests
 // beside it, at first without the Ingress z-younger, and with good versions of the Ingress broken (for kept.test) and of the Service
-// plain (with p2c). The Ingress closed was closed by auth-url then. The gossip keyring has its sample in sync/gossip.
+// plain (with p2c). The Ingress closed was closed by auth-url then. The gossip keyring has its sample in group/gossip.
 // The wrong value of broken was that of ssl-redirect, which has a default by now.
 package upgrade
 

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api"
-	"headgate/sync/api/dashboard"
-	"headgate/sync/run/daemon"
+	"headgate/api"
+	"headgate/api/dashboard"
+	"headgate/daemon"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
 )

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -10,9 +10,9 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 	"github.com/google/go-cmp/cmp"
 
-	"headgate/sync/api"
-	"headgate/sync/api/spec"
-	"headgate/sync/run/daemon"
+	"headgate/api"
+	"headgate/api/spec"
+	"headgate/daemon"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

@@ -17,8 +17,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/gossip"
+	"headgate/api/admin"
+	"headgate/group/gossip"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

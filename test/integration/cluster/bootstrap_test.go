@@ -74,7 +74,7 @@ func TestBootstrap(t *testing.T) {
 	})
 	t.Run("doctor warns about a token that may do everything", func(t *testing.T) {
 		for kubeconfig, want := range map[string]bool{admin: true, edge: false} {
-			said := fmt.Sprint(doctor(t, configured(kubeconfig, nil, ""))["rbac"])
+			said := fmt.Sprint(runDoctor(t, configured(kubeconfig, nil, ""))["rbac"])
 			if strings.Contains(said, "may do everything") != want {
 				t.Errorf("want a warning: %v; doctor says %s", want, said)
 			}
@@ -116,7 +116,7 @@ func TestBootstrap(t *testing.T) {
 	})
 	t.Run("behind Rancher", func(t *testing.T) {
 		proxy, proxyCA := startRancherProxy(t, c)
-		if said := fmt.Sprint(doctor(t, configured(withServer(t, edge, proxy, proxyCA), nil, ""))["cluster"]); !strings.Contains(said,
+		if said := fmt.Sprint(runDoctor(t, configured(withServer(t, edge, proxy, proxyCA), nil, ""))["cluster"]); !strings.Contains(said,
 			"name the cluster's own API server") {
 			t.Errorf("doctor says %s", said)
 		}

@@ -15,9 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"headgate/component/clusters/companion"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/sync/component/clusters/companion"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/test/kit/apiserver"

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/check"
-	"headgate/sync/config"
+	"headgate/ops/doctor"
 	"headgate/sync/source/rbac"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
@@ -28,17 +28,17 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	c.Apply(t, account)
 	settings.Kubeconfig = c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 
-	lines := doctor(t, settings)
+	lines := runDoctor(t, settings)
 	// That GatewayClasses may not be read is no warning: their CRD may be there for another controller.
 	rules := slices.DeleteFunc(rbac.Rules(rbac.From(settings)), func(r rbac.Rule) bool { return r.Kind == "GatewayClass" })
-	if first := lines["rbac"][0]; first.Verdict != check.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
+	if first := lines["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
 		t.Errorf("of Gateway API: %v", first)
 	}
 	refused := 0
 	for i, l := range lines["rbac"][1:] {
-		want := check.Fail
+		want := doctor.Fail
 		if rules[i].Optional() {
-			want = check.Warn
+			want = doctor.Warn
 		}
 		if l.Verdict == want && strings.HasPrefix(l.Message, "may not ") && strings.HasPrefix(l.Fix, "headgate rbac") {
 			refused++
@@ -47,18 +47,18 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	if refused != len(rules) {
 		t.Errorf("%d of %d rules are named as missing: %v", refused, len(rules), lines["rbac"])
 	}
-	if pods := lines["pods"]; len(pods) != 1 || pods[0].Verdict != check.Warn || !strings.Contains(pods[0].Message, "no pods are tried") {
+	if pods := lines["pods"]; len(pods) != 1 || pods[0].Verdict != doctor.Warn || !strings.Contains(pods[0].Message, "no pods are tried") {
 		t.Errorf("pods: %v", pods)
 	}
 
 	c.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
 	awaitRoles(t, settings.Kubeconfig, rules)
-	lines = doctor(t, settings)
+	lines = runDoctor(t, settings)
 	for area, want := range map[string]string{"rbac": "rules are granted", "pods": "there is no ready pod to try", "cluster": "the API server answers: Kubernetes"} {
 		found := false
 		for _, l := range lines[area] {
-			found = found || l.Verdict == check.OK && strings.Contains(l.Message, want)
-			if l.Verdict == check.Fail {
+			found = found || l.Verdict == doctor.OK && strings.Contains(l.Message, want)
+			if l.Verdict == doctor.Fail {
 				t.Errorf("%s: %s", area, l.Message)
 			}
 		}
@@ -68,13 +68,13 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	}
 }
 
-// doctor gives the lines by area.
-func doctor(t *testing.T, c config.Config) map[string][]check.Line {
+// runDoctor gives the lines by area.
+func runDoctor(t *testing.T, c config.Config) map[string][]doctor.Line {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
 	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
-	lines := map[string][]check.Line{}
-	for _, l := range check.Doctor(t.Context(), check.Subject{Config: c, Version: "test", Host: check.This()}).Lines {
+	lines := map[string][]doctor.Line{}
+	for _, l := range doctor.Doctor(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.This()}).Lines {
 		lines[l.Area] = append(lines[l.Area], l)
 	}
 	return lines

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/sync/answers/check"
+	"headgate/ops/doctor"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
@@ -159,7 +159,7 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	var said []string
 	settings.RuntimeDir = t.TempDir()
 	settings.Listeners.HTTP, settings.Listeners.HTTPS = nil, nil
-	for _, line := range check.Run(t.Context(), check.Subject{Config: settings, Version: "test", Host: check.This()}).Lines {
+	for _, line := range doctor.Run(t.Context(), doctor.Subject{Config: settings, Version: "test", Host: doctor.This()}).Lines {
 		said = append(said, fmt.Sprint(line.Verdict, " ", line.Message))
 	}
 	for _, want := range []string{"warn the API server " + first.url() + " cannot be used", "rules are granted"} {

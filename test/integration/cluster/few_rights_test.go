@@ -139,7 +139,7 @@ func (s rightsScene) modeIsKept(t *testing.T) {
 	if !apierrors.IsInvalid(err) {
 		t.Errorf("applying the default roles must not lift the limit: %v", err)
 	}
-	lines := doctor(t, configured(s.edge1, nil, ""))
+	lines := runDoctor(t, configured(s.edge1, nil, ""))
 	said := fmt.Sprint(lines["rbac"], lines["token"])
 	for _, want := range []string{"rules are granted", "Secrets: " + blog + "/*, headgate-acme/*", "delete secret headgate-host-edge1"} {
 		if !strings.Contains(said, want) {
@@ -205,7 +205,7 @@ func (s rightsScene) onlyStatusesChange(t *testing.T) {
 	})
 
 	const warning = "can change the annotations of an Ingress"
-	findings := func() string { return fmt.Sprint(doctor(t, configured(s.edge1, nil, ""))["token"]) }
+	findings := func() string { return fmt.Sprint(runDoctor(t, configured(s.edge1, nil, ""))["token"]) }
 	if said := findings(); strings.Contains(said, warning) {
 		t.Errorf("doctor warns although the policy is in force: %s", said)
 	}

@@ -71,7 +71,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	if s := complete(t, h.Source); len(s.HTTPRoutes) != 1 || len(s.Faults) != 1 || !s.Faults[0].Warning || !strings.Contains(s.Faults[0].Message, "securitypolicies") {
 		t.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
 	}
-	if said := fmt.Sprint(doctor(t, g.settings)["rbac"]); !strings.Contains(said, "may not list, watch securitypolicies.gateway.envoyproxy.io") || strings.Contains(said, "istio") {
+	if said := fmt.Sprint(runDoctor(t, g.settings)["rbac"]); !strings.Contains(said, "may not list, watch securitypolicies.gateway.envoyproxy.io") || strings.Contains(said, "istio") {
 		t.Errorf("doctor: %s", said)
 	}
 	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")

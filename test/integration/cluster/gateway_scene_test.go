@@ -15,11 +15,11 @@ import (
 	"k8s.io/client-go/util/jsonpath"
 	"sigs.k8s.io/yaml"
 
+	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/translate/gatewayapi"
 	"headgate/sync/assemble"
-	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"

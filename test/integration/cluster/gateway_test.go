@@ -63,7 +63,7 @@ func (g *gatewayScene) arrival(t *testing.T) {
 	if len(s.HTTPRoutes) > 0 {
 		t.Error("routes are served although their policies are unknown")
 	}
-	mentions(t, "may not list, watch backendtlspolicies", func() any { return doctor(t, g.settings)["rbac"] })
+	mentions(t, "may not list, watch backendtlspolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
 	g.allow(t, "")
 	g.await(t, "HTTPRoute/shop", "{.status.parents[*]."+isAccepted+".status}", "True")
 

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/check"
+	"headgate/ops/doctor"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/rbac"
@@ -158,9 +158,9 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	}
 
 	expect(snapshot.Forbidden, snapshot.NotInstalled)
-	lines := doctor(t, configured(kubeconfig, nil, ""))["rbac"]
-	if len(lines) != 2 || lines[0].Verdict != check.Warn || !strings.Contains(lines[0].Message, "may not list, watch nodes") ||
-		lines[1].Verdict != check.Warn || !strings.Contains(lines[1].Message, "may not list, watch configmaps") {
+	lines := runDoctor(t, configured(kubeconfig, nil, ""))["rbac"]
+	if len(lines) != 2 || lines[0].Verdict != doctor.Warn || !strings.Contains(lines[0].Message, "may not list, watch nodes") ||
+		lines[1].Verdict != doctor.Warn || !strings.Contains(lines[1].Message, "may not list, watch configmaps") {
 		t.Errorf("doctor should warn about nodes and ConfigMaps only: %v", lines)
 	}
 	c.Install(t, snapshot.Kinds()...)
@@ -238,8 +238,8 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: options.Features})
 	sees(t, source, nodes("n1"))
 	mentions(t, snapshot.BlockAffinityV3+" Forbidden", func() any { return complete(t, source).Unread })
-	lines := doctor(t, configured(kubeconfig, nil, ""))["rbac"]
-	if len(lines) != 1 || lines[0].Verdict != check.Warn || !strings.Contains(lines[0].Message, "Calico's v3 CRDs") {
+	lines := runDoctor(t, configured(kubeconfig, nil, ""))["rbac"]
+	if len(lines) != 1 || lines[0].Verdict != doctor.Warn || !strings.Contains(lines[0].Message, "Calico's v3 CRDs") {
 		t.Errorf("doctor should only warn about the new rule: %v", lines)
 	}
 }

@@ -50,7 +50,7 @@ spec: {ingressClassName: headgate, rules: [{host: wiki.test, http: {paths: [{pat
 	awaitRight(t, clientOf(t, g.settings.Kubeconfig), reading, verbs, false)
 	h := g.startHost(t, snapshot.EdgePolicies)
 	mentions(t, "EdgePolicies cannot be read", func() any { return h.log })
-	mentions(t, "may not list, watch edgepolicies", func() any { return doctor(t, g.settings)["rbac"] })
+	mentions(t, "may not list, watch edgepolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
 	g.await(t, route, resolved, "PolicyNotFound")
 	g.awaitEvent(t, ingress, "PolicyNotFound")
 	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")

@@ -18,10 +18,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/check"
-	"headgate/sync/config"
+	"headgate/ops/doctor"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
@@ -168,12 +168,12 @@ func rights(t *testing.T, c config.Config) []string {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
 	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
-	report := check.Run(t.Context(), check.Subject{Config: c, Version: "test", Host: check.This()})
+	report := doctor.Run(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.This()})
 	var failed []string
 	seen := map[string]bool{}
 	for _, l := range report.Lines {
 		seen[l.Message] = true
-		if l.Verdict == check.Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area) {
+		if l.Verdict == doctor.Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area) {
 			failed = append(failed, l.Message)
 			if l.Area == "rbac" && !strings.HasPrefix(l.Fix, "headgate rbac") {
 				t.Errorf("%q is mended by %q", l.Message, l.Fix)

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"headgate/sync/answers/explain"
+	"headgate/ops/explain"
 	"headgate/test/kit/product"
 )
 

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/answers/explain"
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
+	"headgate/ops/explain"
 	"headgate/test/kit/product"
 )
 

@@ -13,9 +13,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"headgate/api/admin"
 	"headgate/gateway/annotations"
 	filters "headgate/gateway/filter/all"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/product"
 )
 

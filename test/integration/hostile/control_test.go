@@ -11,7 +11,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/test/kit/httpclient"
 )
 

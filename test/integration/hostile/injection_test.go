@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 	"headgate/lua"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"

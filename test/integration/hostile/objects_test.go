@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
-	ingresses "headgate/gateway/source/ingress"
+	ingresses "headgate/gateway/translate/ingress"
 )
 
 // objects are what an API server would hand over, without its validation.

@@ -22,7 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/sync/source/manifests"
 	"headgate/test/kit/product"
 )
@@ -59,7 +59,7 @@ func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (
 		}
 		for _, ref := range append(backendRef.FindAllStringSubmatch(string(o.JSON), -1), serviceURL.FindAllStringSubmatch(string(o.JSON), -1)...) {
 			key := snapshot.Key{Namespace: cmp.Or(ref[2], o.Key.Namespace), Name: ref[1]}
-			if key.Name == frame.ClosedPolicy { // a closed route for streams names it
+			if key.Name == framework.ClosedPolicy { // a closed route for streams names it
 				continue
 			}
 			number, _ := strconv.Atoi(cmp.Or(ref[3], "80"))
@@ -92,8 +92,8 @@ func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (
 }
 
 // manifests returns the Service and its EndpointSlice. change may be nil.
-func (s service) manifests(t *testing.T, change *frame.ServiceChange) string {
-	own, change := s.DeepCopy(), cmp.Or(change, &frame.ServiceChange{})
+func (s service) manifests(t *testing.T, change *framework.ServiceChange) string {
+	own, change := s.DeepCopy(), cmp.Or(change, &framework.ServiceChange{})
 	own.APIVersion, own.Kind = "v1", "Service"
 	for name, value := range change.Annotations {
 		metav1.SetMetaDataAnnotation(&own.ObjectMeta, name, value)

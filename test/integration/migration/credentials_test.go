@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/test/kit/product"
 )
 
@@ -28,19 +28,19 @@ func authority(t *testing.T, name string) *tls.Certificate {
 func certificates(t *testing.T, lines string) (manifests string) {
 	for line := range strings.Lines(lines) {
 		w := strings.Fields(line)
-		name, metadata := w[0], frame.Map{}
+		name, metadata := w[0], framework.Map{}
 		if namespace, rest, found := strings.Cut(name, "/"); found {
 			name, metadata["namespace"] = rest, namespace
 		}
 		metadata["name"] = name
-		secret := frame.Map{"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
+		secret := framework.Map{"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
 		if len(w) > 1 {
 			c := product.Issue(t, authority(t, "servers"), name, w[1:]...)
-			secret["type"], secret["data"] = "kubernetes.io/tls", frame.Map{"tls.crt": product.CertificatePEM(c), "tls.key": product.KeyPEM(c)}
+			secret["type"], secret["data"] = "kubernetes.io/tls", framework.Map{"tls.crt": product.CertificatePEM(c), "tls.key": product.KeyPEM(c)}
 		} else {
 			text := product.CertificatePEM(authority(t, name))
-			secret["data"] = frame.Map{"ca.crt": text}
-			manifests += document(t, frame.Map{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": frame.Map{"ca.crt": string(text)}})
+			secret["data"] = framework.Map{"ca.crt": text}
+			manifests += document(t, framework.Map{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(text)}})
 		}
 		manifests += document(t, secret)
 	}
@@ -60,7 +60,7 @@ var claims = regexp.MustCompile(`\b(jwt|forged)(\{.*\})`)
 // withTokens signs the claims in a text. Unless they say otherwise, a token is for ann, and valid for an hour.
 func withTokens(t *testing.T, text string) string {
 	return claims.ReplaceAllStringFunc(text, func(found string) string {
-		parts, all := claims.FindStringSubmatch(found), frame.Map{"sub": "ann", "exp": time.Now().Add(time.Hour).Unix()}
+		parts, all := claims.FindStringSubmatch(found), framework.Map{"sub": "ann", "exp": time.Now().Add(time.Hour).Unix()}
 		product.Must(t, json.Unmarshal([]byte(parts[2]), &all))
 		payload, err := json.Marshal(all)
 		product.Must(t, err)

@@ -13,7 +13,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/sync/answers/comparison"
+	"headgate/ops/compare"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/netns"
@@ -160,10 +160,10 @@ func (r *operator) findsADifference() {
 		return get(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
 	})
 	r.edge.Settle(t)
-	var report comparison.Report
+	var report compare.Report
 	out := r.headgate(1, "compare", "--old", oldAddress, "--new", newAddress, "--host", host, "-o", "json")
 	err := json.Unmarshal([]byte(out), &report)
-	if !slices.ContainsFunc(report.Differences, func(d comparison.Difference) bool {
+	if !slices.ContainsFunc(report.Differences, func(d compare.Difference) bool {
 		return d.Title() == "status 200 -> 302" && d.Objects[0].Name == "Ingress shop/plain10"
 	}) {
 		t.Error(errors.Join(err, errors.New(out)))

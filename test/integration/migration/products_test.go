@@ -15,7 +15,7 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/migrate/convert"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
 	"headgate/migrate/products"
 	"headgate/migrate/report"
@@ -97,7 +97,7 @@ func readCases(t *testing.T, folder, pods string) (all []*example) {
 
 func converted(t *testing.T, namespace string, texts ...[]byte) *convert.Report {
 	t.Helper()
-	files, input := &gitops.Files{Namespace: namespace}, frame.NewInput(products.All())
+	files, input := &gitops.Files{Namespace: namespace}, framework.NewInput(products.All())
 	for i, text := range texts {
 		files.Add(fmt.Sprint(i, ".yaml"), text)
 	}
@@ -120,16 +120,16 @@ func split(t *testing.T, file string, text []byte) []manifests.Raw {
 }
 
 // manifest returns an object of the case, with its namespace.
-func (c *example) manifest(t *testing.T, o manifests.Raw) *frame.Object {
-	var fields frame.Map
+func (c *example) manifest(t *testing.T, o manifests.Raw) *framework.Object {
+	var fields framework.Map
 	product.Must(t, yaml.Unmarshal(o.JSON, &fields))
-	return frame.NewObject(o.Origin, fields, c.namespace)
+	return framework.NewObject(o.Origin, fields, c.namespace)
 }
 
 var (
 	gatewayClass = regexp.MustCompile(`---\napiVersion: .*\nkind: GatewayClass\n(?:[^-].*\n)+`)
 	gatewayStart = regexp.MustCompile(`\nkind: Gateway\nmetadata:\n  name: (.*)\n(?:  .*\n)*spec:\n`)
-	poolRequest  = regexp.MustCompile(`.*` + frame.PoolAnnotation + `.*\n`)
+	poolRequest  = regexp.MustCompile(`.*` + framework.PoolAnnotation + `.*\n`)
 )
 
 // assemble gives each Gateway an address that begins with network, and adds the Secrets, ConfigMaps and Services.
@@ -160,7 +160,7 @@ func document(t *testing.T, object any) string {
 
 // settingsOf returns the keys of headgate.yaml that hold for a folder of manifests, too.
 func settingsOf(t *testing.T, r *convert.Report) string {
-	var keys frame.Map
+	var keys framework.Map
 	product.Must(t, yaml.Unmarshal(r.Config, &keys))
 	delete(keys, "kubeconfig")
 	delete(keys, "status")
@@ -196,9 +196,9 @@ func serve(t *testing.T, cases []*example) *product.Gateway {
 			}
 		}
 	}
-	settings := map[string]any{"listeners": frame.Map{}, "upstreams": frame.Map{}}
+	settings := map[string]any{"listeners": framework.Map{}, "upstreams": framework.Map{}}
 	product.Must(t, yaml.Unmarshal([]byte(cases[0].settings), &settings))
-	listeners, upstreams := settings["listeners"].(frame.Map), settings["upstreams"].(frame.Map)
+	listeners, upstreams := settings["listeners"].(framework.Map), settings["upstreams"].(framework.Map)
 	listeners["http"], listeners["https"], upstreams["allowLoopback"], upstreams["allow"] = plain, secure, true, []string{podAddress + "/32"}
 	g := product.NewGateway(t, strings.TrimPrefix(document(t, settings), "---\n"))
 	g.Write("all.yaml", objects...)

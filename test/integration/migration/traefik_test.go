@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/frame"
+	"headgate/migrate/framework"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"
 )
@@ -38,7 +38,7 @@ func TestBesideTheRealTraefik(t *testing.T) {
 							t.Errorf("Traefik: %s:%s", r.line, wrong)
 						}
 					}
-					compare(t, g, c)
+					compareWithTraefik(t, g, c)
 				})
 			}
 		})
@@ -113,15 +113,15 @@ spec: {rules: [{host: ingresses, http: {paths: [{path: /, pathType: Prefix, back
 `
 
 // filesOf returns those of the file provider, which are in the ConfigMap "files".
-func filesOf(o *frame.Object) map[string]string {
+func filesOf(o *framework.Object) map[string]string {
 	if o.Kind != "ConfigMap" || o.Name != "files" {
 		return nil
 	}
 	return o.Get("data").TextMap()
 }
 
-// compare sends the requests that an access log can describe, and whose answers the case calls alike. It would use up a rate limit.
-func compare(t *testing.T, g *product.Gateway, c *example) {
+// compareWithTraefik sends the requests that an access log can describe, and whose answers the case calls alike. It would use up a rate limit.
+func compareWithTraefik(t *testing.T, g *product.Gateway, c *example) {
 	logs := map[[2]string]string{}
 	for _, r := range c.requests {
 		u, err := url.Parse(r.url)

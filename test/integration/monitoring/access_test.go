@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )

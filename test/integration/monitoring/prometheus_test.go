@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/nginxmetrics"
+	"headgate/api/nginxmetrics"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/test/kit/backend"
 	"headgate/test/kit/product"

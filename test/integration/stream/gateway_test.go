@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/sync/stream/relay"
 	"headgate/test/kit/product"
 )

@@ -10,8 +10,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/api/admin"
 	"headgate/gateway/reach"
-	"headgate/sync/api/admin"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/product"
 )

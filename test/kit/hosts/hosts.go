@@ -17,8 +17,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/gossip"
+	"headgate/api/admin"
+	"headgate/group/gossip"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"

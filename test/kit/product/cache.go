@@ -18,7 +18,10 @@ func LookAt(tb testing.TB, folders ...string) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	sources := []string{"go.mod", "go.sum", "cmd", "migrate", "gateway", "sync", "vip", "internal", "lua", "web/dist"}
+	sources := []string{
+		"go.mod", "go.sum", "cmd", "migrate", "daemon", "ops", "component", "sync", "api", "group", "config", "vip", "gateway", "internal",
+		"lua", "web/dist",
+	}
 	for _, name := range append(sources, folders...) {
 		if err := look(filepath.Join(root, name)); err != nil {
 			tb.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/bench/load"
+	"headgate/component/clusters"
 	"headgate/gateway/reach"
-	"headgate/sync/component/clusters"
 	"headgate/test/kit/cnilab"
 	"headgate/test/kit/product"
 )

@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/component/clusters"
+	"headgate/api/admin"
+	"headgate/component/clusters"
 	"headgate/test/kit/cnilab"
 	"headgate/test/kit/product"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/component/clusters"
+	"headgate/component/clusters"
 	"headgate/test/kit/cnilab"
 )
 

@@ -1,6 +1,6 @@
 // Package samples checks that today's code understands the messages and files of a released version.
 //
-// A file of messages lies beside its decoder, for example in vip/detect/testdata/0.4. Each line has a label and one message as a quoted
+// A file of messages lies beside its decoder, for example in vip/heartbeat/testdata/0.4. Each line has a label and one message as a quoted
 // Go string. The release's own code has produced these files, so never regenerate or edit them: hosts in the field send these bytes.
 package samples
 

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
+	"headgate/api/vipclient"
+	"headgate/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/stream/forwarding"
 	"headgate/test/kit/labhost"

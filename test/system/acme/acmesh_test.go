@@ -12,8 +12,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/sync/component/acme/dns01"
-	"headgate/sync/config"
+	"headgate/component/acme/dns01"
+	"headgate/config"
 	"headgate/test/kit/acmesh"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"

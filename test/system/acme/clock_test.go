@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"headgate/component"
+	"headgate/component/acme"
+	"headgate/config"
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/sync/component"
-	"headgate/sync/component/acme"
-	"headgate/sync/config"
 	"headgate/test/kit/product"
 )
 

@@ -15,9 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/component/acme"
-	"headgate/sync/component/acme/replica"
+	"headgate/api/admin"
+	"headgate/component/acme"
+	"headgate/component/acme/replica"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"

@@ -16,7 +16,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/sync/component/acme"
+	"headgate/component/acme"
 	"headgate/test/kit/product"
 )
 

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/component/acme"
+	"headgate/component/acme"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/product"
 )
 

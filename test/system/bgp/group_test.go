@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/api/vipclient"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/sync/api/vipclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"

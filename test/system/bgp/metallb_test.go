@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"headgate/api/vipclient"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/sync/api/vipclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
 )

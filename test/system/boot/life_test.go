@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/nginxconf"
-	"headgate/sync/answers/check"
+	"headgate/ops/doctor"
 	"headgate/test/kit/apiserver"
 )
 
@@ -152,7 +152,7 @@ func (a *life) doctor(t *testing.T) {
 			break
 		}
 	}
-	var report check.Report
+	var report doctor.Report
 	if err := json.Unmarshal([]byte(a.must(t, "headgate doctor -o json")), &report); err != nil || len(report.Lines) == 0 {
 		t.Errorf("doctor -o json: %v", err)
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/product"
 )
 

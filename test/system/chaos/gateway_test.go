@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/sync/nginx/luapush"
 	"headgate/test/kit/product"
 )

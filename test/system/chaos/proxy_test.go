@@ -17,8 +17,8 @@ import (
 	"syscall"
 	"time"
 
+	"headgate/api/admin"
 	"headgate/gateway/luastate"
-	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
 	"headgate/test/kit/product"
 )

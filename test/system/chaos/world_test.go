@@ -18,7 +18,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/sync/nginx/statelog"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/product"

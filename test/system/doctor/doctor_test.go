@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/answers/check"
-	"headgate/sync/gossip"
+	"headgate/group/gossip"
+	"headgate/ops/doctor"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
@@ -119,7 +119,7 @@ func (e *edge) shares(t *testing.T) {
 }
 
 // doctor gives the lines of an area.
-func (e *edge) doctor(t *testing.T, areas ...string) []check.Line {
+func (e *edge) doctor(t *testing.T, areas ...string) []doctor.Line {
 	t.Helper()
 	var out bytes.Buffer
 	cmd := e.command(t, &out, "doctor", "-o", "json")
@@ -130,14 +130,14 @@ func (e *edge) doctor(t *testing.T, areas ...string) []check.Line {
 	if exit := (*exec.ExitError)(nil); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) {
 		t.Fatalf("doctor: %v\n%s", err, out.String())
 	}
-	var report check.Report
+	var report doctor.Report
 	if err := json.Unmarshal(out.Bytes(), &report); err != nil {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
-	if (err == nil) != (report.Count(check.Fail) == 0) {
-		t.Errorf("exit code of %v with %d lines to mend", err, report.Count(check.Fail))
+	if (err == nil) != (report.Count(doctor.Fail) == 0) {
+		t.Errorf("exit code of %v with %d lines to mend", err, report.Count(doctor.Fail))
 	}
-	var lines []check.Line
+	var lines []doctor.Line
 	for _, l := range report.Lines {
 		for _, a := range areas {
 			if l.Area == a {
@@ -149,7 +149,7 @@ func (e *edge) doctor(t *testing.T, areas ...string) []check.Line {
 }
 
 // listing prints each line as "verdict message -> fix".
-func listing(lines []check.Line) string {
+func listing(lines []doctor.Line) string {
 	var all []string
 	for _, l := range lines {
 		all = append(all, string(l.Verdict)+" "+l.Message+" -> "+l.Fix)
@@ -158,26 +158,26 @@ func listing(lines []check.Line) string {
 }
 
 // matches reports whether the listing of a line holds all parts of want, split at "…".
-func matches(l check.Line, want string) bool {
-	return !slices.ContainsFunc(strings.Split(want, "…"), func(part string) bool { return !strings.Contains(listing([]check.Line{l}), part) })
+func matches(l doctor.Line, want string) bool {
+	return !slices.ContainsFunc(strings.Split(want, "…"), func(part string) bool { return !strings.Contains(listing([]doctor.Line{l}), part) })
 }
 
 // says wants a line that matches each.
-func says(t *testing.T, lines []check.Line, want ...string) {
+func says(t *testing.T, lines []doctor.Line, want ...string) {
 	t.Helper()
 	for _, l := range lines {
-		if l.Verdict == check.Fail && l.Fix == "" {
+		if l.Verdict == doctor.Fail && l.Fix == "" {
 			t.Errorf("nothing mends %q", l.Message)
 		}
 	}
 	for _, w := range want {
-		if !slices.ContainsFunc(lines, func(l check.Line) bool { return matches(l, w) }) {
+		if !slices.ContainsFunc(lines, func(l doctor.Line) bool { return matches(l, w) }) {
 			t.Errorf("no line says %q:\n%s", w, listing(lines))
 		}
 	}
 }
 
-func never(t *testing.T, lines []check.Line, v check.Verdict) {
+func never(t *testing.T, lines []doctor.Line, v doctor.Verdict) {
 	t.Helper()
 	for _, l := range lines {
 		if l.Verdict == v {
@@ -190,7 +190,7 @@ func TestTwoHostsThatAgree(t *testing.T) {
 	edge1, edge2, _ := network(t)
 	edge2.shares(t)
 	lines := edge1.doctor(t, "gossip", "mtu", "vip", "privileges")
-	never(t, lines, check.Fail)
+	never(t, lines, doctor.Fail)
 	says(t, lines,
 		"ok the secret of the hosts can be read: key ",
 		"ok free, TCP and UDP: 0.0.0.0:7946, 0.0.0.0:7947",
@@ -202,7 +202,7 @@ func TestTwoHostsThatAgree(t *testing.T) {
 	)
 	// Its own process knows the members; nobody has a proxy, so nobody takes the VIP.
 	edge1.shares(t)
-	var own []check.Line
+	var own []doctor.Line
 	product.Until(t, "the hosts are members", func() bool {
 		own = edge1.doctor(t, "gossip", "vip", "privileges")
 		return strings.Contains(fmt.Sprint(own), "h10-9-0-12 (10.9.0.12:7946) is a member, with our key")

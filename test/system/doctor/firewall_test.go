@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/vipclient"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/sync/answers/check"
-	"headgate/sync/api/vipclient"
+	"headgate/ops/doctor"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
@@ -97,23 +97,23 @@ func (h *walledHost) sh(t *testing.T, script string) {
 
 // doctor waits for a report that has the lines, and no failure beside them; one that begins with "?" may be missing.
 // The lab has no daemon, so only the areas of the network count.
-func (h *walledHost) doctor(t *testing.T, want ...string) (lines []check.Line) {
+func (h *walledHost) doctor(t *testing.T, want ...string) (lines []doctor.Line) {
 	t.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; {
 		out, _ := h.run(t, binary, "doctor", "-o", "json", "--config", filepath.Join(h.Dir(), "vip.yaml"),
 			"--set", "manifests="+h.Dir(), "--set", "dns.servers=127.0.0.1:53", "--set", "proxy.binary=/bin/false")
-		var report check.Report
+		var report doctor.Report
 		if err := json.Unmarshal(out, &report); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
-		lines = slices.DeleteFunc(report.Lines, func(l check.Line) bool {
+		lines = slices.DeleteFunc(report.Lines, func(l doctor.Line) bool {
 			return !slices.Contains([]string{"gossip", "ports", "vip", "forwarding"}, l.Area)
 		})
 		missing := slices.ContainsFunc(want, func(w string) bool {
-			return !strings.HasPrefix(w, "?") && !slices.ContainsFunc(lines, func(l check.Line) bool { return matches(l, w) })
+			return !strings.HasPrefix(w, "?") && !slices.ContainsFunc(lines, func(l doctor.Line) bool { return matches(l, w) })
 		})
-		unwanted := slices.ContainsFunc(lines, func(l check.Line) bool {
-			return l.Verdict == check.Fail && !slices.ContainsFunc(want, func(w string) bool { return matches(l, strings.TrimPrefix(w, "?")) })
+		unwanted := slices.ContainsFunc(lines, func(l doctor.Line) bool {
+			return l.Verdict == doctor.Fail && !slices.ContainsFunc(want, func(w string) bool { return matches(l, strings.TrimPrefix(w, "?")) })
 		})
 		if !missing && !unwanted {
 			t.Logf("doctor on %s:\n%s", h.Name, listing(lines))
@@ -126,7 +126,7 @@ func (h *walledHost) doctor(t *testing.T, want ...string) (lines []check.Line) {
 }
 
 // follow runs the command of each line that matches.
-func (h *walledHost) follow(t *testing.T, lines []check.Line, want string) {
+func (h *walledHost) follow(t *testing.T, lines []doctor.Line, want string) {
 	t.Helper()
 	for _, l := range lines {
 		if matches(l, want) {
@@ -260,7 +260,7 @@ func onBoth(t *testing.T, s *site) {
 // onASingleHost has nobody to try its ports, so the packets of clients decide.
 func onASingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
-	never(t, a.doctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), check.Fail)
+	never(t, a.doctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), doctor.Fail)
 	s.enable(a, t)
 	netns.Eventually(t, waitTimeout, "the drops are counted, and the status says that nothing is served", func() bool {
 		s.servesNothing(t)

@@ -1,6 +1,6 @@
-// Package direct tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/system/cni has the real
+// Package dsr tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/system/cni has the real
 // one.
-package direct
+package dsr
 
 import (
 	"fmt"

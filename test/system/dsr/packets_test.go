@@ -1,4 +1,4 @@
-package direct
+package dsr
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
-	ring "headgate/vip/flows"
+	ring "headgate/vip/drain"
 	"headgate/vip/nat"
 )
 

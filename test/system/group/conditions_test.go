@@ -6,9 +6,9 @@ import (
 	"syscall"
 	"testing"
 
+	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
 	"headgate/test/kit/product"
 )
 

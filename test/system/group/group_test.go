@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/answers/overview"
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
+	"headgate/ops/overview"
 	"headgate/sync/telemetry/traffic"
 	"headgate/test/kit/hosts"
 	"headgate/test/kit/product"

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/test/kit/hosts"
 	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"

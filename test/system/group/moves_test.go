@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/gateway/reach"
 	"headgate/internal/health"
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
 	"headgate/test/kit/hosts"
 	"headgate/test/kit/product"

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"headgate/sync/api/admin"
-	"headgate/sync/api/vipclient"
+	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/test/kit/hosts"
 	"headgate/test/kit/product"
 	"headgate/vip/grade"

@@ -1,4 +1,4 @@
-package detect
+package heartbeat
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 	"github.com/mdlayher/packet"
 
 	"headgate/test/kit/netns"
-	"headgate/vip/detect"
+	"headgate/vip/heartbeat"
 )
 
 func TestHostsHearEachOtherOnTheLinkToo(t *testing.T) {
@@ -161,9 +161,9 @@ func TestTheLossOfOneDetectorIsToldAndNotJudged(t *testing.T) {
 	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.status(t).Status[0].Detectors[2].Heartbeats > 3 })
 	prefix := a.Addresses(t, "eth0")
 	a.RemoveAddress(t, "eth0", prefix[0])
-	lost := []detect.Via{a.next(t, "lost", "b").Detector, a.next(t, "lost", "b").Detector}
+	lost := []heartbeat.Via{a.next(t, "lost", "b").Detector, a.next(t, "lost", "b").Detector}
 	slices.Sort(lost)
-	if !slices.Equal(lost, []detect.Via{detect.Session, detect.UDP}) {
+	if !slices.Equal(lost, []heartbeat.Via{heartbeat.Session, heartbeat.UDP}) {
 		t.Errorf("lost %v, want session and udp", lost)
 	}
 	if p := a.status(t).Status[0]; p.Word != "up" || p.Silences != 0 {
@@ -261,7 +261,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	netns.Eventually(t, waitTimeout, "both are counted", func() bool {
 		now := a.status(t)
 		unproven := now.Status[0].Detectors[2].Unproven >= before.Status[0].Detectors[2].Unproven+20
-		told := slices.ContainsFunc(now.Strangers, func(s detect.Stranger) bool {
+		told := slices.ContainsFunc(now.Strangers, func(s heartbeat.Stranger) bool {
 			return s.Detector == "link:eth0" && s.From == mac.String() && s.Claims == "b" && s.Count >= 20
 		})
 		return unproven && told

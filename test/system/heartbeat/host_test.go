@@ -1,6 +1,6 @@
-// Package detect tests the failure detector, vip/detect. Each host is a process in its own network namespace, so that the tests can
+// Package heartbeat tests the failure detector, vip/heartbeat. Each host is a process in its own network namespace, so that the tests can
 // inject real process and network faults.
-package detect
+package heartbeat
 
 import (
 	"bufio"
@@ -20,7 +20,7 @@ import (
 
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
-	"headgate/vip/detect"
+	"headgate/vip/heartbeat"
 )
 
 const (
@@ -48,20 +48,20 @@ type setup struct {
 	Interfaces []string
 	Interval   time.Duration
 	Misses     int
-	Members    []detect.Member
+	Members    []heartbeat.Member
 }
 
 // line is what a child says: an event, or the status when it was asked for.
 type line struct {
 	Host      string
 	Kind      string
-	Detector  detect.Via
+	Detector  heartbeat.Via
 	Restarted bool
 	Reason    string
 	State     string
 	At        time.Time
-	Status    []detect.MemberStatus
-	Strangers []detect.Stranger
+	Status    []heartbeat.MemberStatus
+	Strangers []heartbeat.Stranger
 	Stalls    uint64
 }
 
@@ -71,7 +71,7 @@ func child(text string) error {
 	if err := json.Unmarshal([]byte(text), &s); err != nil {
 		return err
 	}
-	d, err := detect.New(detect.Config{Host: s.Host, Keys: [][]byte{s.Key}, Listen: s.Listen, Interfaces: s.Interfaces, Interval: s.Interval, Misses: s.Misses})
+	d, err := heartbeat.New(heartbeat.Config{Host: s.Host, Keys: [][]byte{s.Key}, Listen: s.Listen, Interfaces: s.Interfaces, Interval: s.Interval, Misses: s.Misses})
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func on(t testing.TB, l network, names ...string) []*host {
 	for _, h := range hosts {
 		for _, other := range hosts {
 			if other != h {
-				h.Members = append(h.Members, detect.Member{Host: other.Host, Address: other.Listen})
+				h.Members = append(h.Members, heartbeat.Member{Host: other.Host, Address: other.Listen})
 			}
 		}
 	}

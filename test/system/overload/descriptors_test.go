@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/sync/nginx/luapush"
 	"headgate/test/kit/flood"
 	"headgate/test/kit/needs"

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/api/admin"
+	"headgate/api/admin"
 	"headgate/sync/nginx/luapush"
 	"headgate/test/kit/flood"
 	"headgate/test/kit/hosts"

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
@@ -24,12 +24,12 @@ import (
 var (
 	vip4, vip6 = netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:ffff::1")
 	both       = []netip.Addr{vip4, vip6}
-	everything = peering.Join([]peering.Range{
+	everything = bgpconfig.Join([]bgpconfig.Range{
 		{First: netip.MustParseAddr("198.51.0.0"), Last: netip.MustParseAddr("198.51.255.255")},
 		{First: netip.MustParseAddr("2001:db8:ffff::"), Last: netip.MustParseAddr("2001:db8:ffff::ffff")},
 	})
 	// patientBFD survives a busy machine.
-	patientBFD = peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 200}
+	patientBFD = bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 200}
 )
 
 // host is a speaker on a link of its own to the router.
@@ -38,8 +38,8 @@ type host struct {
 	viplab.Subnet
 	namespace *netns.Namespace
 	router    *viplab.Router
-	peer      peering.Peer
-	announces peering.Advertisement
+	peer      bgpconfig.Peer
+	announces bgpconfig.Advertisement
 	stop      func()
 }
 
@@ -56,10 +56,10 @@ func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.S
 // attach connects a host, and adds it to the router's neighbors. change may alter the settings of both.
 func attach(t *testing.T, r *viplab.Router, change func(*host, *viplab.Neighbor)) *host {
 	h := &host{
-		namespace: labhost.NewEdge(t, "edge").Namespace, router: r, announces: peering.Advertisement{Ranges: everything, From: peering.All},
+		namespace: labhost.NewEdge(t, "edge").Namespace, router: r, announces: bgpconfig.Advertisement{Ranges: everything, From: bgpconfig.All},
 	}
 	h.Subnet = r.Connect(t, h.namespace, len(r.Neighbors)+1)
-	h.peer = peering.Peer{
+	h.peer = bgpconfig.Peer{
 		Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: viplab.RouterASN, LocalASN: viplab.HostASN, HoldTime: 10 * time.Minute,
 	}
 	neighbor := viplab.Neighbor{Address: h.Host4, ASN: viplab.HostASN}
@@ -70,8 +70,8 @@ func attach(t *testing.T, r *viplab.Router, change func(*host, *viplab.Neighbor)
 	return h
 }
 
-func (h *host) plan() peering.Plan {
-	return peering.Plan{Peers: []peering.Peer{h.peer}, Advertisements: []peering.Advertisement{h.announces}}
+func (h *host) plan() bgpconfig.Plan {
+	return bgpconfig.Plan{Peers: []bgpconfig.Peer{h.peer}, Advertisements: []bgpconfig.Advertisement{h.announces}}
 }
 
 func (h *host) start(t *testing.T, addresses ...netip.Addr) {
@@ -86,8 +86,8 @@ func (h *host) start(t *testing.T, addresses ...netip.Addr) {
 	t.Cleanup(h.stop)
 }
 
-func (h *host) session() peering.Session {
-	return append(h.Status().Sessions, peering.Session{})[0]
+func (h *host) session() bgpconfig.Session {
+	return append(h.Status().Sessions, bgpconfig.Session{})[0]
 }
 
 func (h *host) until(t *testing.T, what string, holds func() bool) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/gateway/peering"
+	"headgate/gateway/bgpconfig"
 	"headgate/test/kit/viplab"
 	"headgate/vip/bgp"
 )
@@ -97,8 +97,8 @@ func deletions(t *testing.T, r *viplab.Router) func() []netip.Addr {
 
 func TestAttributesAndManyAddresses(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, software viplab.Software) {
-		attributes := peering.Attributes{
-			Communities: []peering.Community{"64512:100", "4200000000:1:2"}, LocalPref: new(uint32(250)), MED: new(uint32(7)), Prepend: 2,
+		attributes := bgpconfig.Attributes{
+			Communities: []bgpconfig.Community{"64512:100", "4200000000:1:2"}, LocalPref: new(uint32(250)), MED: new(uint32(7)), Prepend: 2,
 		}
 		external := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.peer.LocalASN, n.ASN, h.announces.Attributes = 4200000000, 4200000000, attributes
@@ -120,7 +120,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 
 		// New attributes, another peer and other hosts leave the session alone.
 		drops := external.session().Drops
-		external.announces.Communities, external.peer.Hosts = []peering.Community{"64512:200"}, []string{external.Host4.String(), "edge9"}
+		external.announces.Communities, external.peer.Hosts = []bgpconfig.Community{"64512:200"}, []string{external.Host4.String(), "edge9"}
 		plan := external.plan()
 		plan.Peers = append(plan.Peers, external.peer)
 		plan.Peers[1].Name, plan.Peers[1].Address = "second", netip.AddrPortFrom(external.Router6, 1179)
@@ -151,40 +151,40 @@ func TestFaultsAreToldApart(t *testing.T) {
 			t.Fatal(err)
 		}
 		cases := []struct {
-			fault  peering.Fault
+			fault  bgpconfig.Fault
 			says   string
 			change func(*host, *viplab.Neighbor)
 			host   *host
 		}{
 			{
-				fault: peering.WrongPassword, says: "compare the passwords", change: func(h *host, n *viplab.Neighbor) {
+				fault: bgpconfig.WrongPassword, says: "compare the passwords", change: func(h *host, n *viplab.Neighbor) {
 					h.peer.PasswordFile, n.Password = wrong, "sesame"
 				},
 			},
 			{
-				fault: peering.WrongPassword, says: "only without a password", change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" },
+				fault: bgpconfig.WrongPassword, says: "only without a password", change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" },
 			},
-			{fault: peering.NoAnswer, says: "write passwordFile", change: func(_ *host, n *viplab.Neighbor) { n.Password = "sesame" }},
-			{fault: peering.WrongPeerASN, says: "write asn: 64500", change: func(h *host, _ *viplab.Neighbor) { h.peer.ASN++ }},
-			{fault: peering.WrongLocalASN, says: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},
-			{fault: peering.PortClosed, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
-			{fault: peering.PortClosed, change: func(h *host, _ *viplab.Neighbor) {
+			{fault: bgpconfig.NoAnswer, says: "write passwordFile", change: func(_ *host, n *viplab.Neighbor) { n.Password = "sesame" }},
+			{fault: bgpconfig.WrongPeerASN, says: "write asn: 64500", change: func(h *host, _ *viplab.Neighbor) { h.peer.ASN++ }},
+			{fault: bgpconfig.WrongLocalASN, says: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},
+			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
+			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) {
 				h.peer.Address, h.peer.Password = netip.AddrPortFrom(h.Router4, 1179), "hidden"
 			}},
-			{fault: peering.Rejected, says: "as a neighbor", change: func(_ *host, n *viplab.Neighbor) { n.Address = n.Address.Next() }},
-			{fault: peering.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
-			{fault: peering.Unreachable, says: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
+			{fault: bgpconfig.Rejected, says: "as a neighbor", change: func(_ *host, n *viplab.Neighbor) { n.Address = n.Address.Next() }},
+			{fault: bgpconfig.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
+			{fault: bgpconfig.Unreachable, says: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
 				h.RouteThrough(t, h.namespace)
 				h.peer.Address = netip.AddrPortFrom(viplab.SubnetOf(1).Router4, 179)
 			}},
-			{fault: peering.LocalError, says: "0640", change: func(h *host, _ *viplab.Neighbor) { h.peer.PasswordFile = open }},
+			{fault: bgpconfig.LocalError, says: "0640", change: func(h *host, _ *viplab.Neighbor) { h.peer.PasswordFile = open }},
 		}
 		for i := range cases {
 			cases[i].host = attach(t, r, cases[i].change)
 		}
 		// Neither router knows TCP-AO, and few kernels do. In no case may the session come up unsigned.
 		ao := attach(t, r, func(h *host, _ *viplab.Neighbor) {
-			h.peer.Password, h.peer.AO = "hidden", peering.AO{Algorithm: peering.HMACSHA1}
+			h.peer.Password, h.peer.AO = "hidden", bgpconfig.AO{Algorithm: bgpconfig.HMACSHA1}
 		})
 		r.Start(t)
 		ao.start(t, vip4)
@@ -199,7 +199,7 @@ func TestFaultsAreToldApart(t *testing.T) {
 		}
 		ao.until(t, "TCP-AO fails", func() bool {
 			s := ao.session()
-			return s.Fault == peering.WrongPassword || s.Fault == peering.LocalError && strings.Contains(s.Message, "remove tcpAO")
+			return s.Fault == bgpconfig.WrongPassword || s.Fault == bgpconfig.LocalError && strings.Contains(s.Message, "remove tcpAO")
 		})
 		writePassword(t, wrong, "sesame")
 		cases[0].host.routed(t, vip4, cases[0].host.Host4)
@@ -209,7 +209,7 @@ func TestFaultsAreToldApart(t *testing.T) {
 // The hold time is ten minutes, so only BFD can take the routes away.
 func TestBFDFindsDeadHosts(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, software viplab.Software) {
-		standard := peering.BFD{Transmit: peering.DefaultBFDInterval, Receive: peering.DefaultBFDInterval, Multiplier: peering.DefaultBFDMultiplier}
+		standard := bgpconfig.BFD{Transmit: bgpconfig.DefaultBFDInterval, Receive: bgpconfig.DefaultBFDInterval, Multiplier: bgpconfig.DefaultBFDMultiplier}
 		near := attach(t, r, func(h *host, n *viplab.Neighbor) { h.peer.BFD, n.BFD = standard, true })
 		far := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.RouteThrough(t, h.namespace)
@@ -280,7 +280,7 @@ func TestHostWithoutIPv4AnnouncesIPv4(t *testing.T) {
 func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
 		h := attach(t, r, func(h *host, n *viplab.Neighbor) {
-			h.peer.BFD = peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 10}
+			h.peer.BFD = bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 10}
 			n.BFD = true
 		})
 		r.Neighbors = append(r.Neighbors, viplab.Neighbor{Address: h.Host6, ASN: viplab.HostASN})
@@ -303,7 +303,7 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 		second := h.peer
 		second.Name = "second"
 		second.Address = netip.AddrPortFrom(h.Router6, 179)
-		second.BFD = peering.BFD{}
+		second.BFD = bgpconfig.BFD{}
 		plan.Peers = append(plan.Peers, second)
 		h.Configure(plan)
 		h.until(t, "only the second session has the route", func() bool {
@@ -320,7 +320,7 @@ func TestOpenBGPDTakesBothFamiliesAndNamesItsHoldTime(t *testing.T) {
 	t.Parallel()
 	r := viplab.NewRouter(t, viplab.OpenBGPD)
 	good := attach(t, r, func(h *host, _ *viplab.Neighbor) {
-		h.announces.Communities = []peering.Community{"64512:100", "64512:1:2"}
+		h.announces.Communities = []bgpconfig.Community{"64512:100", "64512:1:2"}
 	})
 	hasty := attach(t, r, func(h *host, n *viplab.Neighbor) {
 		h.peer.HoldTime = 9 * time.Second
@@ -332,7 +332,7 @@ func TestOpenBGPDTakesBothFamiliesAndNamesItsHoldTime(t *testing.T) {
 	good.shows(t, "198.51.100.1/32", good.Host4.String(), "64512:100", "64512:1:2")
 	good.shows(t, "2001:db8:ffff::1/128", good.Host6.String(), "64512:100")
 	hasty.until(t, "the status names holdTime", func() bool {
-		return hasty.session().Fault == peering.WrongHoldTime && strings.Contains(hasty.session().Message, "write a longer holdTime")
+		return hasty.session().Fault == bgpconfig.WrongHoldTime && strings.Contains(hasty.session().Message, "write a longer holdTime")
 	})
 }
 
@@ -351,6 +351,6 @@ func TestOptionsOfFRR(t *testing.T) {
 	extended.routed(t, vip4, extended.Host4)
 	limited.until(t, "the status keeps the router's reason", func() bool {
 		s := limited.session()
-		return s.Fault == peering.Rejected && strings.Contains(s.Message, "maximum number of prefixes reached, the limit is 1")
+		return s.Fault == bgpconfig.Rejected && strings.Contains(s.Message, "maximum number of prefixes reached, the limit is 1")
 	})
 }

@@ -1,5 +1,5 @@
-// Package rehash_test runs the kernel side of several hosts behind a router with a static multipath route: the ring of vip/flows, the rules
-// of vip/nat and the copies of vip/flowsync. test/system/bgp does the same with the whole product and real routers.
+// Package rehash_test runs the kernel side of several hosts behind a router with a static multipath route: the ring of vip/drain, the rules
+// of vip/nat and the copies of vip/conntracksync. test/system/bgp does the same with the whole product and real routers.
 package rehash_test
 
 import (
@@ -19,8 +19,8 @@ import (
 	"headgate/gateway/model"
 	"headgate/test/kit/needs"
 	"headgate/vip/conntrack"
-	"headgate/vip/flows"
-	"headgate/vip/flowsync"
+	"headgate/vip/conntracksync"
+	"headgate/vip/drain"
 	"headgate/vip/nat"
 )
 
@@ -40,13 +40,13 @@ type setup struct {
 }
 
 type order struct {
-	Hosts    []flows.Host // nil: as before
+	Hosts    []drain.Host // nil: as before
 	Unsettle bool
 }
 
 type report struct {
-	Tunnel   *flows.TunnelStatus
-	Copies   flowsync.Status
+	Tunnel   *drain.TunnelStatus
+	Copies   conntracksync.Status
 	Prepared bool
 }
 
@@ -70,25 +70,25 @@ func must(err error) {
 
 type process struct {
 	setup
-	hosts  atomic.Pointer[[]flows.Host]
-	shares atomic.Pointer[flows.Shares]
+	hosts  atomic.Pointer[[]drain.Host]
+	shares atomic.Pointer[drain.Shares]
 }
 
 func (p *process) run(ctx context.Context) {
 	log, listen, rules := slog.Default().With("host", p.Name), netip.AddrPortFrom(p.Own, flowPort), p.serve()
-	p.hosts.Store(new([]flows.Host))
-	p.shares.Store(new(flows.Shares))
-	copier := flowsync.New(flowsync.Config{
+	p.hosts.Store(new([]drain.Host))
+	p.shares.Store(new(drain.Shares))
+	copier := conntracksync.New(conntracksync.Config{
 		Listen: listen, Edge: p, Host: p.Name, Rest: func() {}, Log: log,
 		Spread: func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
 		Home:   func(port uint16) string { return p.shares.Load().Home(port) },
 	})
-	tunnel := flows.NewTunnel(flows.TunnelConfig{Host: p.Name, Listen: listen, Log: log, Shared: func(s flows.Shares) {
+	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, Shared: func(s drain.Shares) {
 		p.shares.Store(&s)
 		must(rules.SetPorts(s.Ports(slices.Index(s, p.Name))))
 		copier.Reshared()
 	}})
-	tunnel.Set(flows.Plan{Routed: p.Shared, Spread: p.Shared})
+	tunnel.Set(drain.Plan{Routed: p.Shared, Spread: p.Shared})
 	go func() { must(copier.Run(ctx)) }()
 	go func() { must(tunnel.Run(ctx)) }()
 	for input := json.NewDecoder(os.Stdin); ; {
@@ -98,7 +98,7 @@ func (p *process) run(ctx context.Context) {
 		}
 		if o.Hosts != nil {
 			p.hosts.Store(&o.Hosts)
-			tunnel.Set(flows.Plan{Hosts: o.Hosts, Routed: p.Shared, Spread: p.Shared})
+			tunnel.Set(drain.Plan{Hosts: o.Hosts, Routed: p.Shared, Spread: p.Shared})
 		}
 		if o.Unsettle {
 			tunnel.Unsettle()

@@ -20,7 +20,7 @@ import (
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/vip/conntrack"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 const waitTimeout = product.WaitTimeout
@@ -214,10 +214,10 @@ func (l *lab) ask(h *host, o order) (r report) {
 func (l *lab) introduce(ring int) {
 	l.Helper()
 	for _, h := range l.running() {
-		others := []flows.Host{}
+		others := []drain.Host{}
 		for _, other := range l.all {
 			if other != h && other.orders != nil {
-				others = append(others, flows.Host{Name: other.Name, Address: other.Own, Alive: other.process != nil})
+				others = append(others, drain.Host{Name: other.Name, Address: other.Own, Alive: other.process != nil})
 			}
 		}
 		l.ask(h, order{Hosts: others})

@@ -18,7 +18,7 @@ import (
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/vip/conntrack"
-	"headgate/vip/flows"
+	"headgate/vip/drain"
 )
 
 var groupSize = flag.Int("hosts", 3, "how many hosts share one subnet in TestConnectionsSurvive")
@@ -275,7 +275,7 @@ func TestFirewallReloads(t *testing.T) {
 	l.use("before the reload", all)
 	l.shell(h.Namespace, "(echo flush ruleset; nft list ruleset) >"+h.Settings+".nft")
 	l.shell(l.machine(0, 99), "nft -f "+h.Settings+".nft")
-	for _, damage := range []string{"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + flows.TunnelName} {
+	for _, damage := range []string{"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + drain.TunnelName} {
 		// Without its rules, the host would answer a delayed acknowledgement with a reset.
 		product.Until(t, "the client has acknowledged everything", func() bool {
 			return !strings.Contains(l.shell(l.all[1].Namespace, "ss -Htni"), "unacked:")
@@ -283,7 +283,7 @@ func TestFirewallReloads(t *testing.T) {
 		l.shell(h.Namespace, damage)
 		product.Until(t, "the tunnel is back after "+damage, func() bool {
 			return strings.Count(l.shell(h.Namespace, "nft list tables"), "headgate_ring") == 2 &&
-				strings.Count(l.shell(h.Namespace, "ip neigh show nud permanent"), flows.TunnelName) == 4
+				strings.Count(l.shell(h.Namespace, "ip neigh show nud permanent"), drain.TunnelName) == 4
 		})
 		l.introduce(len(l.all))
 		l.use("after "+damage, all)

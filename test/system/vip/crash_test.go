@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/seed"
 	"headgate/test/kit/viplab"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/sync/config"
+	"headgate/config"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"

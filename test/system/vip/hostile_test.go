@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
 	"headgate/vip/arp"

@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/reach"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
-	"headgate/vip/detect"
+	"headgate/vip/heartbeat"
 )
 
 // patientPair is two hosts with a pool that leave all addresses where they are. Nothing runs yet.
@@ -116,7 +116,7 @@ func serviceOnSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	e.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	netns.Eventually(t, viplab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
 		heard := b.Status(t).Detectors[0]
-		return heard.Word == detect.Up.String() && slices.ContainsFunc(heard.Detectors, func(d detect.DetectorStatus) bool { return d.Lost })
+		return heard.Word == heartbeat.Up.String() && slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
 	})
 	daemonOf(t, a).Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/sync/api/vipclient"
+	"headgate/api/vipclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
 )

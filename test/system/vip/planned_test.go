@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/vipclient"
 	"headgate/gateway/model"
-	"headgate/sync/api/vipclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/seed"
 	"headgate/test/kit/viplab"

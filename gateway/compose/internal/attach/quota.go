@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 // RangeBytes is an upper bound of one range in a list of clients.

@@ -8,7 +8,7 @@ import (
 )
 
 // This file applies ReferenceGrants to the references that name a Service by its DNS name: spec.externalName, and URLs such as
-// auth-url. The backendRefs of routes are checked in gateway/source/gatewayapi.
+// auth-url. The backendRefs of routes are checked in gateway/translate/gatewayapi.
 
 // Referrer adds the API group to a kind and a namespace.
 func Referrer(kind, namespace string) snapshot.Referrer {

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // TakePools has the addresses allocated again if pools, namespaces or nodes differ from those of the previous snapshot.

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Check asks for active health checks of the peers of one upstream.

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Stage holds the upstreams that routes and streams use.

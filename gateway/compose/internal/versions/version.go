@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/sorted"
+	"headgate/internal/sorted"
 )
 
 // Version is a claim together with what is derived from it alone. It is never changed once it is made.

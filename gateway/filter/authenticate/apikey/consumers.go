@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/filter"
 	"headgate/gateway/problem"
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/problem"
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 const (

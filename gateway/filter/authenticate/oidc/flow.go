@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/filter/authenticate/oidc/catalog"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/problem"
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 const (

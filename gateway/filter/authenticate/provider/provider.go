@@ -1,5 +1,5 @@
 // Package provider holds what the methods jwt and oidc share: an identity provider with its keys and endpoints. It does no I/O.
-// sync/backend/providers fetches what a Provider asks for, and the answers come back in the next snapshot.
+// sync/backend/idp fetches what a Provider asks for, and the answers come back in the next snapshot.
 package provider
 
 import (
@@ -10,8 +10,8 @@ import (
 
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/call"
+	"headgate/gateway/jwk"
 	"headgate/gateway/model"
-	"headgate/gateway/webkey"
 )
 
 const prefix = "provider-"
@@ -24,8 +24,8 @@ type Provider struct {
 	Issuer string `json:"issuer" show:"plain"`
 	// Keys is empty until the first fetch has succeeded. KeysID names what workers fetch themselves. It changes with the keys,
 	// and never returns to an earlier value: workers would take what they fetched back then for newer.
-	Keys   []webkey.Key `json:"keys"`
-	KeysID string       `json:"keysID"`
+	Keys   []jwk.Key `json:"keys"`
+	KeysID string    `json:"keysID"`
 	// JWKS is nil for keys from a Secret.
 	JWKS *Endpoint `json:"jwks,omitzero"`
 

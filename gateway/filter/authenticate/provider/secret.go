@@ -8,19 +8,19 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
+	"headgate/gateway/jwk"
 	"headgate/gateway/problem"
-	"headgate/gateway/webkey"
 )
 
 const secretContent = "keys whose names end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret)"
 
 // storedKeys reads the keys of the Secret. The name of an entry says what it is, so that a public key is never taken for a secret.
-func (s Source) storedKeys(env *filter.Env) ([]webkey.Key, error) {
+func (s Source) storedKeys(env *filter.Env) ([]jwk.Key, error) {
 	secret, err := env.Secret(claim.Ref{Namespace: s.namespace, Name: s.spec.Secret}, s.from, secretContent)
 	if err != nil {
 		return nil, err
 	}
-	var keys []webkey.Key
+	var keys []jwk.Key
 	for _, name := range slices.Sorted(maps.Keys(secret.Data)) {
 		found, err := keysOf(name, secret.Data[name])
 		if err != nil {
@@ -28,9 +28,9 @@ func (s Source) storedKeys(env *filter.Env) ([]webkey.Key, error) {
 		}
 		keys = append(keys, found...)
 	}
-	if len(keys) == 0 || len(keys) > webkey.MaxKeys {
+	if len(keys) == 0 || len(keys) > jwk.MaxKeys {
 		return nil, env.Refuse(s.from, problem.InvalidSecret,
-			fmt.Sprintf("Secret %s has %d keys for tokens; write 1 to %d, under %s", secret.Key, len(keys), webkey.MaxKeys, secretContent))
+			fmt.Sprintf("Secret %s has %d keys for tokens; write 1 to %d, under %s", secret.Key, len(keys), jwk.MaxKeys, secretContent))
 	}
 	return keys, nil
 }
@@ -40,15 +40,15 @@ func ReadsKey(name string) bool {
 	return slices.Contains([]string{".pem", ".json", ".hmac"}, path.Ext(name))
 }
 
-func keysOf(name string, value []byte) ([]webkey.Key, error) {
+func keysOf(name string, value []byte) ([]jwk.Key, error) {
 	switch path.Ext(name) {
 	case ".pem":
-		return webkey.FromPEM(value)
+		return jwk.FromPEM(value)
 	case ".json":
-		return webkey.FromSet(value)
+		return jwk.FromSet(value)
 	case ".hmac":
-		key, err := webkey.FromSecret(value)
-		return []webkey.Key{key}, err
+		key, err := jwk.FromSecret(value)
+		return []jwk.Key{key}, err
 	}
 	return nil, nil
 }

@@ -12,7 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"headgate/gateway/textfile"
+	"headgate/internal/textfile"
 )
 
 // FileKey is the key of a Secret that holds a whole file.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/gateway/units"
+	"headgate/internal/units"
 )
 
 var update = flag.Bool("update", false, "rewrite the reference page")

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The other machine is a node with a ready pod. It runs no kube-proxy: test/system/direct tests the path of the packets.
+# The other machine is a node with a ready pod. It runs no kube-proxy: test/system/dsr tests the path of the packets.
 kubectl create --validate=false -f - <<EOF
 apiVersion: v1
 kind: Namespace
