@@ -28,16 +28,17 @@ function _M.owner()
 end
 
 --- Call this in the header filter of a response that comes from the cache.
+-- @treturn number the Unix time at which the response was stored or last revalidated
 function _M.stored_at()
     local seconds = tonumber(current_entry().date)
     return seconds
 end
 
---- In the header filter: have nginx store the answer.
--- @tparam number fresh_until in seconds since 1970
--- @tparam number updating seconds after that in which it is served while it is updated
--- @tparam number failing the same, while the backend fails
--- @tparam string|nil vary replaces the Vary that nginx has noted; at most 128 bytes
+--- Make nginx store the response. Call this in the header filter.
+-- @tparam number fresh_until the Unix time at which the response expires
+-- @tparam number stale_while_updating for how many seconds the expired response may be served while nginx refreshes it
+-- @tparam number stale_if_error for how many seconds the expired response may be served while the backend fails
+-- @tparam string|nil vary replaces the Vary header that nginx has recorded; at most 128 bytes
 function _M.keep(fresh_until, stale_while_updating, stale_if_error, vary)
     local entry, vary_copy = current_entry(), vary and allocate(#vary)
     if not entry or vary and not vary_copy then
@@ -50,13 +51,13 @@ function _M.keep(fresh_until, stale_while_updating, stale_if_error, vary)
     entry.valid_sec, entry.updating_sec, entry.error_sec = fresh_until, stale_while_updating, stale_if_error
 end
 
---- In the header filter: pass each piece of the response on as it arrives, and store nothing.
+--- Make nginx forward the response as it arrives, without storing it. Call this in the header filter.
 function _M.stream()
     unbuffered.apply(cast(REQUEST, get_request()))
 end
 
---- In the balancer phase: has nginx found an expired entry that it sends if the backend fails? It
--- has cleared the times by now, but the entry's ETag still points into the head of the file.
+--- Report whether nginx has an expired entry that it may serve if the backend fails. Call this in the balancer phase.
+-- By then nginx has cleared the entry's timestamps. We read them from the cache file's header, into which the ETag still points.
 function _M.covers_errors(now)
     local entry = current_entry()
     if not entry or entry.etag.data == nil then
