@@ -1,5 +1,7 @@
---- Runs callbacks in Lua states of their own. LuaJIT runs a callback on the coroutine that has used
--- the FFI last, which in the state of the phases may be suspended or freed. These have no others.
+--- Creates separate Lua states for the Lua callbacks that nginx and OpenSSL call as C functions.
+--
+-- LuaJIT runs a callback on the coroutine that last used the FFI. In nginx's main Lua state, that coroutine belongs to some request
+-- and may be suspended or already freed. A separate state has only its main coroutine, so callbacks are safe there.
 local ffi = require "ffi"
 local hooks = require "headgate.ffi.hooks"
 require "headgate.ffi.layout" -- declares the structures that INTERFACE uses
@@ -9,6 +11,7 @@ local C = ffi.C
 
 local _M = {}
 
+-- Each struct holds the function pointers that one separate state exports to the main state.
 local INTERFACE = [[
 typedef struct {
     bool (*begin_try)(void *request, double ms, const char *codes, void *context,
@@ -36,22 +39,22 @@ int lua_pcall(void *state, int arguments, int results, int handler);
 const char *lua_tolstring(void *state, int index, size_t *length);
 ]])
 
---- @tparam function define function(declarations, address) fills the structure at the address
--- @tparam string structure its name in INTERFACE
--- @tparam function ... helpers are copied as well, and become further arguments of define
--- @treturn function gives the structure. The first call fills it, and it lasts as long as the
---   worker.
+--- Return a function that lazily loads code into a new Lua state. The code is copied as bytecode, so it cannot have upvalues.
+-- @tparam function define define(declarations, address) runs in the new state, and fills the struct at that address
+-- @tparam string structure the name of that struct in INTERFACE
+-- @tparam function ... further functions, which are also copied and are passed to define as extra arguments
+-- @treturn function returns the filled struct. The first call creates the state, which lives as long as the worker.
 function _M.loader(define, structure, ...)
     local helpers = { ... }
     local loaded, failure
 
     local function load()
-        local state, code, made = C.luaL_newstate(), string.dump(define), ffi.new(structure)
+        local state, code, exports = C.luaL_newstate(), string.dump(define), ffi.new(structure)
         assert(state ~= nil, "out of memory")
         C.luaL_openlibs(state)
         assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
         C.lua_pushstring(state, structures .. INTERFACE)
-        C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", made))))
+        C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", exports))))
         for _, helper in ipairs(helpers) do
             code = string.dump(helper)
             assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
@@ -60,7 +63,7 @@ function _M.loader(define, structure, ...)
             failure = ffi.string(C.lua_tolstring(state, -1, nil))
             return nil
         end
-        return made
+        return exports
     end
 
     return function()

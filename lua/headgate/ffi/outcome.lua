@@ -1,9 +1,9 @@
 --- Reads how a request has ended from nginx's private structures. nginx has no variable that tells
 -- a complete response from one that broke off, or a refused connection from a failed TLS handshake.
 --
--- The positions of these fields differ between builds, so each is located once, by neighbours with
--- known values. This module never writes. If a field is not found, its functions report nothing
--- unusual, and the request gets a less specific reason.
+-- The offsets of these fields differ between nginx builds, so we locate each field once, by looking for neighbouring fields with
+-- known values. This module only reads. If a field is not found, the functions report nothing unusual, and the request is logged
+-- with a less specific reason. A "try" is one attempt to send the request to a backend endpoint.
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -31,11 +31,11 @@ local PIPE = ffi.typeof("headgate_pipe *")
 local POINTERS = ffi.typeof("void **")
 local NUMBERS = ffi.typeof("intptr_t *")
 
--- All positions are in words. These are the ranges of ngx_http_upstream_t that are searched.
+-- All offsets are in pointer-sized words. We search these ranges of ngx_http_upstream_t for its log, writer and state fields.
 local FIRST_LOG, LAST_LOG = 16, 17
 local FIRST_WRITER, LAST_WRITER = 24, 64
 local FIRST_STATE, LAST_STATE = 80, 170
--- The field length lies this far before the field state. nginx 1.29 has added a word between them.
+-- The distance from the `length` field to the `state` field. It is one word more since nginx 1.29.
 local LENGTH_BEFORE_STATE = 16
 local BUFFER_WORDS = 10
 local PIPE_FLAGS_WITH_THREADS, PIPE_FLAGS_WITHOUT_THREADS = 16, 13
@@ -47,7 +47,7 @@ local UNTIL_CLOSED = -1
 
 local has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end)
 
--- The positions that have been found.
+-- The cached offsets. Each is nil until it has been found.
 local length_word, writer_word, pipe_word
 
 --- @return the current request, if nginx has tried to send it to an endpoint
@@ -78,7 +78,7 @@ local function find_length(r)
     return length_word
 end
 
---- Locate the writer, which still points to the connection of the last try after its end.
+--- Locate the chain writer, which keeps pointing to the connection of the last try even after nginx has closed it.
 local function find_writer(r)
     local words = cast(POINTERS, r.upstream)
     for word = FIRST_WRITER, LAST_WRITER do
@@ -183,8 +183,8 @@ function _M.never_connected()
     return writer and writer.connection == nil or false
 end
 
---- Of a try that has sent nothing: did it get as far as the TLS handshake? nginx sets the flag eof
--- if the handshake fails, and has replaced the read function if it then rejects the certificate.
+--- Report whether a try that sent nothing reached the TLS handshake. If the handshake fails, nginx sets the eof flag.
+-- If it succeeds and nginx then rejects the certificate, the connection's read function is already ngx_ssl_recv.
 function _M.began_tls()
     local r = proxied_request()
     local connection = r and closed_connection(r)

@@ -1,6 +1,7 @@
---- Compiles and runs regexes with the library of nginx's Lua module, which is PCRE or PCRE2. Unlike
--- ngx.re it can stop a run at a callout (pcrecallout(3)). lua-resty-core declares the module's
--- functions, and the rest is the library's public interface.
+--- Compiles and runs regexes with the library that nginx's Lua module uses, which is PCRE or PCRE2.
+--
+-- Unlike ngx.re, this module can interrupt a slow match. It uses callouts, which are callbacks that PCRE makes while matching
+-- (see pcrecallout(3)). lua-resty-core declares the ngx_http_lua_ffi_* functions; the other functions are PCRE's public API.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
@@ -25,23 +26,23 @@ int pcre2_match_8(void *regex, const unsigned char *subject, size_t length, size
 ]]
 
 _M.NO_MATCH = -1
--- The steps are used up, in PCRE and in PCRE2. Neither gives the other's number for plain bytes.
+-- The error codes for "match limit exceeded" in PCRE and in PCRE2. Without UTF mode, neither library returns the other's code.
 _M.MATCH_LIMIT, _M.MATCH_LIMIT_2 = -8, -47
--- Any other negative answer of a callout ends the run, and is its result.
+-- A callout returns this value to abort the match. PCRE then returns the same value as the result of the match.
 local STOPPED = -1000
 _M.STOPPED = STOPPED
 
---- For the stack of the JIT. With callouts, a repeated group needs nearly twice as much of it.
+--- The size of PCRE's JIT stack. With callouts, a repeated group needs nearly twice as much stack.
 _M.STACK_BYTES = 128 * 1024
 
 local JIT = 4
 local ERROR_BYTES = 256
--- By the letters of ngx.re. "C" puts a callout before each item of the pattern.
-local OPTIONS = { a = 0x10, i = 0x1, m = 0x2, s = 0x4, C = 0x4000 }
-local OPTIONS_2 = { a = 0x80000000, i = 0x8, m = 0x400, s = 0x20, C = 0x4 }
+-- Map the option letters of ngx.re to PCRE's flags. Our extra letter "C" inserts a callout before each item of the pattern.
+local PCRE_OPTIONS = { a = 0x10, i = 0x1, m = 0x2, s = 0x4, C = 0x4000 }
+local PCRE2_OPTIONS = { a = 0x80000000, i = 0x8, m = 0x400, s = 0x20, C = 0x4 }
 
---- PCRE has one callout for the process, which no other run may meet.
-local function watcher(C, callout)
+--- PCRE has one global callout, so we set it only for the duration of the match. Other matches must not trigger it.
+local function new_pcre_matcher(C, callout)
     return function(regex, data, length)
         C.pcre_callout = callout
         local count = C.ngx_http_lua_ffi_exec_regex(regex, 0, data, length, 0)
@@ -50,38 +51,42 @@ local function watcher(C, callout)
     end
 end
 
---- PCRE2 takes the callout from a context, and the module does not expose its own.
-local function watcher_2(C, callout)
+--- PCRE2 takes the callout from a match context. The Lua module does not expose its context, so we create our own.
+local function new_pcre2_matcher(C, callout)
     local context = C.pcre2_match_context_create_8(nil)
     C.pcre2_set_callout_8(context, callout, nil)
     C.pcre2_jit_stack_assign_8(context, nil,
         C.pcre2_jit_stack_create_8(_M.STACK_BYTES, _M.STACK_BYTES, nil))
     return function(regex, data, length)
-        local found = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil)
-        local count = C.pcre2_match_8(regex.regex, data, length, 0, 0, found, context)
+        local match_data = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil)
+        local count = C.pcre2_match_8(regex.regex, data, length, 0, 0, match_data, context)
         for i = 0, 2 * count - 1 do
-            regex.captures[i] = C.pcre2_get_ovector_pointer_8(found)[i]
+            regex.captures[i] = C.pcre2_get_ovector_pointer_8(match_data)[i]
         end
-        C.pcre2_match_data_free_8(found)
+        C.pcre2_match_data_free_8(match_data)
         return count
     end
 end
 
---- @tparam table o nginx: its functions (ffi.C); go_on: function() is asked at each callout of
---   watch, and must not raise an error
--- @treturn table compile(pattern, options) gives a regex, or nil and an error; run and
---   watch(regex, data, length) give what pcre_exec() does, and fill regex.captures
-function _M.new(o)
-    local C, go_on = o.nginx, o.go_on
-    local is_2 = tonumber(ffi.string(C.ngx_http_lua_ffi_pcre_version()):match("^%d+")) >= 10
-    local callout = ffi.cast("headgate_callout", function() return go_on() and 0 or STOPPED end)
+--- Create a regex engine.
+-- @tparam table deps
+--   nginx  the C functions of nginx (ffi.C)
+--   go_on  is called at each callout of watch(), and returns false to abort the match. It must not raise an error.
+-- @treturn table with these functions:
+--   compile(pattern, options)   returns a regex, or nil and an error
+--   run(regex, data, length)    fills regex.captures, and returns the same value as pcre_exec()
+--   watch(regex, data, length)  is like run, but go_on can abort it
+function _M.new(deps)
+    local C, should_continue = deps.nginx, deps.go_on
+    local is_pcre2 = tonumber(ffi.string(C.ngx_http_lua_ffi_pcre_version()):match("^%d+")) >= 10
+    local callout = ffi.cast("headgate_callout", function() return should_continue() and 0 or STOPPED end)
     local message = new_array("unsigned char[?]", ERROR_BYTES)
-    local self = { watch = (is_2 and watcher_2 or watcher)(C, callout) }
+    local self = { watch = (is_pcre2 and new_pcre2_matcher or new_pcre_matcher)(C, callout) }
     jit.off(self.watch) -- C may not call back into Lua from compiled code
 
     function self.compile(pattern, options)
         local bits = 0
-        for letter, value in pairs(is_2 and OPTIONS_2 or OPTIONS) do
+        for letter, value in pairs(is_pcre2 and PCRE2_OPTIONS or PCRE_OPTIONS) do
             bits = find(options, letter, 1, true) and bor(bits, value) or bits
         end
         local regex = C.ngx_http_lua_ffi_compile_regex(pattern, #pattern,

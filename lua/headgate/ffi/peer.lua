@@ -1,5 +1,5 @@
---- Finds out whether a failed try used a keepalive connection, which ngx.balancer does not say.
--- nginx clears that flag only after the balancer phase of the next try.
+--- Finds out whether a failed attempt to reach a backend reused a keepalive connection, which ngx.balancer does not report.
+-- nginx records this in the peer's "cached" flag, and clears the flag only after the balancer phase of the next attempt.
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -10,22 +10,23 @@ local band, cast = bit.band, ffi.cast
 local _M = {}
 
 local REQUEST, NUMBER = ffi.typeof("headgate_request *"), ffi.typeof("uintptr_t")
--- Of the flags. log_error always holds NGX_ERROR_ERR, and no pointer is as small as they are.
+-- Bits in the flags of ngx_peer_connection_t. The offset of the flags depends on the nginx version. We recognize them
+-- because their log_error bits always hold NGX_ERROR_ERR, and because their value is too small to be a pointer.
 local CACHED, LOG_ERROR, ERROR_ERR, SMALLEST_POINTER = 0x01, 0x30, 0x10, 4096
 
---- In the balancer phase after a failed try.
--- @treturn boolean|nil nil if nginx does not look as declared
+--- Report whether the previous attempt used a keepalive connection. Call this in the balancer phase of a retry.
+-- @treturn boolean|nil nil if our C declarations do not match the running nginx
 function _M.was_kept()
     local r = cast(REQUEST, get_request())
     if not fits.upstream or r.upstream == nil then
         return nil
     end
     local rest, log = r.upstream.peer.rest, r.connection.log
-    local at = rest[0] == log and 0 or rest[1] == log and 1
-    if not at then
+    local log_index = rest[0] == log and 0 or rest[1] == log and 1
+    if not log_index then
         return nil
     end
-    for word = at + 1, at + 3, 2 do -- behind the log, or behind hint and sid
+    for word = log_index + 1, log_index + 3, 2 do -- the flags follow the log, or in newer versions its next fields, hint and sid
         local flags = tonumber(cast(NUMBER, rest[word]))
         if flags < SMALLEST_POINTER and band(flags, LOG_ERROR) == ERROR_ERR then
             return band(flags, CACHED) ~= 0

@@ -38,7 +38,7 @@ end
 
 --- Make one signature and discard it. If that fails, for example because a static build of nginx
 -- hides OpenSSL's symbols, the key's first handshake is only slower.
--- @tparam cdata key of ngx.ssl.parse_pem_priv_key
+-- @tparam cdata key a key returned by ngx.ssl.parse_pem_priv_key
 function _M.warm(key)
     pcall(sign, key)
 end

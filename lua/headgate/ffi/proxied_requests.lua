@@ -1,5 +1,7 @@
---- Finds and inspects, from a timer, the connections to peers and their requests. A request may
--- end as soon as the caller yields, so no result of this module may be used after that.
+--- Lets a timer find and inspect this worker's connections to backends (peers), and the requests that use them.
+-- nginx may free a request as soon as the caller yields, so the caller must not use any result of this module after yielding.
+--
+-- The flags in `fits` say which of our C declarations match the running nginx.
 local bit = require "bit"
 local ffi = require "ffi"
 local layout = require "headgate.ffi.layout"
@@ -42,8 +44,8 @@ local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
 local VALUE_LENGTH, VALUE_NOT_FOUND = 0x0fffffff, 0x40000000
 
 --- The request at an address that list() has returned.
-function _M.at(place)
-    local request = cast(REQUEST, place)
+function _M.at(address)
+    local request = cast(REQUEST, address)
     return request
 end
 
@@ -58,9 +60,9 @@ local function connection_of(node)
     return connection
 end
 
--- The last entry is the node being looked at, and the others are its ancestors that have not been
--- visited yet. A Lua table would allocate an object for each pointer. No red-black tree is so deep.
-local path = ffi.new("headgate_timer_node *[128]")
+-- The stack for the in-order walk of nginx's timer tree. The top entry is the current node, and the others are its unvisited
+-- ancestors. It is a C array, because a Lua table would allocate an object per pointer. No red-black tree is 128 levels deep.
+local stack = ffi.new("headgate_timer_node *[128]")
 
 --- Call describe(connection, argument) for each timer of a connection, and list the results.
 -- @tparam number|nil from skip the timers with an earlier deadline
@@ -74,23 +76,23 @@ local function collect(describe, argument, from, limit)
     local sentinel = C.headgate_timer_tree.sentinel
     local previous_deadline = 0
     local depth = 0
-    path[0] = C.headgate_timer_tree.root
-    while depth > 0 or path[0] ~= sentinel do
-        if path[depth] == sentinel then
+    stack[0] = C.headgate_timer_tree.root
+    while depth > 0 or stack[0] ~= sentinel do
+        if stack[depth] == sentinel then
             depth = depth - 1
-            local deadline = tonumber(path[depth].key)
+            local deadline = tonumber(stack[depth].key)
             if remaining <= 0 and deadline > previous_deadline then
                 return found, deadline
             end
             remaining = remaining - 1
             previous_deadline = deadline
-            local connection = connection_of(path[depth])
+            local connection = connection_of(stack[depth])
             found[#found + 1] = connection and describe(connection, argument)
-            path[depth] = path[depth].right
-        elseif tonumber(path[depth].key) < from then
-            path[depth] = path[depth].right
+            stack[depth] = stack[depth].right
+        elseif tonumber(stack[depth].key) < from then
+            stack[depth] = stack[depth].right
         else
-            path[depth + 1] = path[depth].left
+            stack[depth + 1] = stack[depth].left
             depth = depth + 1
         end
     end
@@ -106,18 +108,17 @@ end
 --- @treturn number|nil the address of the request, if this is its connection to a peer
 local function owner_of(connection, wanted)
     local request = connection.data
-    local place = tonumber(cast(INTEGER, request))
-    return wanted[place] and request.signature == REQUEST_SIGNATURE and request.upstream ~= nil
-        and request.upstream.peer.connection == connection and place or nil
+    local address = tonumber(cast(INTEGER, request))
+    return wanted[address] and request.signature == REQUEST_SIGNATURE and request.upstream ~= nil
+        and request.upstream.peer.connection == connection and address or nil
 end
 
---- List the requests that wait for a peer. Each such wait has a timeout, so they are all found
--- through nginx's tree of timers. An address in `wanted` is never followed by itself, because its
--- request may have been freed.
+--- List the requests that are waiting for a backend. Every such wait has a timeout, so we find them in nginx's timer tree.
+-- We never dereference an address just because it is in `wanted`, since that request may have been freed.
 -- @tparam table wanted has the addresses of the requests of interest as its keys
 -- @tparam number|nil from where to continue; the caller may have yielded since it got this value
 -- @tparam number|nil limit about how many timers to look at; nil for all
--- @treturn table their addresses; one that waits to read and to write is listed twice
+-- @treturn table the addresses of the requests; a request that waits both to read and to write is listed twice
 -- @treturn number|nil the next value of `from`, if the limit has cut the list short
 function _M.list(wanted, from, limit)
     if not (fits.upstream and fits.variable) or next(wanted) == nil then
@@ -128,7 +129,7 @@ end
 
 local function describe_idle(connection, idle_flag)
     local socket = layout.socket(connection)
-    -- The pooled sockets of Lua code count no requests.
+    -- A connection without any request is a pooled socket of Lua code (a cosocket), which we skip.
     if connection.io.listening ~= nil or band(socket.flags, idle_flag) == 0 or socket.requests == 0
         or connection.ssl[0] ~= nil or connection.ssl[1] ~= nil
         or band(connection.read.flags, C.HEADGATE_TIMER_SET) == 0
@@ -144,7 +145,7 @@ end
 --- List the idle keepalive connections to peers, except those with TLS, which are costly to reopen.
 -- @treturn table each entry has connection; ms_left until its timeout; and id, which is unique on
 --   the host and changes whenever a request uses the connection
--- @treturn number|nil the next value of `from`; both parameters are those of list()
+-- @treturn number|nil the next value of `from`; `from` and `limit` work as in list()
 function _M.list_idle(from, limit)
     if not fits.overload then
         return {}
@@ -170,19 +171,19 @@ local function describe_pooled(connection, idle_flag)
     if connection.io.listening ~= nil or band(layout.socket(connection).flags, idle_flag) == 0 then
         return nil
     end
-    local own = new_array("uint8_t[?]", SOCKADDR_BYTES)
+    local local_address = new_array("uint8_t[?]", SOCKADDR_BYTES)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
     local remote = _M.remote_address(connection)
     local ip = #remote == SOCKADDR_IN_BYTES and remote:sub(5, 8)
         or #remote == SOCKADDR_IN6_BYTES and remote:sub(9, 24)
-    if not ip or C.headgate_local_name(connection.fd, own, length) ~= 0 then
+    if not ip or C.headgate_local_name(connection.fd, local_address, length) ~= 0 then
         return nil
     end
     local digits = ("%02x"):rep(#ip):format(ip:byte(1, -1))
-    return ("%d/%s/%d"):format(port_of(own), digits, port_of(cast("const uint8_t *", remote)))
+    return ("%d/%s/%d"):format(port_of(local_address), digits, port_of(cast("const uint8_t *", remote)))
 end
 
---- List all idle connections to peers, also those with TLS and those of Lua code.
+--- List all idle connections to peers, including TLS connections and Lua cosockets.
 -- @treturn table of "local port/remote IP in hexadecimal/remote port", such as "41000/0a000001/80"
 function _M.list_pooled()
     return fits.overload and collect(describe_pooled, layout.table_shape.reusable_flag / 2) or {}
@@ -211,8 +212,8 @@ function _M.client_has_left(client)
         or band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
 end
 
---- Is nginx reading a response that nobody needs any more? It ends WebSockets by itself, and a
--- response that goes into the cache is still of use.
+--- Report whether nginx is still reading a response although the client has left. WebSockets do not count, because nginx
+-- closes them by itself. Neither does a response that is being cached, because later clients can use it.
 function _M.is_abandoned(request)
     if not _M.client_has_left(request.connection) then
         return false
@@ -249,7 +250,7 @@ function _M.read_deadline(request)
     return deadline
 end
 
---- @tparam function choose picks the new deadline from the present one and the one in `ms`
+--- @tparam function choose math.min or math.max; picks between the current deadline and `ms` from now
 local function change_read_timeout(request, ms, choose)
     local event = request.upstream.peer.connection.read
     -- With a rate limit, the same timer also ends the pauses between reads.

@@ -1,5 +1,5 @@
---- Reads the parameters of the query as ngx.req.get_uri_args does, through the same functions, but
--- as texts (span.lua).
+--- Reads query parameters with the same C functions as ngx.req.get_uri_args. Unlike that function, it returns a long value as a
+-- span (a pointer with a length, see span.lua), because creating many long Lua strings is slow.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -7,27 +7,31 @@ local span = require "headgate.ffi.span"
 
 local _M = {}
 
---- @tparam table o get_request: of resty.core.base; nginx: its functions (ffi.C)
--- @treturn function function(wanted) gives the first value of each name, which lasts until the next
---   call. Of long names it has only the wanted one
-function _M.reader(o)
-    local get_request, C = o.get_request, o.nginx
+--- Create a reader of query parameters.
+-- @tparam table deps
+--   get_request  returns the current request; from resty.core.base
+--   nginx        the C functions of nginx (ffi.C)
+-- @treturn function read(wanted) returns a table that maps each parameter name to its first value. The values are valid until
+--   the next call. Names of span.LONG bytes or more are left out, except for the name `wanted`.
+function _M.reader(deps)
+    local get_request, C = deps.get_request, deps.nginx
     local LIST = ffi.typeof("ngx_http_lua_ffi_table_elt_t *")
     local BYTES = ffi.typeof("unsigned char *")
-    local ENTRY = ffi.sizeof("ngx_http_lua_ffi_table_elt_t")
-    local room, truncated = buffer.new(), ffi.new("int[1]")
+    local ENTRY_BYTES = ffi.sizeof("ngx_http_lua_ffi_table_elt_t")
+    local scratch, truncated = buffer.new(), ffi.new("int[1]")
 
     return function(wanted)
         local request, values = get_request(), {}
-        -- No limit: a client could hide a parameter behind it.
-        local most = C.ngx_http_lua_ffi_req_get_uri_args_count(request, 0, truncated)
-        if most <= 0 then
+        -- The 0 means no limit on the number of parameters. With a limit, a client could hide a parameter behind many others.
+        local max_count = C.ngx_http_lua_ffi_req_get_uri_args_count(request, 0, truncated)
+        if max_count <= 0 then
             return values
         end
         local length = tonumber(C.ngx_http_lua_ffi_req_get_querystring_len(request))
-        local memory = room:reserve(most * ENTRY + length)
-        local list, decoded = ffi.cast(LIST, memory), memory + most * ENTRY
-        local count = C.ngx_http_lua_ffi_req_get_uri_args(request, decoded, list, most)
+        local memory = scratch:reserve(max_count * ENTRY_BYTES + length)
+        local list, decoded = ffi.cast(LIST, memory), memory + max_count * ENTRY_BYTES
+        local count = C.ngx_http_lua_ffi_req_get_uri_args(request, decoded, list, max_count)
+        -- Iterate backwards, so that the first value of a repeated name wins.
         for i = count - 1, 0, -1 do
             local key, value = list[i].key, list[i].value
             local name = span.of(ffi.cast(BYTES, key.data), key.len)

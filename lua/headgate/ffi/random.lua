@@ -1,7 +1,7 @@
 --- Reads random bytes from the kernel.
 local _M = {}
 
---- @tparam number n how many
+--- @tparam number n the number of bytes
 -- @treturn string
 function _M.bytes(n)
     local file = assert(io.open("/dev/urandom", "rb"))

@@ -1,10 +1,13 @@
 --- Makes room in a worker that is nearly full, by closing connections that do no useful work.
 --
--- A client that never completes its request reaches no phase of nginx, so this code runs just
--- before nginx accepts a connection. The function is copied to another Lua state (native.lua), so
--- it has no upvalues and no ngx.
--- @tparam function open_table that of connection_table.lua
--- @tparam function open_reserve that of control_reserve.lua
+-- A client that never completes its request reaches no Lua phase, so this code runs just before nginx accepts a connection.
+-- It closes slow clients, incomplete requests and idle ("pooled") backend connections, oldest first.
+--
+-- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
+-- @tparam string interface the shared C declarations
+-- @tparam number exports the address of the headgate_reclaim struct that receives install() and schedule()
+-- @tparam function open_table the constructor from connection_table.lua, which classifies the worker's connections
+-- @tparam function open_reserve the constructor from control_reserve.lua, which keeps spare descriptors for the control socket
 return function(interface, exports, open_table, open_reserve)
     local bit = require "bit"
     local ffi = require "ffi"
@@ -18,7 +21,7 @@ return function(interface, exports, open_table, open_reserve)
     ]])
     exports = cast("headgate_reclaim *", exports)
 
-    -- Shares of the worker's connections. Closing must start well below 15/16: from there on,
+    -- Each *_SHARE is a fraction of the worker's connection limit. Closing must start well below 15/16: from there on,
     -- nginx closes clients that have sent nothing yet, even if it has only just accepted them.
     local START_SHARE = 7 / 8
     -- In a worker with fewer than 512 connections, that leaves too little room for a burst of new
@@ -26,11 +29,11 @@ return function(interface, exports, open_table, open_reserve)
     local NGINX_CLOSES_SHARE = 15 / 16
     local EARLIEST_SHARE = 3 / 4
     local BURST = 32
-    local FLOOD = 2 * BURST -- fewer incomplete requests may just be arriving together
-    local SPARED_SHARE = 1 / 32 -- the newest incomplete requests, which are probably just arriving
+    local FLOOD = 2 * BURST -- up to this many incomplete requests may be a normal burst
+    local SPARED_SHARE = 1 / 32 -- never close the newest incomplete requests, which are probably still arriving
     local MAX_CLOSED_AT_ONCE = 32
     local CANDIDATES_LIFETIME_MS = 10000
-    -- close() cannot see that an HTTP/2 upload has ended and reached its backend in the meantime.
+    -- A candidate that is receiving a request expires sooner, because close() cannot detect that an HTTP/2 upload has since finished.
     local RECEIVING_LIFETIME_MS = 1000
     local SAMPLE_SIZE = 128
     local USUAL_HEADER_TIMEOUT_MS = 60000
@@ -41,6 +44,7 @@ return function(interface, exports, open_table, open_reserve)
     local PERIOD_MS = 1000
 
     local reserve = open_reserve()
+    -- Closing starts above start_at busy connections, or above flood_start_at during a flood of slow connections.
     local connections, start_at, flood_start_at
     local flooded = false
     local candidates = {}
@@ -89,7 +93,7 @@ return function(interface, exports, open_table, open_reserve)
     local function add_candidates(slots, spared)
         local keys = {}
         for i, slot in ipairs(slots) do
-            -- Plain numbers sort much faster than tables.
+            -- Pack the remaining time and the slot into one number, because numbers sort much faster than tables.
             keys[i] = time_left(slot) * connections.slots + slot
         end
         local count = math.min(#keys - spared, connections.limit - start_at)
@@ -196,7 +200,7 @@ return function(interface, exports, open_table, open_reserve)
         if connections.busy() <= flood_start_at then
             return
         end
-        -- A worker may be full of useful work. It must not search in vain for each new connection.
+        -- If the last scan found nothing, the worker is full of useful work. Do not scan again for every new connection.
         calls_since_listing = calls_since_listing + 1
         local may_search = #candidates > 0 or calls_since_listing > connections.limit / 256
         local first = candidates[next_candidate]
@@ -215,7 +219,7 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
-    --- An error that left a callback would end the worker.
+    --- Run an action and log its error, because an error that escapes from a C callback would crash the worker.
     local function safely(action, argument)
         local ok, err = pcall(action, argument)
         if not ok then
@@ -232,7 +236,7 @@ return function(interface, exports, open_table, open_reserve)
             safely(limit_reconnects, next_free)
         end
     end
-    jit.off(on_accept) -- compiled code must not call what may call back
+    jit.off(on_accept) -- LuaJIT forbids compiled code to call a C function that may call back into Lua
 
     local function on_control_accept(event)
         safely(make_room)
@@ -246,8 +250,8 @@ return function(interface, exports, open_table, open_reserve)
     timer.handler = function() safely(make_room) end
     timer.log = C.ngx_cycle.log
 
-    --- Make room after the current turn of the event loop. This is for requests that arrive on
-    -- existing connections; closing may run Lua, which a phase must not cause.
+    --- Make room after the current turn of the event loop. This is for requests that arrive on existing connections.
+    -- Their Lua phase cannot close connections directly, because closing may itself run Lua code.
     exports.schedule = function()
         if not has_timer(timer) then
             timer.flags = C.HEADGATE_TIMER_SET

@@ -1,11 +1,11 @@
---- Reads the groups of a regex that has matched a text (span.lua). ngx.re would make a string of
--- a span. lua-resty-core declares the compiled regex.
+--- Replacements for ngx.re.find and ngx.re.match that also accept a span (a pointer with a length, see span.lua) as the subject.
+-- ngx.re would first copy the span into a Lua string. lua-resty-core declares the struct of a compiled regex.
 local ffi = require "ffi"
 local new_table = require "table.new"
 
 local _M = {}
 
---- The text of a group; false if it took no part, nil if the regex has no such group.
+--- Return the text of capture group n; false if the group did not participate in the match, nil if the regex has no such group.
 -- @tparam number count as pcre_exec() returns it
 local function group(subject, regex, count, n)
     if n > regex.ncaptures then
@@ -15,7 +15,7 @@ local function group(subject, regex, count, n)
     return from >= 0 and subject:sub(from + 1, regex.captures[2 * n + 1])
 end
 
---- An entry of PCRE's table of names has the number of the group in two bytes, then the name.
+--- Make named groups available under their names. Each entry of PCRE's name table has the two-byte group number, then the name.
 local function add_names(groups, regex)
     for i = 0, regex.name_count - 1 do
         local entry = regex.name_table + i * regex.name_entry_size
@@ -23,9 +23,10 @@ local function add_names(groups, regex)
     end
 end
 
---- @tparam function run see regex_time.lua
--- @treturn table find(subject, pattern, options, nil, n) and match(subject, pattern, options), as
---   those of ngx.re with the option "o". The groups of a span are texts
+--- @tparam function run run(subject, pattern, options) returns the compiled regex and its capture count if the subject matches.
+--   Otherwise it returns nil, and possibly an error. See regex_time.lua.
+-- @treturn table with find(subject, pattern, options, nil, n) and match(subject, pattern, options). They work like the functions
+--   of ngx.re with the option "o" (compile once). If the subject is a span, a captured group may also be a span.
 function _M.new(run)
     local self = {}
 
@@ -46,8 +47,8 @@ function _M.new(run)
         if not regex then
             return nil, count
         end
-        -- It has room for one key of the caller. The usual two groups need no loop, which LuaJIT
-        -- would compile badly.
+        -- The table reserves one hash slot for the caller. Most regexes have at most two groups, so we read those without a loop,
+        -- which LuaJIT would compile badly.
         local groups = new_table(2, 1)
         groups[0] = group(subject, regex, count, 0)
         groups[1] = group(subject, regex, count, 1)

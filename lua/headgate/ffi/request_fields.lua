@@ -1,5 +1,5 @@
---- Reads fields of the current request that variables give only as text, which nginx would have to
--- write and Lua to parse. Each function gives nil unless the structures fit (layout.lua).
+--- Reads numbers directly from nginx's request structure. Reading them from variables is slower, because nginx must format them
+-- and Lua must parse them. Each function returns nil if layout.fits says that our C declarations do not match the running nginx.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local fits = require("headgate.ffi.layout").fits
@@ -18,7 +18,7 @@ function _M.bytes_sent()
     return fits.connection and tonumber(cast(REQUEST, get_request()).connection.sent) or nil
 end
 
---- @treturn number|nil $upstream_response_time of a request that has made and ended exactly one try
+--- @treturn number|nil $upstream_response_time in seconds; nil unless nginx has made and finished exactly one attempt to the backend
 function _M.response_time()
     local tries = fits.upstream and cast(REQUEST, get_request()).states or nil
     if tries == nil or tries.count ~= 1 then
@@ -28,7 +28,7 @@ function _M.response_time()
     return ms >= 0 and ms / 1000 or nil
 end
 
---- Take memory that lasts as long as the request.
+--- Allocate memory from the request's pool. nginx frees it when the request ends.
 -- @treturn cdata|nil
 function _M.allocate(bytes)
     local memory = fits.upstream and C.ngx_pnalloc(cast(REQUEST, get_request()).pool, bytes) or nil

@@ -13,29 +13,29 @@ local REQUEST = ffi.typeof("headgate_request *")
 local SETTINGS = ffi.typeof("headgate_upstream_settings *")
 local WORDS = ffi.typeof("void **")
 local MIB = 1024 * 1024
--- In ngx_http_upstream_t, the pointer to the settings follows the writer, which ends with the
--- connection to the backend, the request's pool and a limit. Its position depends on the build.
+-- The offset of the settings pointer in ngx_http_upstream_t depends on the nginx build. We find it by the three words before it,
+-- which end the "writer" struct: the backend connection, the request's pool and a limit. These constants bound the search, in words.
 local FIRST_WORD, LAST_WORD = 20, 60
 
 local connection_word = FIRST_WORD
 
-local function is_writer(r, words, at)
-    return words[at] == r.upstream.peer.connection and words[at + 1] == r.pool
-        and words[at + 3] ~= nil
+local function is_writer(r, words, offset)
+    return words[offset] == r.upstream.peer.connection and words[offset + 1] == r.pool
+        and words[offset + 3] ~= nil
 end
 
 local function find_settings(r)
     local words = cast(WORDS, r.upstream)
     if not is_writer(r, words, connection_word) then
-        for at = FIRST_WORD, LAST_WORD do
-            connection_word = is_writer(r, words, at) and at or connection_word
+        for offset = FIRST_WORD, LAST_WORD do
+            connection_word = is_writer(r, words, offset) and offset or connection_word
         end
     end
     return is_writer(r, words, connection_word) and cast(SETTINGS, words[connection_word + 3])
 end
 
---- Do the values have the relations that gateway/nginxconf gives them?
-local function as_declared(settings)
+--- Check that we have found the real settings: the values must satisfy the rules that the generator of nginx.conf always follows.
+local function is_plausible(settings)
     local configured = settings.configured_file_size
     return settings.buffer_size == settings.buffers.size and settings.buffers.count >= 2
         and settings.busy_size >= settings.buffer_size
@@ -43,11 +43,11 @@ local function as_declared(settings)
 end
 
 --- Call this in the header filter of every response of a location that may buffer to disk.
--- @tparam function allow function(most, length) gives the bytes that the file may have. most is
---   the configured size, and length that of the backend's response, or nil if it is unknown
--- @tparam function whole reads a variable of nginx as a number
--- @treturn boolean false if this build of nginx has other structures; the configured size applies
-function _M.limit_file(allow, whole)
+-- @tparam function choose_size choose_size(max_bytes, length) returns the allowed size of the file. max_bytes is the configured
+--   size, and length is the Content-Length of the backend's response, or nil if it is unknown.
+-- @tparam function read_integer reads an nginx variable as a number
+-- @treturn boolean false if our C declarations do not match the running nginx; the configured size then applies
+function _M.limit_file(choose_size, read_integer)
     local r = cast(REQUEST, get_request())
     if not fits.upstream then
         return false
@@ -55,13 +55,13 @@ function _M.limit_file(allow, whole)
         return true -- the gateway itself responds
     end
     local settings = find_settings(r)
-    if not (settings and as_declared(settings)) then
+    if not (settings and is_plausible(settings)) then
         return false
     end
-    local most = tonumber(settings.configured_file_size)
-    local length = whole("upstream_http_content_length")
+    local max_bytes = tonumber(settings.configured_file_size)
+    local length = read_integer("upstream_http_content_length")
     local fits_in_memory = length and length < settings.buffers.count * settings.buffers.size
-    settings.file_size = fits_in_memory and 0 or allow(most, length)
+    settings.file_size = fits_in_memory and 0 or choose_size(max_bytes, length)
     return true
 end
 

@@ -1,9 +1,11 @@
---- Holds long text of a client where it is, without making a string of it. OpenResty's LuaJIT
--- hashes only some bytes of a string of 128 bytes or more. Those that differ elsewhere share one
--- chain until they are collected, and each new one is compared with them all.
--- A "text" is a string, or a span of that many bytes. Both have #, ==, tostring, and the methods
--- byte, sub, lower and plain find. A span always stands for the whole text, and the functions of
--- the string library refuse it. It owns no memory, and is no key of a table: see look_up().
+--- A span is a pointer and a length. It lets us work on long client input, such as a path, without creating a Lua string.
+--
+-- Long strings can be very slow: OpenResty's LuaJIT hashes only some bytes of a string of 128 bytes or more. Strings that differ
+-- only in other bytes share one hash chain until they are collected, and LuaJIT compares each new string with the whole chain.
+--
+-- A "text" is either a Lua string or, from 128 bytes on, a span. Both support #, ==, tostring, and the methods byte, sub, lower and
+-- find (without patterns). A span is never truncated, and the string.* functions reject it. A span does not own its memory,
+-- and cannot be a table key; use look_up() instead.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -24,8 +26,8 @@ local BYTES = ffi.typeof("unsigned char *")
 local Span = ffi.typeof("struct { unsigned char *data; int length; }")
 local UPPER_A, UPPER_Z, TO_LOWER = byte("A"), byte("Z"), byte("a") - byte("A")
 
---- Make a text of bytes, which must stay as they are while it is used.
-local function of(data, length)
+--- Return a text for `length` bytes at `data`. The bytes must not change while the text is in use.
+local function from_bytes(data, length)
     local text
     if length < LONG then
         text = ffi_string(data, length)
@@ -34,15 +36,15 @@ local function of(data, length)
     end
     return text
 end
-_M.of = of
+_M.of = from_bytes
 
---- The text that a string.buffer holds, until it is written again.
-local function from(out)
-    return of(out:ref())
+--- Return the contents of a string.buffer as a text, which is valid until the buffer is written again.
+local function from_buffer(out)
+    return from_bytes(out:ref())
 end
-_M.from = from
+_M.from = from_buffer
 
---- What a function of C takes for the bytes of a text.
+--- Return a value that can be passed to a C function as the pointer to the text's bytes.
 local function data_of(text)
     return type(text) == "string" and text or text.data
 end
@@ -63,7 +65,7 @@ local joined = buffer.new()
 
 --- Concatenate two or three texts. The result lasts until the next call.
 function _M.join(a, b, c)
-    return from(put(put(put(joined:reset(), a), b), c or ""))
+    return from_buffer(put(put(put(joined:reset(), a), b), c or ""))
 end
 
 local methods = {}
@@ -77,17 +79,17 @@ function methods:sub(i, j)
     local length = self.length
     j = j or length
     i, j = max(i < 0 and length + i or i - 1, 0), min(j < 0 and length + j + 1 or j, length)
-    return i < j and of(self.data + i, j - i) or ""
+    return i < j and from_bytes(self.data + i, j - i) or ""
 end
 
---- As string.find(text, wanted, init, true), for an init from 1 on.
+--- Works like string.find(text, wanted, init, true). init must be at least 1.
 function methods:find(wanted, init, plain)
     if not plain then
         error("a span takes no patterns", 2)
     end
     local data, length = self.data, self.length
     local found = init <= length and C.memchr(data + (init - 1), byte(wanted), length - init + 1)
-    if found and found ~= nil and #wanted > 1 then -- memchr is many times as fast
+    if found and found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
         found = C.memmem(found, length - (cast(BYTES, found) - data), wanted, #wanted)
     end
     if not found or found == nil then
@@ -99,7 +101,7 @@ end
 
 local lowered = buffer.new()
 
---- The result lasts until the next call.
+--- Return the text in lower case. The result is valid until the next call.
 function methods:lower()
     local data, length = self.data, self.length
     local to = lowered:reset():reserve(length)
@@ -107,7 +109,7 @@ function methods:lower()
         local c = data[i]
         to[i] = c >= UPPER_A and c <= UPPER_Z and c + TO_LOWER or c
     end
-    return of(to, length)
+    return from_bytes(to, length)
 end
 
 local function is_text(value)
@@ -135,28 +137,28 @@ function _M.make_strings(values)
     end
 end
 
--- For each table that was asked for a span, its long keys: by their length, and then piece by piece
--- until one is left.
+-- Caches a trie of the long keys of each table that look_up() has searched for a span. The first level of the trie branches on
+-- the key's length. Further levels branch on successive 127-byte pieces, which are cheap strings, until only one key is left.
 local long_keys = setmetatable({}, { __mode = "k" })
-local PIECE, NONE = LONG - 1, {}
+local PIECE_BYTES, NONE = LONG - 1, {}
 
-local function piece(text, at)
-    local part = text:sub(at, at + PIECE - 1)
+local function piece(text, position)
+    local part = text:sub(position, position + PIECE_BYTES - 1)
     return part
 end
 
-local function insert(node, step, key, at)
-    local other = node[step]
+local function insert(node, branch, key, position)
+    local other = node[branch]
     if not other then
-        node[step] = key
+        node[branch] = key
         return
     elseif type(other) == "string" then
-        node[step] = { [piece(other, at)] = other }
+        node[branch] = { [piece(other, position)] = other }
     end
-    return insert(node[step], piece(key, at), key, at + PIECE)
+    return insert(node[branch], piece(key, position), key, position + PIECE_BYTES)
 end
 
-local function collect(index)
+local function build_trie(index)
     local keys = {}
     for key in pairs(index) do
         if type(key) == "string" and #key >= LONG then
@@ -167,31 +169,31 @@ local function collect(index)
     return keys
 end
 
---- Read index[text]. The keys of the table must not change afterwards.
+--- Return index[text], even if text is a span. The table's keys must not change after the first call, because they are cached.
 function _M.look_up(index, text)
     if type(text) == "string" then
         return index[text]
     end
-    local node, at = (long_keys[index] or collect(index))[text.length], 1
+    local node, position = (long_keys[index] or build_trie(index))[text.length], 1
     while type(node) == "table" do
-        node, at = node[piece(text, at)], at + PIECE
+        node, position = node[piece(text, position)], position + PIECE_BYTES
     end
     return node and text == node and index[node] or nil
 end
 
---- Give a text to a function of nginx's module, which takes only strings and copies them. For a
--- span it gets a filler of that length, whose copy is then overwritten.
--- @param text one in which the function would escape nothing
--- @tparam function set function(string)
--- @tparam function get see variable.lua
--- @tparam string variable the one that points to the copy
+--- Pass a text to a setter of the ngx API, which accepts only strings and copies them. For a span, we pass a filler string
+-- of the same length, and then overwrite nginx's copy of the filler with the real bytes.
+-- @param text must contain no character that the setter would escape
+-- @tparam function set the setter, which takes one string
+-- @tparam function get reads an nginx variable; see variable.lua
+-- @tparam string variable the name of the nginx variable that points to the copy
 function _M.store(text, set, get, variable)
     if type(text) ~= "string" then
-        local filler = rep("x", text.length - 1) .. "/" -- nginx looks no further for an extension
+        local filler = rep("x", text.length - 1) .. "/" -- the "/" stops nginx's search for a file extension
         set(filler)
-        local place = get(variable, of)
-        if type(place) == "cdata" and place == filler then
-            copy(place.data, text.data, text.length)
+        local stored = get(variable, from_bytes)
+        if type(stored) == "cdata" and stored == filler then
+            copy(stored.data, text.data, text.length)
             return
         end
         text = tostring(text)

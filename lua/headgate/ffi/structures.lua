@@ -1,15 +1,15 @@
---- The first fields of nginx's private structures, as C declarations for ffi.cdef. They fit the
--- sources of nginx 1.20 to 1.31, also with OpenResty's patches. layout.lua checks them against the
--- running nginx, and nothing may use them unless it says that they fit.
+--- C declarations, for ffi.cdef, of nginx's private structures. Most declare only the leading fields, and arrays such as `rest` and
+-- `before` skip fields that we do not need. They match nginx 1.20 to 1.31, with or without OpenResty's patches.
+-- layout.lua verifies them against the running nginx. Use a structure only if the matching flag in layout.fits is true.
 return [[
 typedef struct headgate_request headgate_request;
 typedef struct { size_t len; const char *data; } headgate_text;
 
-/* ngx_log_t, whole before nginx 1.29.7. Since then, --with-compat adds five words at its end. */
+/* ngx_log_t, with all fields that exist before nginx 1.29.7. Since then, --with-compat adds five words at its end. */
 typedef struct {
     uintptr_t level, file, connection;
     /* nginx's disk_full_time, which it only compares with the current time. A negative value is
-       therefore harmless, and holds the account of connection_table.lua. */
+       therefore harmless, so connection_table.lua stores the negated number of the request's Service here. */
     int64_t account;
     void *handler;
     struct { void *connection, *request; } *context; /* only in the log of an HTTP client */
@@ -35,9 +35,9 @@ typedef struct {
     char *connections;
     struct headgate_event *read_events, *write_events;
 } headgate_cycle;
-/* ngx_event_t, whole */
+/* ngx_event_t, with all fields */
 typedef struct headgate_event {
-    headgate_request *data; /* a connection in the events of one */
+    headgate_request *data; /* in the read and write events of a connection, this points to the connection */
     int flags, available;
     void (*handler)(struct headgate_event *);
     uintptr_t index;
@@ -67,7 +67,7 @@ typedef struct {
     headgate_proxy_header *proxy_protocol;
     void **ssl[2]; /* quic and ssl where nginx has QUIC, otherwise ssl and udp */
 } headgate_connection;
-/* and behind them: see socket() of layout.lua */
+/* The fields of ngx_connection_t after the build-dependent fields. layout.socket() returns their address. */
 typedef struct {
     const char *local_sockaddr;
     unsigned int local_socklen;
@@ -77,7 +77,7 @@ typedef struct {
     int flags;
 } headgate_socket;
 enum { HEADGATE_SOCKET_ERROR = 0x1000 };
-/* What layout.lua measures about the table of connections, because it depends on the build */
+/* Sizes and offsets of the connection table. They depend on the nginx build, so layout.lua measures them. */
 typedef struct {
     int connection_bytes, socket_offset, reusable_flag, cycle_shift;
     int capacity; /* how many connections the worker has file descriptors for */
@@ -91,10 +91,10 @@ typedef struct {
     uintptr_t address[3], tries, start_time;
     void *get, *free, *notify, *data, *set_session, *save_session, *local;
     int type, rcvbuf;
-    /* sndbuf since nginx 1.31.3; the log; hint and sid since 1.29.6; the flags */
+    /* These words hold, in order: sndbuf (since nginx 1.31.3), log, hint and sid (both since 1.29.6), and the flags. */
     void *rest[5];
 } headgate_peer;
-/* ngx_http_upstream_conf_t, compared at each use (response_buffering.lua) */
+/* ngx_http_upstream_conf_t. response_buffering.lua verifies this declaration at each use. */
 typedef struct {
     uintptr_t before[6];
     intptr_t buffer_size, rate, busy_size, file_size, write_size;
@@ -113,7 +113,7 @@ struct headgate_request {
     headgate_pool *pool;
     headgate_buffer *header_in;
 };
-/* ngx_http_cache_t behind the fields that depend on the build: see cache_entry() of layout.lua */
+/* The fields of ngx_http_cache_t after the build-dependent fields. layout.cache_entry() returns their address. */
 typedef struct {
     uint32_t crc32;
     char key[16], main[16];
@@ -123,14 +123,14 @@ typedef struct {
     char variant[16];
     size_t buffer_size, header_start;
 } headgate_cache_entry;
-/* ngx_http_file_cache_header_t, whole, with which each file of the cache begins */
+/* ngx_http_file_cache_header_t, with all fields. Every cache file begins with this header. */
 typedef struct {
     uintptr_t version;
     int64_t valid_sec, updating_sec, error_sec, last_modified, date;
     uint16_t before_etag[5];
     char etag_len, etag[128], vary_len, vary[128], variant[16];
 } headgate_cache_head;
-/* ngx_http_cleanup_t, whole */
+/* ngx_http_cleanup_t, with all fields */
 typedef struct { void *handler, *data, *next; } headgate_cleanup;
 
 extern headgate_cycle *ngx_cycle;

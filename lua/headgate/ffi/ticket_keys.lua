@@ -1,4 +1,4 @@
---- Gives OpenSSL the keys of session tickets, which nginx can only read from files at a reload.
+--- Installs TLS session ticket keys in OpenSSL at run time. nginx itself can only read such keys from files, during a reload.
 local ffi = require "ffi"
 local handshake = require "headgate.ffi.handshake"
 local native = require "headgate.ffi.native"
@@ -14,11 +14,11 @@ int headgate_set_session_context(void *ssl, const char *context, unsigned int le
 ]])
 
 local SET_TICKET_KEY_CALLBACK = 72
--- nginx derives its own from the default certificate, which each host makes for itself. Servers
--- that verify clients never get this one.
+-- The session ID context must be equal on all hosts, so that a client can resume its session on any of them. nginx's default
+-- differs, because it derives from each host's own default certificate. Servers that verify client certificates never use this context.
 local CONTEXT = "headgate group"
 
---- It is copied to another Lua state (native.lua), so it has no upvalues.
+--- Define the C callbacks. native.lua copies this function to a separate Lua state, so it cannot use upvalues.
 local function callbacks(interface, exports)
     local ffi = require "ffi" -- luacheck: ignore 431
     local C = ffi.C -- luacheck: ignore 431
@@ -31,55 +31,58 @@ local function callbacks(interface, exports)
         const void *iv, int encrypt);
     int HMAC_Init_ex(void *context, const char *key, int length, void *digest, void *engine);
     ]])
-    -- A key is a name, a key of AES and one of HMAC.
-    local NAME, SECRET, IV = 16, 32, 16
-    local FAILED, UNKNOWN, SEALED, OPENED_AND_RENEW = -1, 0, 1, 2
-    local own, by_name
+    -- A ticket key consists of a name, an AES key and an HMAC key.
+    local NAME_BYTES, KEY_BYTES, IV_BYTES = 16, 32, 16
+    -- The return values of OpenSSL's ticket key callback.
+    local FAILED, UNKNOWN, ENCRYPTED, DECRYPTED_AND_RENEW = -1, 0, 1, 2
+    local encryption_key, by_name
 
     exports = ffi.cast("headgate_tickets *", exports)
 
     exports.set = function(keys, bytes)
         by_name = {}
-        for at = bytes - NAME - 2 * SECRET, 0, -NAME - 2 * SECRET do
-            own = {
-                name = ffi.string(keys + at, NAME), aes = ffi.string(keys + at + NAME, SECRET),
-                hmac = ffi.string(keys + at + NAME + SECRET, SECRET),
+        -- Iterate backwards, so that the first key ends up as the encryption key.
+        for at = bytes - NAME_BYTES - 2 * KEY_BYTES, 0, -NAME_BYTES - 2 * KEY_BYTES do
+            encryption_key = {
+                name = ffi.string(keys + at, NAME_BYTES), aes = ffi.string(keys + at + NAME_BYTES, KEY_BYTES),
+                hmac = ffi.string(keys + at + NAME_BYTES + KEY_BYTES, KEY_BYTES),
             }
-            by_name[own.name] = own
+            by_name[encryption_key.name] = encryption_key
         end
     end
 
+    -- OpenSSL calls this to choose the key that encrypts a new ticket or decrypts a client's ticket.
     exports.choose = ffi.cast("int (*)(void *, char *, void *, void *, void *, int)",
         function(_, name, iv, cipher, hmac, encrypt)
-            local key = encrypt == 1 and own or by_name[ffi.string(name, NAME)]
+            local key = encrypt == 1 and encryption_key or by_name[ffi.string(name, NAME_BYTES)]
             if not key then
                 return UNKNOWN
             elseif encrypt == 1 then
-                ffi.copy(name, key.name, NAME)
+                ffi.copy(name, key.name, NAME_BYTES)
             end
-            if encrypt == 1 and C.RAND_bytes(iv, IV) ~= 1
+            if encrypt == 1 and C.RAND_bytes(iv, IV_BYTES) ~= 1
                 or C.EVP_CipherInit_ex(cipher, C.EVP_aes_256_cbc(), nil, key.aes, iv, encrypt) ~= 1
-                or C.HMAC_Init_ex(hmac, key.hmac, SECRET, C.EVP_sha256(), nil) ~= 1 then
+                or C.HMAC_Init_ex(hmac, key.hmac, KEY_BYTES, C.EVP_sha256(), nil) ~= 1 then
                 return FAILED
             end
-            return encrypt == 1 and SEALED or OPENED_AND_RENEW
+            return encrypt == 1 and ENCRYPTED or DECRYPTED_AND_RENEW
         end)
 end
 
-local loaded = native.loader(callbacks, "headgate_tickets")
+local get_callbacks = native.loader(callbacks, "headgate_tickets")
 
 --- Replace the keys of this worker.
--- @tparam string keys 80 bytes each. The first one seals.
+-- @tparam string keys the concatenated keys, 80 bytes each. The first key encrypts new tickets, and all keys decrypt.
 function _M.set(keys)
-    loaded().set(keys, #keys)
+    get_callbacks().set(keys, #keys)
 end
 
---- In the phase of the ClientHello, after set(): use the keys. If nginx does not look as expected,
--- it keeps its own.
+--- Use the keys for the current handshake. Call this in the ClientHello phase, after set().
+-- If our C declarations do not match the running nginx, nginx keeps using its own keys.
 function _M.use()
     local ssl = handshake.current()
     if ssl then
-        C.SSL_CTX_callback_ctrl(C.SSL_get_SSL_CTX(ssl), SET_TICKET_KEY_CALLBACK, loaded().choose)
+        C.SSL_CTX_callback_ctrl(C.SSL_get_SSL_CTX(ssl), SET_TICKET_KEY_CALLBACK, get_callbacks().choose)
         C.headgate_set_session_context(ssl, CONTEXT, #CONTEXT)
     end
 end

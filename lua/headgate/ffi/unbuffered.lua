@@ -1,6 +1,6 @@
---- Has nginx pass one response on as it arrives, and not store it. proxy_buffering takes no
--- variable, and the position of nginx's flags depends on the build. So this calls the functions
--- with which nginx handles two headers of a backend. The client does not get those headers.
+--- Makes nginx forward one response as it arrives, without buffering or caching it. proxy_buffering takes no variable, and the
+-- offset of nginx's flags depends on the build. So we pretend that the backend has sent the two HEADERS below, by calling
+-- nginx's handlers for them. The client does not receive these headers.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -53,7 +53,7 @@ end
 
 --- Find nginx's handlers of the headers. layout.lua calls this when a worker starts.
 -- @param settings the field conf_ctx of ngx_cycle
--- @treturn boolean false if this build of nginx has other structures
+-- @treturn boolean false if our C declarations do not match the running nginx
 function _M.find_handlers(settings)
     local http, upstream = C.headgate_http_module, C.headgate_upstream_module
     if ffi.string(http.name) ~= "ngx_http_module"
@@ -69,7 +69,7 @@ local function handle(request, header)
     header.handler.handle(request, header.line, header.handler.offset)
 end
 
---- Call this in the header filter, and only if the group "cache" fits (layout.lua).
+--- Turn off buffering for a request's response. Call this in the header filter, and only if layout.fits.cache is true.
 -- @param request a headgate_request
 function _M.apply(request)
     if request.upstream ~= nil then

@@ -1,8 +1,8 @@
---- Reads and sets variables of nginx in ways that LuaJIT compiles, and that do not hash a
--- variable's name again for each request, as ngx.var does.
--- The function behind ngx.var ends in a tail call, which LuaJIT cannot compile when a trace starts
--- in it: after some attempts it is blacklisted, and with it whatever calls it (CPU per request 1.36
--- times static nginx instead of 1.16). So no function of the hot path ends in a call of a built-in.
+--- A faster replacement for ngx.var. LuaJIT can compile these functions, and they hash the name of a variable only once.
+--
+-- The function behind ngx.var ends in a tail call, which LuaJIT cannot compile when a trace starts there. After some attempts,
+-- LuaJIT blacklists that function and its callers. A request then costs 1.36 times the CPU of a static nginx, instead of 1.16 times.
+-- For the same reason, hot functions write `local n = tonumber(x); return n` instead of `return tonumber(x)`.
 local bit = require "bit"
 local ffi = require "ffi"
 local clear_table = require "table.clear"
@@ -14,9 +14,9 @@ local ffi_string = ffi.string
 
 local _M = {}
 
--- ngx_str_t with the hash of what it holds, and the variable's index or -1;
--- ngx_http_variable_value_t, whose first word has the length in 28 bits and then four flags (LuaJIT
--- compiles no access to bit-fields).
+-- headgate_name is an ngx_str_t, followed by the hash of the name and by the variable's index (-1 if it has no index).
+-- headgate_value is ngx_http_variable_value_t. Its field `bits` holds a 28-bit length and four flags. We mask them by hand,
+-- because LuaJIT does not compile access to bit-fields.
 pcall(ffi.cdef, [[
 typedef struct { size_t length; const char *text; uintptr_t hash; int index; } headgate_name;
 typedef struct { uint32_t bits; unsigned char *data; } headgate_value;
@@ -27,23 +27,23 @@ uintptr_t ngx_hash_key(const char *text, size_t length);
 intptr_t ngx_atoi(unsigned char *line, size_t n);
 intptr_t ngx_atofp(unsigned char *line, size_t n, size_t point);
 ]])
-local LENGTH, VALID, CHANGES, NOT_FOUND = 0x0fffffff, 0x10000000, 0x20000000, 0x40000000
+local LENGTH, VALID, NOT_CACHEABLE, NOT_FOUND = 0x0fffffff, 0x10000000, 0x20000000, 0x40000000
 
--- $request_time and its like have as many.
+-- The number of decimal places in time variables such as $request_time.
 local DECIMALS = 3
--- Objects name headers and cookies, so the names that are remembered are bounded.
-local MOST_NAMES = 16384
+-- Users can configure any header or cookie name, so the cache of variable names needs a size limit.
+local MAX_CACHED_NAMES = 16384
 local SEMICOLON, BACKSLASH = string.byte(";\\", 1, 2)
 
---- For layout.lua: is nginx's constant for "1" as declared?
+--- Check our declaration of headgate_value against nginx's constant for the value "1". layout.lua calls this at startup.
 function _M.fits()
     local value = ffi.C.ngx_http_variable_true_value
     return value.bits == VALID + 1 and value.data ~= nil and ffi_string(value.data, 1) == "1"
 end
 
---- Read a variable of another request than the current one. The caller must know that it exists,
--- and that variables fit (layout.lua).
--- @treturn string|nil nil also where it is empty
+--- Read a variable of any request, not only the current request. The caller must ensure that the request still exists,
+-- and that layout.fits.variable is true.
+-- @treturn string|nil nil if the variable is missing or empty
 function _M.of(request, text)
     local name = ffi.new("headgate_name", #text, text, ffi.C.ngx_hash_key(text, #text))
     local value = ffi.C.ngx_http_get_variable(request, name, name.hash)
@@ -54,22 +54,30 @@ function _M.of(request, text)
     return value
 end
 
---- Read variables from nginx itself. The first read of each name is compared with that of ngx.var:
--- in an nginx whose values look otherwise, that one is used for ever.
--- @tparam table o var: ngx.var; get_request: of resty.core.base; nginx: its functions (ffi.C);
---   allocate: see request_fields.lua
--- @treturn table functions of the name of a variable, in lower case: get gives the value, or nil;
---   whole a whole number, seconds those of a time like "0.012", both nil when it holds none; filled
---   reports whether it holds anything; and body, which takes no name. A number is read without
---   making a string of Lua: to intern and collect those that differ from request to request costs
---   more than all else that counts one. Nor does append(buffer, name, most) make one: it adds
---   the value to a string.buffer, unless it has more bytes than that. set(name, value, once) takes
---   a string or a string.buffer, for a variable that ngx.var could set; with once, a value that
---   it has stays. After distrust(), all of them use ngx.var, which ignores once.
-function _M.open(o)
-    local var, get_request, C = o.var, o.get_request, o.nginx
-    -- The keys of names keep the strings alive that the C structures point to.
-    local names, count, alike = {}, 0, true
+--- Create the accessors. As a self-test, the first read of each variable is compared with ngx.var. After a mismatch,
+-- all accessors permanently fall back to ngx.var.
+--
+-- The numeric accessors and append() create no Lua string. Interning and collecting strings that differ for each request
+-- would cost more than all the other work of recording that request's metrics.
+-- @tparam table deps
+--   var          ngx.var
+--   get_request  returns the current request; from resty.core.base
+--   nginx        the C functions of nginx (ffi.C)
+--   allocate     allocates memory that lives as long as the request; see request_fields.lua
+-- @treturn table with these functions. Variable names must be in lower case.
+--   get(name)                        returns the value, or nil
+--   whole(name)                      returns the value as an integer, or nil
+--   seconds(name)                    returns a time such as "0.012" as a number, or nil
+--   filled(name)                     reports whether the value is not empty
+--   append(buffer, name, max_bytes)  appends the value to a string.buffer, unless it is longer than max_bytes
+--   set(name, value, once)           sets a variable that ngx.var could set, to a string or a string.buffer.
+--                                    If once is true, an existing value is kept; the ngx.var fallback ignores once.
+--   body(), path()                   return the length of the request body, and the path; see below
+--   distrust()                       switches to the ngx.var fallback
+function _M.open(deps)
+    local var, get_request, C = deps.var, deps.get_request, deps.nginx
+    -- `names` caches a headgate_name for each variable. Its keys also keep alive the strings to which those structs point.
+    local names, count, use_ffi = {}, 0, true
 
     local function read_value(name)
         local value
@@ -81,9 +89,9 @@ function _M.open(o)
         return value
     end
 
-    --- The variables that nginx.conf uses stand in an array of the request, where they are found
-    -- without a search. Any other one gets new memory each time it is read. The first is
-    -- $headgate_rate_after, a constant, so reading it early changes nothing.
+    --- Return the index of a variable, or -1. nginx keeps the variables that nginx.conf uses in a per-request array, which is faster
+    -- than a lookup by name. Other variables get new memory at each read, so two reads with the same address reveal an indexed variable.
+    -- Index 0 is $headgate_rate_after, a constant, so reading it to find the start of the array has no side effect.
     local function index_of(name)
         local value = read_value(name)
         local first = value ~= nil and value == read_value(name)
@@ -98,44 +106,44 @@ function _M.open(o)
         end
     end
 
-    local function is_alike(text, name)
+    local function matches_ngx_var(text, name)
         local value = value_of(name)
         local read = value and ffi_string(value.data, band(value.bits, LENGTH)) or nil
         return read == var[text]
     end
 
-    local function meet(text)
-        count = count % MOST_NAMES + 1
+    local function cache_name(text)
+        count = count % MAX_CACHED_NAMES + 1
         if count == 1 then
             clear_table(names)
         end
         local name = ffi.new("headgate_name")
         name.length, name.text, name.hash = #text, text, C.ngx_hash_key(text, #text)
         name.index, names[text] = -1, name
-        -- Other workers may change what is counted between two reads ($connections_active).
-        alike = alike and (is_alike(text, name) or is_alike(text, name) or is_alike(text, name))
-        name.index = alike and index_of(name) or -1
+        -- Try three times, because other workers may change a counter such as $connections_active between the two reads.
+        use_ffi = use_ffi and (matches_ngx_var(text, name) or matches_ngx_var(text, name) or matches_ngx_var(text, name))
+        name.index = use_ffi and index_of(name) or -1
         return name
     end
 
-    --- @tparam function|nil make span.of, where a text will do in place of a string
-    local function get(text, make)
-        local name = names[text] or meet(text)
-        if not alike then
+    --- @tparam function|nil make_value builds the result from a pointer and a length; pass span.of to avoid a long Lua string
+    local function get(text, make_value)
+        local name = names[text] or cache_name(text)
+        if not use_ffi then
             local value = var[text]
             return value
         end
         local value = value_of(name)
         if value then
-            local read = (make or ffi_string)(value.data, band(value.bits, LENGTH))
+            local read = (make_value or ffi_string)(value.data, band(value.bits, LENGTH))
             return read
         end
-        return nil -- and not nothing: tonumber(get(name)) wants a value
+        return nil -- explicit, because tonumber(get(name)) fails if get returns no value
     end
 
     local function whole(text)
-        local name = names[text] or meet(text)
-        if not alike then
+        local name = names[text] or cache_name(text)
+        if not use_ffi then
             local n = tonumber(var[text])
             return n
         end
@@ -148,8 +156,8 @@ function _M.open(o)
     end
 
     local function seconds(text)
-        local name = names[text] or meet(text)
-        if not alike then
+        local name = names[text] or cache_name(text)
+        if not use_ffi then
             local n = tonumber(var[text])
             return n
         end
@@ -163,51 +171,51 @@ function _M.open(o)
     end
 
     local function filled(text)
-        local name = names[text] or meet(text)
-        if not alike then
+        local name = names[text] or cache_name(text)
+        if not use_ffi then
             return (var[text] or "") ~= ""
         end
         local value = value_of(name)
         return value ~= nil and band(value.bits, LENGTH) > 0
     end
 
-    local function append(out, text, most)
-        local name = names[text] or meet(text)
-        if not alike then
+    local function append(out, text, max_bytes)
+        local name = names[text] or cache_name(text)
+        if not use_ffi then
             local value = var[text] or ""
-            out:put(#value <= most and value or "")
+            out:put(#value <= max_bytes and value or "")
             return
         end
         local value = value_of(name)
         local length = value and band(value.bits, LENGTH) or 0
-        if length > 0 and length <= most then
+        if length > 0 and length <= max_bytes then
             out:putcdata(value.data, length)
         end
     end
 
-    --- The place of the value is found from that of $request_uri: to ask for it would compute the
-    -- value that is about to be replaced.
+    --- We compute the variable's slot from the slot of $request_uri. Asking nginx for the slot would make it evaluate
+    -- the old value, which is about to be replaced.
     local function set(text, value, once)
-        local name = names[text] or meet(text)
-        local known = names.request_uri or meet("request_uri")
+        local name = names[text] or cache_name(text)
+        local request_uri = names.request_uri or cache_name("request_uri")
         local length = #value
-        local data = alike and name.index >= 0 and known.index >= 0 and o.allocate(length)
+        local data = use_ffi and name.index >= 0 and request_uri.index >= 0 and deps.allocate(length)
         if not data then
             var[text] = tostring(value)
             return
         end
-        local place = read_value(known) + (name.index - known.index)
-        if not once or band(place.bits, VALID) == 0 then
+        local slot = read_value(request_uri) + (name.index - request_uri.index)
+        if not once or band(slot.bits, VALID) == 0 then
             ffi.copy(data, value, length)
-            place.bits, place.data = VALID + length, data
+            slot.bits, slot.data = VALID + length, data
         end
     end
 
-    --- The length of the body of the request: 0 where there is none, -1 where only its end will
-    -- tell. nginx marks that in $content_length, if nginx.conf uses it: the value may change.
+    --- Return the length of the request body: 0 if there is no body, and -1 if the length is not known yet, as for a chunked upload.
+    -- In that case nginx marks $content_length as not cacheable, provided that nginx.conf uses the variable.
     local function body()
-        local name = names.content_length or meet("content_length")
-        if not alike then
+        local name = names.content_length or cache_name("content_length")
+        if not use_ffi then
             local n = tonumber(var.content_length) or 0
             return n
         end
@@ -220,15 +228,16 @@ function _M.open(o)
             local n = tonumber(C.ngx_atoi(value.data, band(bits, LENGTH)))
             return n
         end
-        return band(bits, CHANGES) == 0 and 0 or -1
+        return band(bits, NOT_CACHEABLE) == 0 and 0 or -1
     end
 
-    --- Read $uri as a text (span.lua), and whether it is the path as the client wrote it, without
-    -- ";" and "\". nginx copies a path only to decode or resolve it, or for an internal redirect.
+    --- Return $uri as a string or a span (span.lua). The second result is true if $uri is exactly the path that the client sent,
+    -- and contains neither ";" nor "\". Comparing pointers is enough, because nginx copies the path only to decode or normalize it,
+    -- or for an internal redirect.
     local function path()
-        local uri = names.uri or meet("uri")
-        local target = names.request_uri or meet("request_uri")
-        if not alike then
+        local uri = names.uri or cache_name("uri")
+        local target = names.request_uri or cache_name("request_uri")
+        if not use_ffi then
             local text = var.uri
             return text, false
         end
@@ -240,7 +249,7 @@ function _M.open(o)
     end
 
     return {
-        distrust = function() alike = false end,
+        distrust = function() use_ffi = false end,
         get = get, whole = whole, seconds = seconds, filled = filled, append = append, body = body,
         path = path, set = set,
     }
