@@ -1,6 +1,6 @@
---- Enforces the concurrency limits of an upstream, across all workers. A request is admitted while
--- the peers together have capacity. Otherwise it waits in the queue (queue.lua) or is refused.
--- This runs in the router's phase, because the balancer phase cannot wait.
+--- Enforces the concurrency limits of an upstream, across all nginx workers. A request is admitted while the upstream's peers
+-- (endpoints) together have capacity. Otherwise it waits in the queue (queue.lua) or is refused.
+-- This runs while the request is routed, because code in nginx's balancer phase cannot wait.
 local queue = require "headgate.upstream.queue"
 
 local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
@@ -8,7 +8,7 @@ local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
 local _M = {}
 local mt = { __index = _M }
 
--- Limits of gateway/model.
+-- The default queue timeout. It must match the default of Limits in gateway/model.
 local DEFAULT_QUEUE_MS = 1000
 -- Workers cannot wake each other. So the oldest waiting request of each worker polls for capacity,
 -- and does so faster as it gets near the front of the queue.
@@ -16,18 +16,29 @@ local FAST_POLL_SECONDS, SLOW_POLL_SECONDS = 0.001, 0.01
 -- The other waiting requests only check whether their client is still connected.
 local CLIENT_POLL_SECONDS = 0.5
 
---- @tparam table|nil runtime see runtime.lua
--- @tparam table o counters, dict, now, semaphore, client_closed, defer: see peers.lua
-function _M.new(runtime, o)
+--- Create the admission control of one upstream.
+-- @tparam table|nil runtime the upstream's health and load; see runtime.lua
+-- @tparam table deps
+--   counters       see shared/counters.lua
+--   dict           a shared dict, for the queue
+--   now            function() returns monotonic seconds
+--   semaphore      ngx.semaphore
+--   client_closed  function() reports whether the current client has disconnected
+--   defer          see shared/cleanups.lua
+function _M.new(runtime, deps)
     return setmetatable({
-        runtime = runtime, counters = o.counters, now = o.now, client_closed = o.client_closed,
-        running = 0, queue = queue.new(runtime and runtime.id or "", o), bounded = false,
-        defer = o.defer,
+        runtime = runtime, counters = deps.counters, now = deps.now, client_closed = deps.client_closed,
+        running = 0, queue = queue.new(runtime and runtime.id or "", deps), bounded = false,
+        defer = deps.defer,
     }, mt)
 end
 
---- Apply the pushed limits.
--- @tparam table limits {peer, queue, queueMs, requests}
+--- Apply the limits that the daemon has pushed.
+-- @tparam table limits
+--   peer      the maximum number of requests in flight to each peer
+--   requests  the maximum number of requests in flight to the whole upstream
+--   queue     how many requests may wait
+--   queueMs   how long a request may wait, in milliseconds
 function _M:configure(limits)
     self.per_peer = limits.peer
     self.max_requests = limits.requests
@@ -36,8 +47,8 @@ function _M:configure(limits)
     self.bounded = (limits.peer or limits.requests) ~= nil
 end
 
---- Requests in flight to the upstream, of all workers.
-local function total(self)
+--- Return the number of requests in flight to the upstream, summed over all workers.
+local function total_in_flight(self)
     local counter = self.counter
     return counter and self.counters:sum(counter) or self.running
 end
@@ -49,8 +60,7 @@ local function set_running(self, n)
     end
 end
 
---- How many requests may be in flight. Those that are stuck on an ejected peer take no capacity
--- from the healthy peers.
+--- Return how many requests may be in flight. Requests that are stuck on an ejected peer do not reduce the healthy peers' capacity.
 local function capacity(self)
     local limit = self.max_requests or huge
     if not self.per_peer then
@@ -62,45 +72,45 @@ local function capacity(self)
 end
 
 --- Admit a request if there is capacity, without waiting and regardless of the queue.
--- @treturn boolean true: leave() must follow
+-- @treturn boolean whether the request is admitted. If so, the caller must call leave() when the request ends.
 function _M:try_enter()
     set_running(self, self.running + 1)
     self.counters:fence()
-    if total(self) <= capacity(self) then
+    if total_in_flight(self) <= capacity(self) then
         return true
     end
     set_running(self, self.running - 1)
     return false
 end
 
---- Admit this worker's oldest waiting request if there is capacity for it and for all before it.
+--- Admit this worker's oldest waiting request if there is capacity for it and for all requests ahead of it.
 -- @treturn boolean
 -- @treturn number seconds after which to check again
 local function take_turn(self)
     local limit = capacity(self)
     local ahead, oldest_ticket = self.queue:ahead()
-    local free = limit - total(self)
+    local free = limit - total_in_flight(self)
     self.queue:yield_to(free > 0 and oldest_ticket or nil)
     return ahead < free and self:try_enter(),
         min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * max(1, ahead / limit))
 end
 
 --- @treturn string "admitted", "timeout" or "client closed"
-local function wait(self, waiter)
+local function wait_for_turn(self, waiter)
     while not self.client_closed() do
-        local pause = CLIENT_POLL_SECONDS
+        local poll_seconds = CLIENT_POLL_SECONDS
         if self.queue.first == waiter then
             local admitted
-            admitted, pause = take_turn(self)
+            admitted, poll_seconds = take_turn(self)
             if admitted then
                 return "admitted"
             end
         end
-        local left = waiter.deadline - self.now()
-        if left <= 0 then
+        local seconds_left = waiter.deadline - self.now()
+        if seconds_left <= 0 then
             return "timeout"
         end
-        waiter.semaphore:wait(max(FAST_POLL_SECONDS, min(pause, left)))
+        waiter.semaphore:wait(max(FAST_POLL_SECONDS, min(poll_seconds, seconds_left)))
     end
     return "client closed"
 end
@@ -110,7 +120,7 @@ local function wait_in_queue(self)
     local outcome = "full"
     if waiter then
         local leave_queue = self.defer(function() self.queue:remove(waiter) end)
-        outcome = wait(self, waiter)
+        outcome = wait_for_turn(self, waiter)
         leave_queue()
     end
     if outcome == "full" or outcome == "timeout" then
@@ -124,11 +134,11 @@ end
 -- @treturn[2] boolean false: the request gets 503
 -- @treturn[2] number after how many seconds the client may try again
 function _M:enter()
-    local at_limit = self.max_requests and total(self) >= self.max_requests
+    local at_limit = self.max_requests and total_in_flight(self) >= self.max_requests
     if not at_limit then
         -- A new request never takes capacity that a waiting one needs.
         local waiting = self:waiting()
-        if (waiting == 0 or total(self) + waiting < capacity(self)) and self:try_enter() then
+        if (waiting == 0 or total_in_flight(self) + waiting < capacity(self)) and self:try_enter() then
             return true
         end
     end
@@ -142,7 +152,7 @@ function _M:enter()
     return false, max(1, ceil(self.queue_timeout))
 end
 
---- An admitted request has ended.
+--- Release the capacity of an admitted request that has ended.
 function _M:leave()
     set_running(self, self.running - 1)
     self.queue:wake()

@@ -1,6 +1,6 @@
---- Session affinity: binds clients to peers by a cookie, their address, or a hash of the request.
--- Each kind is a file in affinity/ with the same two methods as an algorithm. It picks the client's
--- peer, or lets the algorithm pick one and binds the client to it.
+--- Session affinity: binds a client to a peer (endpoint) by a cookie, by its client IP, or by a hash of the request.
+-- Each kind of affinity is a module in affinity/ with the functions new and pick. pick returns the peer to which the client is bound.
+-- For a new client, it lets the load-balancing algorithm choose a peer, and binds the client to that peer.
 local balanced = require "headgate.upstream.affinity.balanced"
 local client_address = require "headgate.upstream.affinity.client_address"
 local hash_key = require "headgate.upstream.affinity.hash_key"
@@ -10,40 +10,47 @@ local sticky_cookie = require "headgate.upstream.affinity.cookie"
 
 local _M = {}
 
-local function kind_of(decoded)
-    if decoded.cookie then
-        return decoded.cookie.persistent and persistent or balanced
+local function kind_of(config)
+    if config.cookie then
+        return config.cookie.persistent and persistent or balanced
     end
-    return decoded.clientIP and client_address or hashed
+    return config.clientIP and client_address or hashed
 end
 
---- The argument for the constructor of a kind. See new() for the parameters.
-function _M.options(decoded, upstream, previous, o)
-    local kind, get = kind_of(decoded), o.get
-    local same = decoded.sameEndpoints
+--- Build the options for the constructor of an affinity module. See new() for the parameters.
+function _M.options(config, upstream, previous, deps)
+    local kind, get = kind_of(config), deps.get
+    local same_endpoints = config.sameEndpoints
     return {
         kind = kind, id = upstream.id, ready = upstream.runtime.ready,
         draining = upstream.runtime.draining,
         previous = previous and previous.kind == kind and previous or nil,
-        key = decoded.hash and hash_key.new(decoded.hash, get, same) or nil,
-        cookie = decoded.cookie, timeout = decoded.clientIP,
-        jar = decoded.cookie and sticky_cookie.new(decoded.cookie, {
-            get = get, ngx = o.ngx, id = upstream.id, compatible = same,
+        key = config.hash and hash_key.new(config.hash, get, same_endpoints) or nil,
+        cookie = config.cookie, timeout = config.clientIP,
+        jar = config.cookie and sticky_cookie.new(config.cookie, {
+            get = get, ngx = deps.ngx, id = upstream.id, compatible = same_endpoints,
         }),
-        get = get, ngx = o.ngx, random = o.random, now = o.now, crc32 = o.crc32, dict = o.dict,
-        group = o.group,
+        get = get, ngx = deps.ngx, random = deps.random, now = deps.now, crc32 = deps.crc32, dict = deps.dict,
+        group = deps.group,
     }
 end
 
---- @tparam table decoded an upstream as pushed, with cookie, clientIP or hash
--- @tparam table upstream of balancer.builder(): id, runtime with ready and draining
--- @tparam table o previous: the affinity that this one replaces, or nil; ngx: nginx's table;
---   get: see variable.lua; random: as math.random; now: function() seconds; crc32: of a text
---   (span.lua); dict: shared dict that may evict, and group, for clientIP
--- @treturn table with pick(upstream, ctx, pick), which gives a peer or nil. ctx is that of an
---   algorithm. The last argument picks by the algorithm, for clients without a usable binding
-function _M.new(decoded, upstream, o)
-    return kind_of(decoded).new(_M.options(decoded, upstream, o.previous, o))
+--- Create the affinity of an upstream.
+-- @tparam table config the upstream as the daemon pushed it, with one of the fields cookie, clientIP or hash
+-- @tparam table upstream built by balancer.builder(). Its id, runtime.ready and runtime.draining are used.
+-- @tparam table deps
+--   previous  the affinity that this one replaces, or nil
+--   ngx       the ngx API
+--   get       reads an nginx variable; see variable.lua
+--   random    math.random
+--   now       function() returns seconds
+--   crc32     returns the CRC-32 of a text; see span.lua
+--   dict      the shared dict for client IP bindings. It may evict entries.
+--   group     replicates client IP bindings to the other hosts
+-- @treturn table with the method pick(upstream, ctx, fallback), which returns a peer or nil. ctx is the same as for balancer.pick().
+--   fallback picks a peer by the load-balancing algorithm, for clients without a usable binding.
+function _M.new(config, upstream, deps)
+    return kind_of(config).new(_M.options(config, upstream, deps.previous, deps))
 end
 
 return _M

@@ -1,10 +1,10 @@
---- Parses the head of an answer for upstream/client.lua. It works on a string.buffer and without
--- patterns, which LuaJIT does not compile, and makes strings only of the headers that are wanted.
+--- Parses the head (status line and headers) of an HTTP/1 response for upstream/client.lua. For speed, it reads directly from a
+-- string.buffer, avoids Lua patterns, which LuaJIT cannot compile, and creates strings only for the headers that the caller needs.
 local ffi = require "ffi"
 local call_head = require "headgate.upstream.call_head"
 
 local C, ffi_string = ffi.C, ffi.string
-local among, lower, max, tonumber = call_head.among, string.lower, math.max, tonumber
+local contains_name, lower, max, tonumber = call_head.among, string.lower, math.max, tonumber
 
 local _M = {}
 
@@ -14,19 +14,20 @@ pcall(ffi.cdef, "const uint8_t *memmem(const void *text, size_t n, const void *w
 
 local CR, LF, SPACE, COLON, ZERO = ("\r\n :0"):byte(1, 5)
 local DIGITS, NOT_IN_NAME = "0123456789", call_head.CONTROLS .. " :"
-local PERSISTENT = { ["HTTP/1.0 "] = false, ["HTTP/1.1 "] = true }
+local KEEPALIVE_BY_VERSION = { ["HTTP/1.0 "] = false, ["HTTP/1.1 "] = true }
 local VERSION_BYTES = #"HTTP/1.1 "
-local FRAMING = { connection = true, ["content-length"] = true, ["transfer-encoding"] = true }
+local FRAMING_HEADERS = { connection = true, ["content-length"] = true, ["transfer-encoding"] = true }
 
---- Make the field "wanted" of a request.
--- @tparam table ... tables whose keys are names in lower case
+--- Build the set of response headers that parse() keeps. The headers that frame the body are always included.
+-- @tparam table ... tables whose keys are header names in lower case
 function _M.wanted(...)
-    return call_head.names(FRAMING, ...)
+    return call_head.names(FRAMING_HEADERS, ...)
 end
 
---- @tparam userdata text a string.buffer
--- @tparam number searched how many of its bytes an earlier call has seen
--- @treturn number|nil the length of the head at its start, with the empty line
+--- Search for the empty line that ends the head.
+-- @tparam userdata text a string.buffer that starts with the response
+-- @tparam number searched how many bytes an earlier call has already searched
+-- @treturn number|nil the length of the head, including the empty line; nil if the head is incomplete
 function _M.length(text, searched)
     local start, n = text:ref()
     local from = max(searched - 3, 0)
@@ -37,17 +38,18 @@ function _M.length(text, searched)
     return nil
 end
 
---- @treturn number|nil the length of a line; nil if it has a NUL, or a CR or LF alone
+--- @treturn number|nil the length of a line without its CRLF; nil if it contains a NUL, a bare CR or a bare LF
 local function line_length(line)
     local n = tonumber(C.strcspn(line, "\r\n"))
     return line[n] == CR and line[n + 1] == LF and n or nil
 end
 
+-- Parse a status line of n bytes, such as "HTTP/1.1 200 OK". Returns nil if it is invalid.
 local function parse_status(line, n)
     if n < VERSION_BYTES + 3 then
         return nil
     end
-    local persistent, code = PERSISTENT[ffi_string(line, VERSION_BYTES)], line + VERSION_BYTES
+    local persistent, code = KEEPALIVE_BY_VERSION[ffi_string(line, VERSION_BYTES)], line + VERSION_BYTES
     if persistent == nil or C.strspn(code, DIGITS) ~= 3 or code[3] ~= SPACE and code[3] ~= CR then
         return nil
     end
@@ -55,7 +57,7 @@ local function parse_status(line, n)
     return { status = status, headers = {}, persistent = persistent }
 end
 
-local function keep(headers, line, colon, n)
+local function store_header(headers, line, colon, n)
     local name = lower(ffi_string(line, colon))
     local from = colon + 1 + tonumber(C.strspn(line + colon + 1, " \t"))
     local values, value = headers[name], ffi_string(line + from, n - from)
@@ -66,36 +68,37 @@ local function keep(headers, line, colon, n)
     end
 end
 
---- @tparam userdata text a string.buffer
--- @tparam number length of length(). The CRLF before it ends every search
--- @tparam table|nil wanted of wanted(); nil keeps all headers
--- @treturn table|nil status, headers, persistent; nil if it is not valid HTTP/1
+--- Parse a complete head.
+-- @tparam userdata text a string.buffer
+-- @tparam number length the result of length(). The head's final CRLF keeps the C string functions from reading past the buffer.
+-- @tparam table|nil wanted the result of wanted(); nil keeps all headers
+-- @treturn table|nil status, headers and persistent (whether the version allows keepalive); nil if the head is not valid HTTP/1
 function _M.parse(text, length, wanted)
     local start = text:ref()
     local n = line_length(start)
-    local answer = n and parse_status(start, n)
-    if not answer then
+    local response = n and parse_status(start, n)
+    if not response then
         return nil
     end
-    local at = n + 2
-    while at < length - 2 do
-        local line = start + at
+    local offset = n + 2
+    while offset < length - 2 do
+        local line = start + offset
         local colon = tonumber(C.strcspn(line, NOT_IN_NAME))
         n = line_length(line)
         if not n or colon == 0 or line[colon] ~= COLON then
             return nil
         end
-        if not wanted or among(wanted, line, colon) then
-            keep(answer.headers, line, colon, n)
+        if not wanted or contains_name(wanted, line, colon) then
+            store_header(response.headers, line, colon, n)
         end
-        at = at + n + 2
+        offset = offset + n + 2
     end
-    return answer
+    return response
 end
 
---- @treturn number|nil the Content-Length of an answer, if it has exactly one that is valid
-function _M.content_length(answer)
-    local values = answer.headers["content-length"]
+--- @treturn number|nil the Content-Length of a response, if it has exactly one that is valid
+function _M.content_length(response)
+    local values = response.headers["content-length"]
     local text = values and not values[2] and values[1]
     return text and C.strspn(text, DIGITS) == #text and tonumber(text) or nil
 end

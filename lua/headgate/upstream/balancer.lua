@@ -1,6 +1,12 @@
---- Builds upstreams, and picks their peers in the balancer phase. An algorithm is a module with
--- new(peers, previous, options), which gives a table with peers and pick(ctx).
--- docs/internals/data-plane.md describes these.
+--- The load balancer. It builds upstreams from the configuration that the daemon pushes. In nginx's balancer phase, it picks
+-- a peer (an endpoint) for each try of a request, and decides whether a failed try is retried.
+--
+-- Terms in this file (see also docs/internals/data-plane.md):
+--   algorithm  a module with new(peers, previous, options), which returns a table with peers and pick(ctx)
+--   runtime    the health, load and retry budget of an upstream's peers (runtime.lua)
+--   policy     the timeouts and the number of tries of a route, encoded in $headgate_policy
+--   mark       the value of $headgate_peer. It tells later phases which peer the request uses, or why the balancer gave up.
+--   reconnect  a short connect timeout, which quickly abandons a connection that a NodePort has passed to a dead pod
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
 local clusters = require "headgate.upstream.clusters"
@@ -23,29 +29,29 @@ local ALGORITHMS = {
     chash = chash, ewma = ewma, least_conn = least_conn, p2c = p2c, random = random,
     round_robin = round_robin,
 }
--- nginxconf.Pools, and what makes their names differ in length (nginxconf.poolName).
+-- The number of keepalive pools, and of different lengths of their names. They must match nginxconf.Pools and nginxconf.poolName.
 local POOLS = 64
-local LENGTHS = 8
--- Of a name such as "07_http".
+local POOL_NAME_LENGTHS = 8
+-- A pool's name starts with two digits and an underscore, as in "07_http".
 local SHARD_DIGITS, UNDERSCORE = 2, byte("_")
 local DEFAULT_POLICY = { tries = 3 }
--- ngx_core.h; ngx has no name for it.
+-- NGX_BUSY from ngx_core.h. The ngx API has no constant for it.
 local BUSY = -3
 -- The status of a try whose connection was refused or broke, and of one that took too long.
 local BAD_GATEWAY, GATEWAY_TIMEOUT = 502, 504
 local CONTENT_TOO_LARGE = 413
 local UNAVAILABLE = 503
--- How the mark of a refused request ends, by the status that its client is to get, and the reverse.
-local ENDINGS = {
+-- When the balancer gives up, it appends a suffix to the mark that says which status the client gets.
+local SUFFIX_BY_STATUS = {
     [GATEWAY_TIMEOUT] = TIMED_OUT .. REFUSED, [CONTENT_TOO_LARGE] = TOO_LARGE .. REFUSED,
 }
 -- The statuses for which nginx can retry. refusedRetry in gateway/nginxconf has the same list.
 for _, status in ipairs({ 403, 404, 429, 500, 503 }) do
-    ENDINGS[status] = status .. REFUSED
+    SUFFIX_BY_STATUS[status] = status .. REFUSED
 end
-local STATUSES = {}
-for status, ending in pairs(ENDINGS) do
-    STATUSES[ending] = status
+local STATUS_BY_SUFFIX = {}
+for status, suffix in pairs(SUFFIX_BY_STATUS) do
+    STATUS_BY_SUFFIX[suffix] = status
 end
 -- This many refused connections of a request do not count as tries. Without a limit, 2000 refusing
 -- peers would block the worker for seconds.
@@ -54,62 +60,63 @@ local FREE_TRIES = 8
 -- one such connection. There is a limit, because the request itself may make the peer hang up.
 local DROPPED_TRIES = 32
 local NONE_DROPPED = { tries = 0, unsent = 0 }
-local ROUNDS = 5
+local MAX_ACQUIRE_ROUNDS = 5
+-- A metatable for a set of tried addresses. It makes every address that is not listed count as tried.
 local ALL_TRIED = { __index = function() return true end }
 -- With reconnect, this many connection attempts of a request time out early, and do not count. If a
 -- third of the pods behind a NodePort are dead, 1 of 6500 requests needs more.
 local RECONNECTS = 8
 -- proxy_connect_timeout of nginx.conf, in seconds.
-local CONNECT = 5
--- How long an upgraded connection may at least be silent, in seconds.
-local TUNNEL = 3600
---- Goes before the policy of a request that may become such a connection.
+local DEFAULT_CONNECT_SECONDS = 5
+-- The minimum idle timeout of an upgraded connection, such as a WebSocket.
+local MIN_TUNNEL_IDLE_SECONDS = 3600
+--- The prefix for the policy of a request that may become an upgraded connection.
 _M.OF_TUNNEL = "~"
 
-local function options(o, decoded)
+local function algorithm_options(deps, config)
     return {
-        random = o.random, now = o.now, load = o.peers.load, subset = decoded.subset,
-        hash = o.crc32, ketama = decoded.sameEndpoints,
+        random = deps.random, now = deps.now, load = deps.peers.load, subset = config.subset,
+        hash = deps.crc32, ketama = config.sameEndpoints,
     }
 end
 
---- The pools are given out in the order in which a worker meets the upstreams: nginx finds the
--- first ones first, and each serves as many upstreams as the next.
-local function pool_of(number)
-    return format("%02d_http", number) .. rep("_", number % LENGTHS)
+--- Return the name of a keepalive pool. A worker assigns the pools round-robin, in the order in which it first uses the upstreams.
+-- That spreads the upstreams evenly, and prefers the first pools, which nginx finds fastest.
+local function pool_name(number)
+    return format("%02d_http", number) .. rep("_", number % POOL_NAME_LENGTHS)
 end
 
---- The keepalive pool of an upstream for a profile.
--- @tparam table upstream of builder()
--- @tparam string|nil own what model.Profile.Pool() gave: nil for the common ones, "_…" for others
---   that are numbered as these are, or a whole name
+--- Return the name of the keepalive pool that an upstream uses with a profile (a backend protocol with TLS and buffer settings).
+-- @tparam table upstream built by builder()
+-- @tparam string|nil profile_pool the result of model.Profile.Pool(): nil for the default pools, a suffix such as "_grpc"
+--   that is appended to the upstream's pool number, or a complete name
 -- @treturn string
-function _M.pool(upstream, own)
-    if not own then
+function _M.pool(upstream, profile_pool)
+    if not profile_pool then
         return upstream.pool
     end
-    if byte(own) ~= UNDERSCORE then
-        return own
+    if byte(profile_pool) ~= UNDERSCORE then
+        return profile_pool
     end
     local pools = upstream.pools
     if not pools then
         pools = {}
         upstream.pools = pools
     end
-    local name = pools[own]
+    local name = pools[profile_pool]
     if not name then
-        name = sub(upstream.pool, 1, SHARD_DIGITS) .. own
-        pools[own] = name
+        name = sub(upstream.pool, 1, SHARD_DIGITS) .. profile_pool
+        pools[profile_pool] = name
     end
     return name
 end
 
 --- nginx reports 502 whenever the balancer refuses a try, even after a timeout. Correct that.
 function _M.real_status(get, status)
-    return status == BAD_GATEWAY and STATUSES[get("headgate_peer"):match("%w*%-$")] or status
+    return status == BAD_GATEWAY and STATUS_BY_SUFFIX[get("headgate_peer"):match("%w*%-$")] or status
 end
 
-local function make(algorithm, peers, previous, opts)
+local function new_picker(algorithm, peers, previous, opts)
     return #peers > 0 and algorithm.new(peers, previous, opts) or nil
 end
 
@@ -117,32 +124,44 @@ end
 local DEFAULT_KIND = "round_robin"
 local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 
---- Make the build function of state:kind("upstream").
--- @tparam table o crc32: function(string) number; random: as math.random; now: function() monotonic
---   seconds; peers: see peers.lua; ngx: for affinity; activity: see clusters/activity.lua
--- @treturn function its values have kind, count (of peers), pool, runtime, ready and draining (nil
---   without peers), affinity (nil without), outside (nil where all peers are pods),
---   reconnect (seconds, or nil: see model.Upstream), clusters (nil with one cluster)
-function _M.builder(o)
-    local met = 0
+--- Return the function that builds an upstream from its pushed configuration, for state:kind("upstream").
+-- @tparam table deps
+--   crc32                  function(string) returns a number
+--   random                 math.random
+--   now                    function() returns monotonic seconds
+--   peers                  see peers.lua
+--   activity               see clusters/activity.lua
+--   ngx, get, dict, group  see affinity.lua
+-- @treturn function which returns upstreams with these fields:
+--   kind             the name of the algorithm
+--   count            the number of peers
+--   pool             the name of the keepalive pool
+--   runtime          see runtime.lua
+--   ready, draining  the algorithm's instances for these peers; nil if there are no such peers
+--   affinity         nil without session affinity
+--   outside          nil if all peers are pods
+--   reconnect        the short connect timeout in seconds, or nil; see model.Upstream
+--   clusters         nil if the upstream is in only one cluster
+function _M.builder(deps)
+    local upstreams_seen = 0
 
     local function next_pool()
-        met = met + 1
-        return pool_of((met - 1) % POOLS)
+        upstreams_seen = upstreams_seen + 1
+        return pool_name((upstreams_seen - 1) % POOLS)
     end
 
-    return function(decoded, name, previous)
-        local kind = decoded.algorithm or DEFAULT_KIND
+    return function(config, name, previous)
+        local kind = config.algorithm or DEFAULT_KIND
         local algorithm = ALGORITHMS[kind]
         if not algorithm then
             return nil, "unknown algorithm " .. kind
         end
-        local runtime = o.peers:runtime(name, decoded)
-        local opts = options(o, decoded)
-        local same = previous and previous.kind == kind and not previous.clusters and previous or {}
+        local runtime = deps.peers:runtime(name, config)
+        local opts = algorithm_options(deps, config)
+        local reusable = previous and previous.kind == kind and not previous.clusters and previous or {}
         local upstream = setmetatable({
             runtime = runtime,
-            ready = not decoded.clusters and make(algorithm, runtime.ready, same.ready, opts)
+            ready = not config.clusters and new_picker(algorithm, runtime.ready, reusable.ready, opts)
                 or nil,
             count = #runtime.ready + #runtime.draining,
             pool = previous and previous.pool or next_pool(),
@@ -150,29 +169,29 @@ function _M.builder(o)
         if kind ~= DEFAULT_KIND then
             upstream.kind = kind
         end
-        if decoded.outside then
+        if config.outside then
             upstream.outside = true
         end
-        if decoded.reconnectMs then
-            upstream.reconnect = decoded.reconnectMs / 1000
+        if config.reconnectMs then
+            upstream.reconnect = config.reconnectMs / 1000
         end
-        if decoded.clusters then
+        if config.clusters then
             upstream.id = name
-            clusters.attach(upstream, decoded, previous, function(peers, before)
-                return make(algorithm, peers, before, opts)
-            end, o)
+            clusters.attach(upstream, config, previous, function(peers, before)
+                return new_picker(algorithm, peers, before, opts)
+            end, deps)
             runtime:observe_by(upstream.ready)
             return upstream
         end
         if #runtime.draining > 0 then
-            upstream.draining = make(algorithm, runtime.draining, same.draining, opts)
+            upstream.draining = new_picker(algorithm, runtime.draining, reusable.draining, opts)
         end
         runtime:observe_by(upstream.ready)
-        if decoded.cookie or decoded.clientIP or decoded.hash then
+        if config.cookie or config.clientIP or config.hash then
             upstream.id = name
-            upstream.affinity = affinity.new(decoded, upstream, {
-                previous = previous and previous.affinity, ngx = o.ngx, random = o.random,
-                get = o.get, now = o.now, crc32 = o.crc32, dict = o.dict, group = o.group,
+            upstream.affinity = affinity.new(config, upstream, {
+                previous = previous and previous.affinity, ngx = deps.ngx, random = deps.random,
+                get = deps.get, now = deps.now, crc32 = deps.crc32, dict = deps.dict, group = deps.group,
             })
         end
         return upstream
@@ -184,10 +203,10 @@ local function pick_in_order(upstream, ctx)
     return ready and ready:pick(ctx) or draining and draining:pick(ctx) or nil
 end
 
---- Pick a peer by the algorithm. Draining ones serve when no ready one is left, blocked ones when
--- all others were tried.
--- @tparam table upstream of builder()
--- @tparam table ctx tried: set of addresses that failed, or nil; key: string, or nil
+--- Pick a peer by the algorithm. Draining peers are used when no ready peer is left. Blocked peers, such as ejected ones, are
+-- the last resort, unless the upstream has a concurrency limit per peer.
+-- @tparam table upstream built by builder()
+-- @tparam table ctx tried: the set of addresses that have failed, or nil; key: the string to hash, or nil
 -- @treturn table|nil the peer
 function _M.pick(upstream, ctx)
     ctx.any = false
@@ -199,54 +218,54 @@ function _M.pick(upstream, ctx)
     return pick_in_order(upstream, ctx)
 end
 
---- Pick a peer as pick() does, but ask first to which one the client is bound.
-local function pick_bound(upstream, ctx)
+--- Pick the peer to which the client's session is bound, or else pick by the algorithm.
+local function pick_with_affinity(upstream, ctx)
     if upstream.affinity then
         return upstream.affinity:pick(upstream, ctx, _M.pick)
     end
     return _M.pick(upstream, ctx)
 end
 
---- Take a peer: one that is full is blocked by enter() and another one is picked.
-local function take_once(upstream, ctx)
+--- Pick a peer and count the request against it. If the peer is at its concurrency limit, enter() blocks it, and another is picked.
+local function try_acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     for _ = 1, upstream.count do
-        local peer = pick_bound(upstream, ctx)
+        local peer = pick_with_affinity(upstream, ctx)
         if not peer or runtime:enter(peer) then
             return peer
         end
     end
 end
 
---- Take a peer. Two workers that enter the same peers at once may both find them full. The router
--- admitted them because there is capacity, so they try again.
-local function take(upstream, ctx)
+--- Call try_acquire_peer up to MAX_ACQUIRE_ROUNDS times. Two workers that enter the same peers at the same time may both
+-- find them full, although there is capacity: admission.lua has checked that before.
+local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     runtime:look()
-    local peer = take_once(upstream, ctx)
+    local peer = try_acquire_peer(upstream, ctx)
     if peer or not runtime.limited then
         return peer
     end
-    for _ = 2, ROUNDS do
+    for _ = 2, MAX_ACQUIRE_ROUNDS do
         runtime:look()
-        peer = take_once(upstream, ctx)
+        peer = try_acquire_peer(upstream, ctx)
         if peer then
             return peer
         end
     end
 end
 
---- Read a policy: "connect,send,read,tries,total", times in milliseconds; then ",1" if the
--- connect time-out must not be shortened.
--- @treturn table tries; connect, send, read, total in seconds, nil for nginx's own or no bound;
+--- Parse a policy of the form "connect,send,read,tries,total", with timeouts in milliseconds, such as "5000,60000,60000,3,0".
+-- An additional ",1" means that the connect timeout must not be shortened.
+-- @treturn table tries; connect, send and read in seconds, or nil for nginx's defaults; total in seconds, or nil for no limit;
 --   full_connect_timeout: true or nil
 function _M.parse_policy(text)
     if text:sub(1, 1) == _M.OF_TUNNEL then
-        local own = _M.parse_policy(text:sub(2))
+        local base = _M.parse_policy(text:sub(2))
         return {
-            connect = own.connect or CONNECT, tries = own.tries, total = own.total,
-            send = math.max(own.send or 0, TUNNEL), read = math.max(own.read or 0, TUNNEL),
-            full_connect_timeout = own.full_connect_timeout,
+            connect = base.connect or DEFAULT_CONNECT_SECONDS, tries = base.tries, total = base.total,
+            send = math.max(base.send or 0, MIN_TUNNEL_IDLE_SECONDS), read = math.max(base.read or 0, MIN_TUNNEL_IDLE_SECONDS),
+            full_connect_timeout = base.full_connect_timeout,
         }
     end
     local connect, send, read, tries, total, full_connect_timeout =
@@ -263,8 +282,8 @@ function _M.parse_policy(text)
     }
 end
 
---- Add to a policy how many bytes a body of unknown length may have. nginx.conf has only an upper
--- bound for it (model.BodyClass), so the balancer checks it when nginx has read the body.
+--- Append a size limit for request bodies of unknown length to a policy. nginx.conf has only an upper bound for the limit
+-- (model.BodyClass), so the balancer checks the exact limit after nginx has read the body.
 -- @tparam string|nil policy see parse_policy()
 function _M.with_body_limit(policy, bytes)
     return format("%s;%d", policy or "", bytes)
@@ -277,10 +296,10 @@ local function parse_with_body_limit(text)
     return bytes and setmetatable({ max_body = tonumber(bytes) }, { __index = policy }) or policy
 end
 
---- The addresses in $upstream_addr ("10.0.0.1:80, 10.0.0.2:80 : ").
--- @treturn table set of them
--- @treturn string|nil the last one
--- @treturn number how many there are
+--- Parse $upstream_addr, such as "10.0.0.1:80, 10.0.0.2:80 : ".
+-- @treturn table the set of tried addresses
+-- @treturn string|nil the address of the last try
+-- @treturn number the number of tries
 function _M.tried(upstream_addr)
     local tried, last, n = {}, nil, 0
     for address in gmatch(upstream_addr or "", "[^%s,]+") do
@@ -300,9 +319,9 @@ function _M.spent(times)
     return sum
 end
 
---- What $upstream_bytes_sent reports ("0, 120 : ").
+--- Parse $upstream_bytes_sent, such as "0, 120 : ".
 -- @treturn number how many tries sent nothing
--- @treturn boolean the last one did not
+-- @treturn boolean whether the last try sent nothing
 function _M.unsent(bytes)
     local n, last = 0, nil
     for sent in gmatch(bytes or "", "%d+") do
@@ -316,7 +335,7 @@ end
 -- @tparam string statuses $upstream_status
 -- @tparam string connect_times $upstream_connect_time
 -- @treturn number
--- @treturn boolean the last one did
+-- @treturn boolean whether the last try timed out in that way
 function _M.unanswered(statuses, connect_times)
     local n, last = 0, false
     local connects = gmatch(connect_times or "", "[%d.-]+")
@@ -331,23 +350,30 @@ function _M.unanswered(statuses, connect_times)
 end
 
 --- The short connect time-out of an upstream, if the route allows another try after it.
-local function reconnect_of(upstream, policy)
-    local short = upstream.reconnect
-    return short and policy.tries > 1 and not policy.full_connect_timeout
-        and short < min(policy.connect or CONNECT, policy.total or huge) and short
+local function short_connect_timeout(upstream, policy)
+    local short_timeout = upstream.reconnect
+    return short_timeout and policy.tries > 1 and not policy.full_connect_timeout
+        and short_timeout < min(policy.connect or DEFAULT_CONNECT_SECONDS, policy.total or huge) and short_timeout
 end
 
---- Make the function of the balancer phase.
--- @tparam table o ngx, api: ngx.balancer; get: reads variables of nginx; handover: see
---   handover.lua; state, upstreams; spare: see spare_try.lua; policy_tries: see delivery/, or nil;
---   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil; timeout_is_final: function()
---   reports that the current request must not be repeated after a read timeout, or nil
+--- Create the handler of the balancer phase. nginx calls it before each try.
+-- @tparam table deps
+--   ngx               the ngx API
+--   api               ngx.balancer
+--   get               reads an nginx variable
+--   handover          knows which upstream the router has chosen; see route/handover.lua
+--   state, upstreams  the pushed state and its upstreams; see shared/state.lua
+--   spare             spare.given says whether nginx grants an extra try for a dropped keepalive connection; see spare_try.lua
+--   was_kept          function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
+--   policy_tries      optional; applies a backend policy to each try
+--   claim             optional; returns the upstream of a request that goes through the cache; see cached.lua
+--   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout
 -- @treturn function
-function _M.new(o)
-    local ngx, get, api = o.ngx, o.get, o.api
-    local state, upstreams, handed = o.state, o.upstreams, o.handover.upstream
-    local spare, policy_tries = o.spare, o.policy_tries or {}
-    -- Policies come from routes, and few differ: at most as many as were ever pushed.
+function _M.new(deps)
+    local ngx, get, api = deps.ngx, deps.get, deps.api
+    local state, upstreams, routed_upstream = deps.state, deps.upstreams, deps.handover.upstream
+    local spare, policy_tries = deps.spare, deps.policy_tries or {}
+    -- A cache of parsed policies. It stays small, because policies come only from pushed routes, and most routes share them.
     local policies = { [""] = DEFAULT_POLICY }
     -- One table serves all requests, because the phase cannot yield. It has all fields from the
     -- start, or each request would resize it.
@@ -366,13 +392,13 @@ function _M.new(o)
         return policy
     end
 
-    local function set(runtime, peer, mark)
+    local function use_peer(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
             if runtime.tracked then
                 runtime:leave(peer)
             end
-            ngx.log(ngx.ERR, "endpoint ", peer.address, " of ", handed(), ": ", err)
+            ngx.log(ngx.ERR, "endpoint ", peer.address, " of ", routed_upstream(), ": ", err)
             return
         end
         if runtime.tracked then
@@ -380,14 +406,14 @@ function _M.new(o)
         end
     end
 
-    --- Give up. nginx answers 502 for this code, and 500 for any other. An error_page of
-    -- nginx.conf turns it into the status of the last try, or into 413.
+    --- Give up on the request. nginx responds with 502 for the exit code BUSY, and with 500 for any other code.
+    -- An error_page in nginx.conf then replaces the 502 with the status that the mark's suffix stands for.
     local function refuse(mark, status)
-        ngx.var.headgate_peer = mark .. (ENDINGS[status] or REFUSED)
+        ngx.var.headgate_peer = mark .. (SUFFIX_BY_STATUS[status] or REFUSED)
         return ngx.exit(BUSY)
     end
 
-    local function first(upstream)
+    local function first_try(upstream)
         local runtime = upstream.runtime
         local policy = policy_of(runtime)
         local length = policy.max_body and tonumber(get("content_length"))
@@ -396,52 +422,52 @@ function _M.new(o)
             return refuse(get("headgate_peer") or "", CONTENT_TOO_LARGE)
         end
         ctx.tried, ctx.key = nil, nil
-        local peer = take(upstream, ctx)
+        local peer = acquire_peer(upstream, ctx)
         if not peer then
-            -- A test may name a cluster without peers. Over TLS, the pool's own server gives 502.
+            -- A test request may select a cluster that has no peers. Refuse it here, because over TLS the pool's fallback server
+            -- would cause a 502 instead of a 503.
             return upstream.clusters and refuse(get("headgate_peer") or "", UNAVAILABLE)
         end
-        local short = upstream.reconnect and reconnect_of(upstream, policy)
-        if short or policy.connect then
-            api.set_timeouts(short or policy.connect, policy.send, policy.read)
+        local short_timeout = upstream.reconnect and short_connect_timeout(upstream, policy)
+        if short_timeout or policy.connect then
+            api.set_timeouts(short_timeout or policy.connect, policy.send, policy.read)
         end
-        -- Grant one more try at a time, and only while the budget has one. Without a try left,
-        -- nginx passes the peer's response on. A retry that is refused later keeps only the status.
+        -- Grant one more try at a time, and only while the retry budget allows it. If no try is left, nginx passes the peer's
+        -- response to the client. If a granted retry is refused later, only the status of that response is preserved.
         if runtime:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given)
-            or short then
+            or short_timeout then
             api.set_more_tries(1)
         end
-        return set(runtime, peer)
+        return use_peer(runtime, peer)
     end
 
-    --- Did the last try break on a kept connection before a byte of an answer? Its peer had closed
-    -- or forgotten that connection, which says nothing of the peer's health.
+    --- Report whether the last try failed on a reused keepalive connection before any byte of the response arrived.
+    -- The peer had then closed or forgotten that connection, which says nothing about the peer's health.
     local function was_dropped(failure, status)
         local before = (ngx.ctx.headgate_dropped or NONE_DROPPED).tries
         if failure ~= "failed" or status ~= BAD_GATEWAY or before >= DROPPED_TRIES
             or (get("upstream_bytes_received") or ""):match("(%d+)%D*$") ~= "0" then
             return false
         end
-        local kept = o.was_kept()
-        if kept == nil then -- a guess, for the one try that nginx would not grant by itself
+        local was_reused = deps.was_kept()
+        if was_reused == nil then -- unknown: guess, but only for the one extra try that this nginx does not grant by itself
             return before == 0 and not spare.given
                 and (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$") ~= "-"
         end
-        return kept
+        return was_reused
     end
 
-    --- Repeat a try over a dropped connection. It counts for nothing: neither among the tries, nor
-    -- against the budget or the peer.
+    --- Repeat a try that failed on a dropped connection. It does not count as a try, against the retry budget, or as a peer's failure.
     local function repeat_dropped(upstream, tried, last, mark)
         local runtime = upstream.runtime
         -- A route with one try forbids other peers.
         ctx.tried = policy_of(runtime).tries > 1 and tried
             or setmetatable({ [last] = false }, ALL_TRIED)
         ctx.key = nil
-        local peer = take(upstream, ctx)
+        local peer = acquire_peer(upstream, ctx)
         if not peer then
             ctx.tried = nil
-            peer = take(upstream, ctx)
+            peer = acquire_peer(upstream, ctx)
         end
         if not peer then
             return refuse(mark, BAD_GATEWAY)
@@ -450,10 +476,12 @@ function _M.new(o)
         if not spare.given then
             api.set_more_tries(1)
         end
-        return set(runtime, peer, mark)
+        return use_peer(runtime, peer, mark)
     end
 
-    local function again(upstream, failure, status, last_dropped, final)
+    -- Handle a failed try: pick the next peer, or give up. `failure` is "failed" or "next", from ngx.balancer.get_last_failure().
+    -- `last_dropped` is the result of was_dropped(). `final` means that the backend policy forbids another try.
+    local function retry(upstream, failure, status, last_dropped, final)
         local runtime, tried, last, tries = upstream.runtime, _M.tried(get("upstream_addr"))
         local dropped = ngx.ctx.headgate_dropped or NONE_DROPPED
         local mark = runtime:failed(not last_dropped and last or nil, status,
@@ -462,14 +490,14 @@ function _M.new(o)
             return refuse(mark, status)
         end
         local policy = policy_of(runtime)
-        local late = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
+        local out_of_time = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
         local unsent, last_unsent = _M.unsent(get("upstream_bytes_sent"))
         -- The pod has the request and may still be working on it, unless it is known to be gone.
-        if status == GATEWAY_TIMEOUT and not last_unsent and o.timeout_is_final
-            and o.timeout_is_final() and not runtime:has_left(last) then
+        if status == GATEWAY_TIMEOUT and not last_unsent and deps.timeout_is_final
+            and deps.timeout_is_final() and not runtime:has_left(last) then
             return refuse(mark, status)
         end
-        if last_dropped and not late then
+        if last_dropped and not out_of_time then
             ngx.ctx.headgate_dropped = {
                 tries = dropped.tries + 1, unsent = dropped.unsent + (last_unsent and 1 or 0),
             }
@@ -481,66 +509,66 @@ function _M.new(o)
             return repeat_dropped(upstream, tried, last, mark)
         end
         unsent = unsent - dropped.unsent
-        -- Connections that were given up early count for nothing.
-        local short, early, last_early = reconnect_of(upstream, policy), 0, false
-        if short then
-            early, last_early = _M.unanswered(get("upstream_status"), get("upstream_connect_time"))
-            early, last_early = min(early, RECONNECTS), last_early and early <= RECONNECTS
-            unsent = max(0, unsent - early)
+        -- Connection attempts that ended at the short connect timeout do not count as tries.
+        local short_timeout, early_timeouts, last_was_early = short_connect_timeout(upstream, policy), 0, false
+        if short_timeout then
+            early_timeouts, last_was_early = _M.unanswered(get("upstream_status"), get("upstream_connect_time"))
+            early_timeouts, last_was_early = min(early_timeouts, RECONNECTS), last_was_early and early_timeouts <= RECONNECTS
+            unsent = max(0, unsent - early_timeouts)
         end
         -- A refused connection put no load on a peer and sent nothing, so it counts neither as a
         -- try nor against the budget. In a rollout, half of the peers may refuse before their
         -- removal is pushed.
         unsent = min(unsent, FREE_TRIES)
-        local free = last_early or last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
-        -- If nginx grants no extra try for a dropped connection, or with a short timeout, first()
-        -- has always asked for one. Other failures must not use it.
-        local counted = tries - early - dropped.tries
-        local left = upstream.reconnect and runtime:has_left(last)
-        if not last_early and (short or not spare.given) then
+        local is_free = last_was_early or last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
+        -- first_try() always asks for one more try if the timeout is short, or if nginx grants no extra try for a dropped connection.
+        -- Other kinds of failure must not use that try.
+        local counted = tries - early_timeouts - dropped.tries
+        local peer_removed = upstream.reconnect and runtime:has_left(last)
+        if not last_was_early and (short_timeout or not spare.given) then
             local before = last_unsent and unsent - 1 or unsent
-            -- Where the status of an answer asks for a retry, nginx has dropped that answer: the
-            -- client gets what the next try brings.
-            local none_untried = counted >= upstream.count and not left
+            -- With "next", the response's status caused the retry, and nginx has already discarded that response.
+            -- The retry must then go ahead, so that the client gets a response.
+            local none_untried = counted >= upstream.count and not peer_removed
             if failure ~= "next" and (none_untried or counted - before >= policy.tries) then
                 return refuse(mark, status)
             end
         end
-        -- When pods are found unreachable, all requests that wait for them are aborted at once. The
-        -- budget is not for those: a peer that has left gets no more requests to fail.
-        free = free or left
-        if late or not runtime:retry(free) then
+        -- When pods are found to be unreachable, all requests that wait for them are aborted at once. These retries do not use the
+        -- budget, because a removed peer gets no further requests and so cannot cause more retries.
+        is_free = is_free or peer_removed
+        if out_of_time or not runtime:retry(is_free) then
             return refuse(mark, status)
         end
         ctx.tried, ctx.key = tried, nil
-        local peer = take(upstream, ctx)
+        local peer = acquire_peer(upstream, ctx)
         if not peer and tries >= upstream.count then
             -- A peer whose kept connection had been dropped may be tried again.
             ctx.tried = nil
-            peer = take(upstream, ctx)
+            peer = acquire_peer(upstream, ctx)
         end
         if not peer then
             return refuse(mark, status)
         end
         -- The last peer may be a NodePort that passes the connection to a dead pod.
-        local reconnects = short and early < RECONNECTS and failure ~= "next"
-        -- A free retry has not used the promise that the request holds.
-        local more = last_early and failure ~= "next"
+        local reconnects = short_timeout and early_timeouts < RECONNECTS and failure ~= "next"
+        -- A free retry has not used up the retry that the budget promised to this request.
+        local allow_more = last_was_early and failure ~= "next"
             or counted - unsent + 1 < policy.tries
-            and (counted + 1 < upstream.count and (free or runtime:may_retry())
+            and (counted + 1 < upstream.count and (is_free or runtime:may_retry())
                 or reconnects and upstream.count > 1)
-        if more then
+        if allow_more then
             api.set_more_tries(1)
         end
-        if short then
-            api.set_timeouts(more and early < RECONNECTS and short or policy.connect or CONNECT)
+        if short_timeout then
+            api.set_timeouts(allow_more and early_timeouts < RECONNECTS and short_timeout or policy.connect or DEFAULT_CONNECT_SECONDS)
         end
-        return set(runtime, peer, mark)
+        return use_peer(runtime, peer, mark)
     end
 
     return function()
-        -- Without a peer set nginx takes the server of the pool, which answers 503.
-        local id = handed() or o.claim and o.claim() or ""
+        -- If no peer is set, nginx uses the pool's fallback server, which responds with 503.
+        local id = routed_upstream() or deps.claim and deps.claim() or ""
         local upstream = upstreams:get(id, state:stamp()) or upstreams:last(id)
         if not upstream or upstream.count == 0 then
             return
@@ -552,9 +580,9 @@ function _M.new(o)
             upstream, final = policy_tries.balance(upstream, failure, dropped)
         end
         if failure then
-            return again(upstream, failure, status, dropped, final)
+            return retry(upstream, failure, status, dropped, final)
         end
-        return first(upstream)
+        return first_try(upstream)
     end
 end
 

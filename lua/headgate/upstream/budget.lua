@@ -29,23 +29,26 @@ local ACCOUNT = ffi.typeof([[struct {
 }]])
 local ACCOUNT_POINTER = ffi.typeof("$ *", ACCOUNT)
 
--- RetryBudget of gateway/model.
+-- These must match the defaults of RetryBudget in gateway/model.
 local DEFAULT_PERCENT, DEFAULT_MIN = 20, 3
--- The account becomes inactive when its recent retries have decayed below this.
+-- The account becomes inactive when its count of recent retries has decayed below this value.
 local NEGLIGIBLE = 0.01
 -- The failure rate is estimated from at least this many requests, so that one failure is not 100 %.
 local MIN_SAMPLE = 10
 
---- Stands in place of a peer's address in the key of the account, and in events (ejections.lua).
+--- Keys of shared counters and events (ejections.lua) normally contain a peer's address. The budget uses this name instead.
 _M.NAME = "retries"
 
---- @tparam table o dict: shared; now: function() monotonic seconds
--- @tparam string id of the upstream
--- @tparam number requests that this worker has sent so far
--- @tparam number since when it began to count them
-function _M.new(o, id, requests, since)
+--- Create the budget of an upstream.
+-- @tparam table deps
+--   dict  a shared dict
+--   now   function() returns monotonic seconds
+-- @tparam string id the upstream's ID
+-- @tparam number requests how many requests this worker has sent to the upstream so far
+-- @tparam number since when the worker began to count them
+function _M.new(deps, id, requests, since)
     local self = setmetatable({
-        shared = o, id = id, account = ACCOUNT(), unreported = requests, unreported_since = since,
+        shared = deps, id = id, account = ACCOUNT(), unreported = requests, unreported_since = since,
     }, mt)
     self:configure(nil)
     return self
@@ -108,7 +111,7 @@ local function update(self)
 end
 
 --- Count a request.
--- @treturn boolean one retry is promised
+-- @treturn boolean whether the request is promised one retry
 function _M:began()
     if self.unlimited or not self.account.active then
         self.unreported = self.unreported + 1
@@ -140,7 +143,8 @@ function _M:promise()
     return true
 end
 
---- The minimum is small, so it is counted exactly, in the dict, unless that is full.
+--- Pay for a retry from the per-second minimum. The minimum is small, so it is counted exactly, in the shared dict.
+-- If the dict is full, the account's approximate count is used.
 local function spend_minimum(self)
     local account = self.account
     local used = tally(self.shared.dict, "retry/" .. self.id .. "/" .. account.second, 2)
@@ -150,7 +154,7 @@ local function spend_minimum(self)
 end
 
 --- Pay for a retry.
--- @treturn boolean false: it must not be made
+-- @treturn boolean false if the budget does not allow the retry
 function _M:spend()
     if self.unlimited then
         return true

@@ -1,7 +1,10 @@
---- Leads the requests of the filter cache through nginx's response cache, and to their peers.
--- While nginx looks an entry up, the request has no upstream handed over, so the balancer asks
--- claim(). It does the same for an update in the background, which is a subrequest: that has a
--- place of its own and no log phase, shares the client's variables, and ends before its request.
+--- Connects the `cache` filter to nginx's response cache and to the load balancer.
+--
+-- Normally the router stores a request's upstream in `handover`, where the balancer reads it. During a cache lookup, this module
+-- withholds the upstream. If nginx then needs the backend, the balancer finds no upstream and calls claim() to get it.
+--
+-- The balancer also calls claim() for a background update of a stale entry. Such an update is a subrequest: it has its own
+-- request key, has no log phase, shares the variables of the client's request, and ends before that request.
 local download = require "headgate.ffi.download"
 local entry = require "headgate.ffi.cache_entry"
 local ffi = require "ffi"
@@ -13,20 +16,28 @@ local _M = {}
 
 local WATCH_SECONDS = 0.2
 
---- @tparam table o ngx; get, set: see variable.lua; handover; peers; tries: see policy/tries.lua;
---   space: bytes of the cache; free: function() bytes that may be written to its disk;
---   later: see shared/timers.lua
--- @treturn table for pdk.builtin.cache. Its functions take the state c of a request, a table with
---   only: it must not reach a peer; conf.updated(c): the header filter of its update in the
---   background
-function _M.new(o)
-    local ngx, handover, place = o.ngx, o.handover, o.handover.place
+--- Create the functions of pdk.builtin.cache.
+-- @tparam table deps
+--   ngx       the ngx API
+--   get, set  read and write nginx variables; see variable.lua
+--   handover  see route/handover.lua
+--   peers     see peers.lua
+--   tries     see policy/tries.lua
+--   space     the size of the cache in bytes
+--   free      function() returns how many bytes may still be written to the cache's disk
+--   later     starts a timer; see shared/timers.lua
+-- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets these fields:
+--   only          true if the request may only be served from the cache, and must not reach a backend
+--   conf.updated  function(lookup), the header filter of the request's background update
+function _M.new(deps)
+    local ngx, handover, request_key = deps.ngx, deps.handover, deps.handover.place
     local requests, downloads, watching = {}, {}, false
     local self = {
-        space = o.space, free = o.free, stored_at = entry.stored_at, keep = entry.keep,
+        space = deps.space, free = deps.free, stored_at = entry.stored_at, keep = entry.keep,
         stream = entry.stream, backend = handover.upstream,
     }
 
+    -- Report whether nginx's cache structs have the memory layout that the FFI code expects.
     function self.works()
         return fits.cache
     end
@@ -37,89 +48,90 @@ function _M.new(o)
         return sum
     end
 
-    --- Have nginx look the current request up.
-    function self.begin(c, zone, key)
-        o.set("hg_cache", zone)
-        o.set("hg_cache_key", key)
-        c.id, c.withheld, requests[place()] = handover.upstream(), true, c
+    --- Make nginx look up the current request in a cache zone, and withhold the request's upstream.
+    function self.begin(lookup, zone, key)
+        deps.set("hg_cache", zone)
+        deps.set("hg_cache_key", key)
+        lookup.id, lookup.withheld, requests[request_key()] = handover.upstream(), true, lookup
         handover.give(nil)
     end
 
-    --- Hand the upstream over again, for the phases that count the request.
-    function self.resume(c)
-        if c.withheld and not c.only then
-            c.withheld = false
-            handover.give(c.id)
+    --- Put the upstream back into `handover`, so that the later phases count the request for it.
+    function self.resume(lookup)
+        if lookup.withheld and not lookup.only then
+            lookup.withheld = false
+            handover.give(lookup.id)
         end
     end
 
-    --- For the balancer.
-    -- @treturn string|nil the upstream
+    --- The balancer calls this when a request or its background update needs the backend.
+    -- @treturn string|nil the upstream's ID; nil if there is no lookup, or if the request must not reach a backend
     function self.claim()
-        local owner = fits.cache and entry.owner()
-        local c, at = requests[owner], place()
-        if not c then
+        local parent_key = fits.cache and entry.owner()
+        local lookup, current_key = requests[parent_key], request_key()
+        if not lookup then
             return nil
         end
         if entry.covers_errors(ngx.time()) then
-            c.drops = native.hooks().drop_errors(get_request())
+            lookup.drops = native.hooks().drop_errors(get_request())
         end
-        if at == owner then
-            self.resume(c)
+        if current_key == parent_key then
+            self.resume(lookup)
         else
-            c.update = at
-            o.tries.lend(owner, at)
+            lookup.update = current_key
+            deps.tries.lend(parent_key, current_key)
         end
-        return not c.only and c.id or nil
+        return not lookup.only and lookup.id or nil
     end
 
-    --- Put the status of a server error that was dropped back into $upstream_status.
-    function self.restore_status(c)
-        if c.drops then
+    --- If a server error was discarded in favour of a cached response, put its status back into $upstream_status.
+    function self.restore_status(lookup)
+        if lookup.drops then
             native.hooks().dropped(get_request())
         end
     end
 
-    --- The header filter of a request without filters, which may be an update.
+    --- The header filter for requests without filters. It only acts if the request is a background update.
     function self.header()
-        local c = fits.cache and requests[entry.owner()]
-        if c and c.update == place() then
-            c.conf.updated(c)
+        local lookup = fits.cache and requests[entry.owner()]
+        if lookup and lookup.update == request_key() then
+            lookup.conf.updated(lookup)
         end
     end
 
-    local function look(premature)
-        for c, watched in pairs(downloads) do
+    local function check_downloads(premature)
+        for lookup, watched in pairs(downloads) do
             local bytes = watched.download:bytes()
             if not bytes then
-                downloads[c] = nil
-            elseif not watched.allows(c, bytes) then
-                downloads[c] = nil
+                downloads[lookup] = nil
+            elseif not watched.allows(lookup, bytes) then
+                downloads[lookup] = nil
                 watched.download:abort()
             end
         end
-        watching = not premature and next(downloads) and o.later(WATCH_SECONDS, look)
+        watching = not premature and next(downloads) and deps.later(WATCH_SECONDS, check_downloads)
     end
 
-    --- In the header filter: abort the answer as soon as allows(c, bytes so far) is false.
-    -- @treturn boolean false if it cannot be watched
-    function self.watch(c, allows)
-        watching = watching or o.later(WATCH_SECONDS, look)
-        downloads[c] = watching and { download = download.current(), allows = allows } or nil
-        return downloads[c] ~= nil
+    --- Watch the download of the current response, and abort it when allows(lookup, bytes so far) returns false.
+    -- Call this in the header filter.
+    -- @treturn boolean false if the download cannot be watched
+    function self.watch(lookup, allows)
+        watching = watching or deps.later(WATCH_SECONDS, check_downloads)
+        downloads[lookup] = watching and { download = download.current(), allows = allows } or nil
+        return downloads[lookup] ~= nil
     end
 
-    --- The end of the current request.
-    function self.finish(c)
-        requests[place()] = nil
-        if downloads[c] then -- to assign nil would add the key, and rehash the table
-            downloads[c] = nil
+    --- Clean up at the end of the current request.
+    function self.finish(lookup)
+        requests[request_key()] = nil
+        if downloads[lookup] then -- assigning nil to a missing key would add the key, and rehash the table
+            downloads[lookup] = nil
         end
-        if c.update then
-            o.tries.lend(nil, c.update)
+        if lookup.update then
+            deps.tries.lend(nil, lookup.update)
         end
-        if c.withheld and not c.only then -- the client left while it waited for another's answer
-            o.peers:finished(c.id, 0, o.get)
+        if lookup.withheld and not lookup.only then -- the client left while another request was filling the cache
+            deps.peers:finished(lookup.id, 0, deps.get)
             ngx.var.headgate_peer = ""
         end
     end

@@ -1,8 +1,9 @@
---- Writes the head of a request for upstream/client.lua. No input can end its word or its line.
--- All requests use one buffer, so nothing may yield between begin() and finish().
+--- Writes the head (request line and headers) of an HTTP request for upstream/client.lua. Characters that would end a word
+-- or a line early are percent-encoded, so no input can inject a header.
+-- All requests share one buffer, so the caller must not yield between begin() and finish().
 --
--- LuaJIT hashes only some bytes of a string of 128 bytes or more. Heads that differ in a request ID
--- or a cookie would collide in its table of strings, so they never become one string.
+-- LuaJIT hashes only some bytes of a string of 128 bytes or more. Heads that differ only in a request ID or a cookie would collide
+-- in its string table, so finish() returns the head as a list of shorter strings.
 local buffer = require "string.buffer"
 local encode = require("headgate.http.text").encode
 local ffi = require "ffi"
@@ -25,10 +26,12 @@ for code = 1, 31 do
     _M.CONTROLS = _M.CONTROLS .. string.char(code)
 end
 
+-- The two kinds of fields: a header line, and a word of the request line. `ending` terminates the field. `stops` (for strcspn)
+-- and `class` (a Lua pattern) both list the characters that must be encoded in it.
 local LINE = { ending = "\r\n", stops = "\r\n", class = "[%z\r\n]" }
 local WORD = { ending = " ", stops = _M.CONTROLS .. " #", class = "[%c #]" }
 
---- What describes the client's connection or body (RFC 9110 section 7.6.1).
+--- Headers that are not forwarded, because they describe the client's connection or body (RFC 9110 section 7.6.1).
 _M.NOT_PASSED = {
     connection = true, ["content-length"] = true, expect = true, host = true,
     ["keep-alive"] = true, proxy = true, ["proxy-connection"] = true, te = true, trailer = true,
@@ -37,19 +40,19 @@ _M.NOT_PASSED = {
 
 local out, path = buffer.new(), buffer.new()
 
---- End the word or line that follows the first bytes, and percent-encode what would end it earlier.
-local function close(bytes, kind)
-    local length = #out - bytes
+--- Terminate the WORD or LINE that begins at the offset `start` of the buffer, and percent-encode any forbidden characters in it.
+local function end_field(start, kind)
+    local length = #out - start
     out:put(kind.ending)
-    if C.strcspn(out:ref() + bytes, kind.stops) ~= length then
+    if C.strcspn(out:ref() + start, kind.stops) ~= length then
         local text = out:get()
-        out:put(sub(text, 1, bytes), encode(sub(text, bytes + 1, bytes + length), kind.class),
+        out:put(sub(text, 1, start), encode(sub(text, start + 1, start + length), kind.class),
             kind.ending)
     end
 end
 
---- Make a set of header names. It also holds their lengths, which rule out most other names before
--- a string is made of them.
+--- Make a set of header names. The set also contains the names' lengths, so that among() can reject most other names
+-- without creating a Lua string.
 -- @tparam table ... tables whose keys are names in lower case
 function _M.names(...)
     local set = {}
@@ -61,8 +64,8 @@ function _M.names(...)
     return set
 end
 
---- Is a name, in any case, in a set of names()?
--- @tparam cdata name points to its bytes
+--- Report whether a set that was built by names() contains a header name, ignoring case.
+-- @tparam cdata name a pointer to the name's bytes
 function _M.among(set, name, length)
     return set[length] and set[lower(ffi_string(name, length))]
 end
@@ -72,34 +75,34 @@ local among = _M.among
 -- @tparam string name
 -- @tparam string|userdata value a string or a string.buffer
 function _M.add(name, value)
-    local bytes = #out
+    local start = #out
     out:put(name, ": ", value)
-    close(bytes, LINE)
+    end_field(start, LINE)
 end
 
 --- Begin a head. The target, a string or a string.buffer, gets a leading slash if it has none.
 function _M.begin(method, target, host)
     out:reset():put(method)
-    close(0, WORD)
-    local bytes = #out
+    end_field(0, WORD)
+    local start = #out
     path:reset():put(target, " ")
     out:put(path:ref()[0] == SLASH and "" or "/", target)
-    close(bytes, WORD)
+    end_field(start, WORD)
     out:put("HTTP/1.1\r\n")
     _M.add("Host", host)
 end
 
---- Write the client's headers.
--- @tparam table dropped of names(), with NOT_PASSED
--- @tparam cdata headers
--- @tparam number n both of r.header_list(true)
+--- Copy the client's headers into the head.
+-- @tparam table dropped the headers to leave out: a result of names() that includes NOT_PASSED
+-- @tparam cdata headers the array that r.header_list(true) returns
+-- @tparam number n the length of that array
 function _M.pass_on(dropped, headers, n)
     for i = 0, n - 1 do
         local name, value = headers[i].key, headers[i].value
         if not among(dropped, name.data, name.len) then
-            local bytes = #out
+            local start = #out
             out:putcdata(name.data, name.len):put(": "):putcdata(value.data, value.len)
-            close(bytes, LINE)
+            end_field(start, LINE)
         end
     end
 end

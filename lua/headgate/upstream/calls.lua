@@ -1,75 +1,84 @@
---- Sends requests of the proxy's own to a backend (call.Target). Cosockets speak neither HTTP/2
--- nor TLS with a chosen authority, so such requests go through a server of nginx on a unix socket.
+--- Builds "calls": requests that the proxy itself sends to a backend, such as an authentication server (call.Target in Go).
+--
+-- Lua's cosockets support neither HTTP/2 nor TLS with a custom CA. Calls that need either have a "profile", which names an nginx
+-- location with the right settings. They go to an internal nginx server on a Unix socket, which forwards them to the backend.
 local head = require "headgate.upstream.call_head"
 local pool = require("headgate.upstream.balancer").pool
 
 local _M = {}
 
 local KEEPALIVE = { size = 128, requests = 1000, seconds = 4 }
-local SECONDS = 10
+local TIMEOUT_SECONDS = 10
 _M.MAX_ANSWER = 256 * 1024
-local OWN = "x-headgate-call"
+local CALL_HEADER = "x-headgate-call"
 
---- Add to the head that is being written what the server needs to pass the request on. The head
--- must have no other header X-Headgate-Call.
--- @tparam table to a pushed callee with a profile
-function _M.direct(to)
-    head.add("X-Headgate-Call", ("%s,%s,%s,%s"):format(to.profile, to.http2 and "h2" or "",
-        to.tls or "", to.upstream))
+--- Add the headers that tell the internal server where to forward the call. The request head that is being written
+-- must not contain another X-Headgate-Call header.
+-- @tparam table backend the call's destination, which must have a profile
+function _M.direct(backend)
+    head.add("X-Headgate-Call", ("%s,%s,%s,%s"):format(backend.profile, backend.http2 and "h2" or "",
+        backend.tls or "", backend.upstream))
     head.add("TE", "trailers")
 end
 
---- Make a request of upstream/client.lua.
--- @tparam table to the pushed callee: upstream, and perhaps profile, http2 and tls
--- @tparam table headers by name in lower case, with host
-function _M.request(to, method, target, headers)
+--- Build a request for upstream/client.lua.
+-- @tparam table backend the call's destination as the daemon pushed it: upstream, and optionally profile, http2 and tls
+-- @tparam table headers values by lower-case name, including host
+function _M.request(backend, method, target, headers)
     local host = headers.host or ""
     head.begin(method, target, host)
     for name, values in pairs(headers) do
-        if not head.NOT_PASSED[name] and name ~= OWN then
+        if not head.NOT_PASSED[name] and name ~= CALL_HEADER then
             for _, value in ipairs(type(values) == "table" and values or { values }) do
                 head.add(name, value)
             end
         end
     end
-    if to.profile then
-        _M.direct(to)
+    if backend.profile then
+        _M.direct(backend)
     end
     return {
         method = method, host = host, head = head.finish(),
-        timeout = SECONDS, keepalive = KEEPALIVE, through = to.profile ~= nil,
+        timeout = TIMEOUT_SECONDS, keepalive = KEEPALIVE, through = backend.profile ~= nil,
         max_answer = _M.MAX_ANSWER,
     }
 end
 
---- Make the phases of the server.
--- @tparam table o ngx, get, state, upstreams, peers, handover, policy_tries; profiles: a set
--- @treturn function server_rewrite_by_lua
--- @treturn function log_by_lua
-function _M.server(o)
-    local ngx, get, handover = o.ngx, o.get, o.handover
+--- Create the phase handlers of the internal server.
+-- @tparam table deps
+--   ngx               the ngx API
+--   get               reads an nginx variable
+--   state, upstreams  the pushed state and its upstreams; see shared/state.lua
+--   peers             tracks the load and health of endpoints; see peers.lua
+--   handover          passes the upstream to the balancer phase; see route/handover.lua
+--   policy_tries      applies the backend's TLS settings
+--   profiles          the set of valid profile names
+-- @treturn function the handler for server_rewrite_by_lua
+-- @treturn function the handler for log_by_lua
+function _M.server(deps)
+    local ngx, get, handover = deps.ngx, deps.get, deps.handover
 
     local function route()
         handover.forget()
         local profile, version, tls, id =
             (get("http_x_headgate_call") or ""):match("^(.-),(.-),(.-),(.+)$")
-        local upstream = o.profiles[profile] and o.upstreams:get(id, o.state:stamp())
-        local name = upstream and (tls == "" and pool(upstream, "_grpc")
-            or o.policy_tries.secure(tls, upstream, version == "h2"))
-        if not name then
+        local upstream = deps.profiles[profile] and deps.upstreams:get(id, deps.state:stamp())
+        local pool_name = upstream and (tls == "" and pool(upstream, "_grpc")
+            or deps.policy_tries.secure(tls, upstream, version == "h2"))
+        if not pool_name then
             return ngx.exit(503)
         end
         ngx.req.clear_header("X-Headgate-Call")
         handover.give(id)
-        ngx.var.hg_pool = name
+        ngx.var.hg_pool = pool_name
         return ngx.exec("@" .. profile)
     end
 
     local function log()
         if handover.upstream() then
-            o.peers:finished(handover.upstream(), ngx.status, get)
+            deps.peers:finished(handover.upstream(), ngx.status, get)
         end
-        o.policy_tries.finish()
+        deps.policy_tries.finish()
         handover.forget()
     end
 

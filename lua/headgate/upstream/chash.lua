@@ -1,15 +1,14 @@
---- Multi-probe consistent hashing (Appleton and O'Reilly, 2015). Each peer has a few points on a
--- ring of 2^32. A key probes the ring at many places, and the peer with the closest following point
--- wins.
+--- Multi-probe consistent hashing (Appleton and O'Reilly, 2015). Each peer (endpoint) has a few points on a ring of 2^32 positions.
+-- A key probes the ring at many positions, and goes to the peer whose point follows one of the probes most closely.
 --
--- A new peer only takes keys from others, and the keys of a removed or unavailable one spread
--- evenly. All workers and edge hosts agree, whatever their history. Eight points and 16 probes
--- spread keys as evenly as 300 points with one probe (the shares differ by 6 %), and 10,000 peers
--- are built in milliseconds. Maglev moves keys needlessly and needs a table of a hundred times the
--- peers; jump hash can only remove its last peer; rendezvous hash scans all peers for every
--- request.
+-- Adding a peer only moves keys to that peer, and the keys of a removed or unavailable peer spread evenly over the others.
+-- The result depends only on the current peers, so all workers and edge hosts agree. Eight points and 16 probes spread keys as evenly
+-- as 300 points with one probe (the shares differ by 6 %), and the ring for 10,000 peers is built in milliseconds.
 --
--- Where ingress-nginx must pick the same peers, the points are those of ketama.lua, with one probe.
+-- Rejected alternatives: Maglev moves keys needlessly, and needs a hundred table entries per peer. Jump hash can only remove its
+-- last peer. Rendezvous hashing scans all peers for every request.
+--
+-- If an upstream must pick the same peers as ingress-nginx, the ring uses the points from ketama.lua and a single probe.
 local bit = require "bit"
 local ffi = require "ffi"
 local eligible = require "headgate.upstream.algorithm.eligible"
@@ -28,13 +27,13 @@ local PROBES = 16
 local RING = 4294967296
 -- The heaviest peer has at most this many times the points of an ordinary one.
 local MAX_UNITS = 32
--- The limit of all points, unless POINTS for each peer are more.
+-- The maximum number of points on the ring. It is exceeded only if that is needed to give each peer POINTS points.
 local MAX_POINTS = 131072
--- Odd numbers: 2^32 over the golden ratio, and those that mix (MurmurHash3).
+-- Hash constants: 2^32 divided by the golden ratio, and the two multipliers of MurmurHash3's finalizer.
 local GOLDEN, MIX_1, MIX_2 = 0x9E3779B9, 0x85EBCA6B, 0xC2B2AE35
 local FNV_START, FNV_PRIME = 0x811C9DC5, 0x01000193
 
---- The low 32 bits of a product; Lua's numbers hold 53.
+--- Return the low 32 bits of a product. It multiplies in two halves, because a Lua number has only 53 bits of precision.
 local function multiply(a, b)
     return tobit(band(a, 0xFFFF) * b + band(rshift(a, 16) * b, 0xFFFF) * 65536)
 end
@@ -46,8 +45,8 @@ local function mix(h)
     return bxor(h, rshift(h, 16))
 end
 
---- A bit pattern as a place on the ring.
-local function place(h)
+--- Convert a signed 32-bit hash to an unsigned position on the ring.
+local function ring_position(h)
     return h < 0 and h + RING or h
 end
 
@@ -90,7 +89,7 @@ local function ketama_points()
     return ketama.POINTS
 end
 
-local function same(self, previous)
+local function has_same_peers(self, previous)
     local peers = self.peers
     if not previous or previous.ketama ~= self.ketama or #previous.peers ~= #peers then
         return false
@@ -105,13 +104,14 @@ local function same(self, previous)
     return true
 end
 
---- Sort within each slot of the index; there is about one point in each.
+--- Finish sorting the points with an insertion sort. This is fast, because they are already ordered by slot,
+-- and a slot has about one point.
 local function sort_slots(self)
     local points, owners, peers = self.points, self.owners, self.peers
     for i = 1, self.count - 1 do
         local point, owner = points[i], owners[i]
         local k = i - 1
-        -- Of two peers at one place the order must not depend on the order of the list.
+        -- Break ties by address, so that the result does not depend on the order of the peers.
         while k >= 0 and (points[k] > point or points[k] == point
             and peers[owners[k]].address > peers[owner].address) do
             points[k + 1], owners[k + 1] = points[k], owners[k]
@@ -121,30 +121,31 @@ local function sort_slots(self)
     end
 end
 
---- Fill points, owners and the index of slots.
-local function build(self, hash)
-    local peers, counter = self.peers, self.ketama and ketama_points or point_counter(self.peers)
+--- Build the ring with a bucket sort. self.points holds the sorted positions, and self.owners the index of each point's peer.
+-- For fast lookups, the ring is divided into equal slots, and self.starts holds the index of each slot's first point.
+local function build_ring(self, hash)
+    local peers, points_of = self.peers, self.ketama and ketama_points or point_counter(self.peers)
     local count = 0
     for i = 1, #peers do
-        count = count + counter(peers[i])
+        count = count + points_of(peers[i])
     end
     local slots, shift = 1, 32
     while slots < count do
         slots, shift = slots * 2, shift - 1
     end
-    local places, at = new_array("uint32_t[?]", count), 0
+    local positions, at = new_array("uint32_t[?]", count), 0
     local starts = new_array("int32_t[?]", slots + 1)
     for i = 1, #peers do
         -- A NodePort with one pod behind it takes that pod's place on the ring.
         local address = peers[i].pod or peers[i].address
         local first, step = hash(address), fnv(address)
         self.seeds[i] = step
-        local p = 0
-        for j = 1, counter(peers[i]) do
-            p = self.ketama and ketama.point(first, p)
-                or place(mix(tobit(first + multiply(step, j))))
-            places[at], at = p, at + 1
-            local slot = floor(p / RING * slots) + 1
+        local point = 0
+        for j = 1, points_of(peers[i]) do
+            point = self.ketama and ketama.point(first, point)
+                or ring_position(mix(tobit(first + multiply(step, j))))
+            positions[at], at = point, at + 1
+            local slot = floor(point / RING * slots) + 1
             starts[slot] = starts[slot] + 1
         end
     end
@@ -157,23 +158,23 @@ local function build(self, hash)
     ffi.copy(free, starts, slots * 4)
     at = 0
     for i = 1, #peers do
-        for _ = 1, counter(peers[i]) do
-            local p = places[at]
-            local slot = floor(p / RING * slots)
-            self.points[free[slot]], self.owners[free[slot]] = p, i
+        for _ = 1, points_of(peers[i]) do
+            local point = positions[at]
+            local slot = floor(point / RING * slots)
+            self.points[free[slot]], self.owners[free[slot]] = point, i
             free[slot], at = free[slot] + 1, at + 1
         end
     end
     sort_slots(self)
 end
 
---- @tparam table peers list of {address, weight, blocked, share}, not empty; which ones, not in
---   which order, decides on who wins
--- @tparam table|nil previous the one that this replaces: equal peers are not built again
--- @tparam function hash function(string) number of 32 bits
--- @tparam boolean|nil as_ketama true for the ring of ingress-nginx; hash must be CRC-32
--- @tparam boolean|nil sticky true if a peer that only pauses keeps its keys
--- @treturn table with owner(key), winner(key, ctx)
+--- Create a ring.
+-- @tparam table peers a non-empty list of {address, weight, blocked, share}. The order does not affect the result.
+-- @tparam table|nil previous the ring that this one replaces. Its points are reused if the peers are unchanged.
+-- @tparam function hash function(string) returns a 32-bit number
+-- @tparam boolean|nil as_ketama true builds the same ring as ingress-nginx; hash must then be CRC-32
+-- @tparam boolean|nil sticky true lets a peer keep its keys while it is only paused (see affinity/resumable.lua)
+-- @treturn table with the methods owner, winner and ranked
 function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
         peers = peers, hash = hash, weights = {}, seeds = {}, chosen = {}, round = 0,
@@ -183,21 +184,21 @@ function _M.new(peers, previous, hash, as_ketama, sticky)
         self.weights[i], self.chosen[i] = peers[i].weight, 0
         self.pods[i] = peers[i].pod
     end
-    if same(self, previous) then
+    if has_same_peers(self, previous) then
         self.count, self.slots, self.starts = previous.count, previous.slots, previous.starts
         self.points, self.owners = previous.points, previous.owners
         self.seeds = previous.seeds
     else
-        build(self, hash)
+        build_ring(self, hash)
     end
     return self
 end
 
---- The first point at a place or behind it.
-local function following(self, where)
+--- Return the index of the first point at or after a position, wrapping around at the end of the ring.
+local function next_point(self, position)
     local points, count = self.points, self.count
-    local i = self.starts[floor(where / RING * self.slots)]
-    while i < count and points[i] < where do
+    local i = self.starts[floor(position / RING * self.slots)]
+    while i < count and points[i] < position do
         i = i + 1
     end
     return i < count and i or 0
@@ -208,54 +209,55 @@ local function distance(from, to)
     return d < 0 and d + RING or d
 end
 
---- Where a key probes first, how far it goes on each time (double hashing), and how often.
-local function probes(self, h)
+--- Return a key's first probe position, the step between its probes (double hashing), and the number of probes.
+local function probes(self, key_hash)
     if self.ketama then
-        return h, 0, 1
+        return key_hash, 0, 1
     end
-    local first = mix(h)
-    return place(first), place(mix(tobit(first + GOLDEN))), PROBES
+    local first = mix(key_hash)
+    return ring_position(first), ring_position(mix(tobit(first + GOLDEN))), PROBES
 end
 
-local function forward(where, step)
-    local next_place = where + step
-    return next_place < RING and next_place or next_place - RING
+local function forward(position, step)
+    local next_position = position + step
+    return next_position < RING and next_position or next_position - RING
 end
 
---- The number of the peer that wins if all are available.
-local function plain_winner(self, h)
-    local points, best, least = self.points, 0, RING
-    local where, step, times = probes(self, h)
-    for _ = 1, times do
-        local i = following(self, where)
-        local d = distance(where, points[i])
-        if d < least then
-            best, least = i, d
+--- Return the index of the peer that gets a key if all peers are available.
+local function closest_peer(self, key_hash)
+    local points, best, min_distance = self.points, 0, RING
+    local position, step, probe_count = probes(self, key_hash)
+    for _ = 1, probe_count do
+        local i = next_point(self, position)
+        local d = distance(position, points[i])
+        if d < min_distance then
+            best, min_distance = i, d
         end
-        where = forward(where, step)
+        position = forward(position, step)
     end
     return self.owners[best]
 end
 
---- May a peer win a key? One in slow start wins its share of the keys that will be its own.
-local function admitted(self, number, h, ctx, all)
-    local peer = self.peers[number]
+--- Report whether a peer may receive a key. A peer in slow start receives only the fraction peer.share of its keys.
+-- self.chosen excludes the peers that the current call of ranked() has already passed over.
+local function is_admitted(self, peer_index, key_hash, ctx, ignore_slow_start)
+    local peer = self.peers[peer_index]
     local available = eligible(peer, ctx) or self.sticky and resumable(peer, ctx.tried)
-    if self.chosen[number] == self.round or not available then
+    if self.chosen[peer_index] == self.round or not available then
         return false
     end
     local share = peer.share
-    return all or not share or place(mix(bxor(h, self.seeds[number]))) < share * RING
+    return ignore_slow_start or not share or ring_position(mix(bxor(key_hash, self.seeds[peer_index]))) < share * RING
 end
 
---- The number of the peer that wins among the admitted ones, or nil.
-local function careful_winner(self, h, ctx, all)
+--- Like closest_peer, but skip the peers that is_admitted rejects. Returns nil if it rejects all of them.
+local function closest_admitted_peer(self, key_hash, ctx, ignore_slow_start)
     local points, owners, count = self.points, self.owners, self.count
-    local best, least = nil, RING
-    local where, step, times = probes(self, h)
-    for _ = 1, times do
-        local i, left = following(self, where), count
-        while left > 0 and not admitted(self, owners[i], h, ctx, all) do
+    local best, min_distance = nil, RING
+    local position, step, probe_count = probes(self, key_hash)
+    for _ = 1, probe_count do
+        local i, left = next_point(self, position), count
+        while left > 0 and not is_admitted(self, owners[i], key_hash, ctx, ignore_slow_start) do
             i, left = i + 1, left - 1
             if i == count then
                 i = 0
@@ -264,55 +266,55 @@ local function careful_winner(self, h, ctx, all)
         if left == 0 then
             return nil
         end
-        local d = distance(where, points[i])
-        if d < least then
-            best, least = i, d
+        local d = distance(position, points[i])
+        if d < min_distance then
+            best, min_distance = i, d
         end
-        where = forward(where, step)
+        position = forward(position, step)
     end
     return best and owners[best]
 end
 
-local function number_of(self, h, ctx)
-    local number = plain_winner(self, h)
-    if admitted(self, number, h, ctx, false) then
-        return number
+local function choose_peer(self, key_hash, ctx)
+    local peer_index = closest_peer(self, key_hash)
+    if is_admitted(self, peer_index, key_hash, ctx, false) then
+        return peer_index
     end
-    return careful_winner(self, h, ctx, false) or careful_winner(self, h, ctx, true)
+    return closest_admitted_peer(self, key_hash, ctx, false) or closest_admitted_peer(self, key_hash, ctx, true)
 end
 
 --- The peer that a key belongs to, even if it is unavailable.
 -- @tparam string key
 -- @treturn table peer
 function _M:owner(key)
-    return self.peers[plain_winner(self, self.hash(key))]
+    return self.peers[closest_peer(self, self.hash(key))]
 end
 
---- The peer that gets a key: its owner or, while that one is out, another.
+--- The peer that gets a key: its owner or, while the owner is unavailable, the next closest peer.
 -- @tparam string key
 -- @tparam table ctx tried: set of addresses or nil; any: true to take blocked peers, too
--- @treturn table|nil peer; nil when all are out
+-- @treturn table|nil peer; nil when no peer is available
 function _M:winner(key, ctx)
     self.round = self.round + 1
-    local number = number_of(self, self.hash(key), ctx)
-    return number and self.peers[number]
+    local peer_index = choose_peer(self, self.hash(key), ctx)
+    return peer_index and self.peers[peer_index]
 end
 
---- The peer of a certain rank for a key: the one that would win if those of lower rank were gone.
+--- Return a key's first, second, … choice. For example, rank 2 is the peer that would get the key if rank 1 were removed.
 -- @tparam string key
 -- @tparam table ctx as for winner
--- @tparam number rank from 1; one too high gives the last
--- @treturn table|nil peer; nil when all are out
+-- @tparam number rank starts at 1. If it exceeds the number of available peers, the last choice is returned.
+-- @treturn table|nil peer; nil when no peer is available
 function _M:ranked(key, ctx, rank)
     self.round = self.round + 1
-    local h, last = self.hash(key), nil
+    local key_hash, last = self.hash(key), nil
     for _ = 1, min(rank, #self.peers) do
-        local number = number_of(self, h, ctx)
-        if not number then
+        local peer_index = choose_peer(self, key_hash, ctx)
+        if not peer_index then
             break
         end
-        last = number
-        self.chosen[number] = self.round
+        last = peer_index
+        self.chosen[peer_index] = self.round
     end
     return last and self.peers[last]
 end

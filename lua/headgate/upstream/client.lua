@@ -1,6 +1,6 @@
---- Sends a request of the proxy's own to a peer of an upstream, and reads the head of the answer.
--- It speaks HTTP/1.1 over a cosocket, so the worker serves others while it waits. It connects only
--- to pushed peers, which have passed the deny-list, and never resolves a name.
+--- The HTTP client for requests that the proxy itself sends to an upstream, for example to an authentication server.
+-- It speaks HTTP/1.1 over a cosocket, so the worker serves other requests while it waits. It never resolves a name, and connects
+-- only to peers (endpoints) that the daemon has pushed, which have passed the deny-list.
 local buffer = require "string.buffer"
 local http_body = require "headgate.upstream.client_body"
 local pick = require("headgate.upstream.balancer").pick
@@ -15,22 +15,22 @@ local _M = {}
 local CONNECT_MS = 5000
 local TRIES = 3
 local MAX_HEAD = 64 * 1024
--- A body is read only to keep the connection. One that is longer or slower is not worth it.
+-- An unwanted response body is read only so that the connection can be reused. Beyond these limits, the connection is closed instead.
 local MAX_BODY, BODY_SECONDS = 16 * 1024, 0.05
--- This much of a head is read in short strings, for the reason that call_head.lua gives.
-local IN_PIECES = 2048
+-- This many bytes of a response head are read as short strings, because long ones collide in LuaJIT's string table (call_head.lua).
+local SHORT_READ_BYTES = 2048
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
 local MAX_SPARE, SPARE_BYTES = 128, 4096
 
 -- Buffers for heads that no call is using.
-local spare = {}
+local spare_buffers = {}
 
 -- A call is the state of one request: request, now, deadline, socket, and the fields of the
 -- balancer's context. It is not kept in closures, because LuaJIT cannot compile their creation.
 
---- Set the time-out for the next operation.
--- @treturn boolean there is time left
-local function wait(call)
+--- Set the socket's timeout to the time that remains until the call's deadline.
+-- @treturn boolean whether any time remains
+local function update_timeout(call)
     local left = call.deadline - call.now()
     if left ~= call.left then
         call.left = left
@@ -39,77 +39,78 @@ local function wait(call)
     return left > 0
 end
 
---- Read up to the end of the final head.
--- @tparam userdata text an empty string.buffer, which keeps what was read of the body
--- @return the answer, or nil and an error
-local function read_head(call, text)
-    local read, searched, first = 0, 0, true
+--- Read the status line and headers of the response, skipping any 1xx responses.
+-- @tparam userdata input an empty string.buffer. Afterwards it holds the bytes that were read beyond the head.
+-- @return the response, or nil and an error
+local function read_head(call, input)
+    local bytes_read, searched, first = 0, 0, true
     while true do
-        local length = #text > searched and answer_head.length(text, searched)
+        local length = #input > searched and answer_head.length(input, searched)
         if length then
-            local answer = answer_head.parse(text, length, call.request.wanted)
-            if not answer or answer.status == 101 then
+            local response = answer_head.parse(input, length, call.request.wanted)
+            if not response or response.status == 101 then
                 return nil, "the answer is not valid HTTP"
             end
-            text:skip(length)
-            if answer.status >= 200 then
-                -- nginx passes on what follows a 1xx as an endless body, and reads no next request.
-                answer.persistent = answer.persistent and first
-                return answer
+            input:skip(length)
+            if response.status >= 200 then
+                -- Do not reuse the connection after a 1xx: nginx forwards everything after it as an endless body, and reads
+                -- no further request.
+                response.persistent = response.persistent and first
+                return response
             end
             searched, first = 0, false
-        elseif read >= MAX_HEAD then
+        elseif bytes_read >= MAX_HEAD then
             return nil, "the headers of the answer are larger than 64 KiB"
-        elseif not wait(call) then
+        elseif not update_timeout(call) then
             return nil, "timeout"
         else
-            local more, err = call.socket:receiveany(read < IN_PIECES and PIECE or MAX_HEAD - read)
-            if not more then
+            local chunk, err = call.socket:receiveany(bytes_read < SHORT_READ_BYTES and PIECE or MAX_HEAD - bytes_read)
+            if not chunk then
                 return nil, err
             end
-            read, searched = read + #more, #text
-            text:put(more)
+            bytes_read, searched = bytes_read + #chunk, #input
+            input:put(chunk)
         end
     end
 end
 
-local function persistent(answer)
-    local options = answer.headers.connection
-    return answer.persistent and not (options and find(lower(concat(options)), "close", 1, true))
+local function allows_keepalive(response)
+    local options = response.headers.connection
+    return response.persistent and not (options and find(lower(concat(options)), "close", 1, true))
 end
 
-local function read_body(call, answer, begun)
-    return http_body.read(answer, begun, function()
-        if wait(call) then
+local function read_body(call, response, body_start)
+    return http_body.read(response, body_start, function()
+        if update_timeout(call) then
             return call.socket:receiveany(MAX_BODY)
         end
     end, call.request.max_answer, call.request.sink)
 end
 
---- Read the rest of the body.
--- @treturn boolean the answer has ended, and nothing that was read follows it. setkeepalive
---   refuses a socket that holds more
-local function drain(call, answer, text)
-    local chunked, read = answer.headers["transfer-encoding"], #text
-    if call.request.method == "HEAD" or answer.status == 204 or answer.status == 304 then
-        return read == 0 and not chunked
+--- Read the rest of the response body.
+-- @treturn boolean whether the response is complete and no extra bytes were read after it.
+--   setkeepalive() itself rejects a socket that still has unread data.
+local function drain_body(call, response, input)
+    local chunked, bytes_read = response.headers["transfer-encoding"], #input
+    if call.request.method == "HEAD" or response.status == 204 or response.status == 304 then
+        return bytes_read == 0 and not chunked
     end
     if call.request.max_answer then
-        return read_body(call, answer, text:get())
+        return read_body(call, response, input:get())
     end
-    local length = not chunked and answer_head.content_length(answer)
-    if not length or length > MAX_BODY or length <= read then
-        return length == read
+    local length = not chunked and answer_head.content_length(response)
+    if not length or length > MAX_BODY or length <= bytes_read then
+        return length == bytes_read
     end
     call.deadline = call.now() + BODY_SECONDS
-    while read < length do
-        local more = wait(call) and call.socket:receiveany(MAX_BODY)
-        if not more then
+    while bytes_read < length do
+        local chunk = update_timeout(call) and call.socket:receiveany(MAX_BODY)
+        if not chunk then
             return false
         end
-        read = read + #more
+        bytes_read = bytes_read + #chunk
     end
-    return read == length
+    return bytes_read == length
 end
 
 local function end_of_head(request)
@@ -122,18 +123,18 @@ local function end_of_head(request)
 end
 
 local function send(call, data)
-    if not wait(call) then
+    if not update_timeout(call) then
         return nil, "timeout"
     end
     local ok, err = call.socket:send(data)
     return ok, err
 end
 
-local function write(call)
+local function write_request(call)
     local request = call.request
     local body, pieces = request.body, request.head
     local streams = type(body) == "function"
-    local n = #pieces -- a nested table would cost the socket a quarter more
+    local n = #pieces -- append to the list, because sending a nested table costs 25 % more
     pieces[n + 1], pieces[n + 2] = end_of_head(request), not streams and body or nil
     local ok, err = send(call, pieces)
     pieces[n + 1], pieces[n + 2] = nil, nil -- the request may be sent again
@@ -148,37 +149,38 @@ local function write(call)
     return ok, err
 end
 
---- @tparam number used how many requests the connection has had
-local function exchange(call, used)
+--- Send the request over the connected socket and read the response. Then return the connection to the pool, or close it.
+-- @tparam number reuse_count how many earlier requests have used the connection
+local function exchange(call, reuse_count)
     local socket, request = call.socket, call.request
-    local ok, err, keep = true, nil, request.keepalive
-    if request.tls and used == 0 then
-        -- Like nginx's proxy_pass, it does not verify the peer. An address is not a server name.
+    local ok, err, keepalive = true, nil, request.keepalive
+    if request.tls and reuse_count == 0 then
+        -- Like nginx's proxy_pass, this does not verify the certificate. The pattern leaves out SNI if the host is an IP address.
         ok, err = socket:sslhandshake(false, match(request.host, "^[%d.-]*%a[%w.-]*"), false)
     end
     if ok then
-        ok, err = write(call)
+        ok, err = write_request(call)
     end
     if not ok then
         socket:close()
         return nil, err
     end
-    local text = table.remove(spare) or buffer.new()
-    local answer, why = read_head(call, text)
-    local reusable = answer and keep and used + 1 < keep.requests and persistent(answer)
-    local ended = answer and (reusable or request.max_answer) and drain(call, answer, text)
-    if not (reusable and ended and socket:setkeepalive(keep.seconds * 1000, keep.size)) then
+    local input = table.remove(spare_buffers) or buffer.new()
+    local response, reason = read_head(call, input)
+    local reusable = response and keepalive and reuse_count + 1 < keepalive.requests and allows_keepalive(response)
+    local ended = response and (reusable or request.max_answer) and drain_body(call, response, input)
+    if not (reusable and ended and socket:setkeepalive(keepalive.seconds * 1000, keepalive.size)) then
         socket:close()
     end
-    local _, capacity = text:reset():reserve(0)
-    if #spare < MAX_SPARE and capacity <= SPARE_BYTES then
-        spare[#spare + 1] = text
+    local _, capacity = input:reset():reserve(0)
+    if #spare_buffers < MAX_SPARE and capacity <= SPARE_BYTES then
+        spare_buffers[#spare_buffers + 1] = input
     end
-    return answer, why
+    return response, reason
 end
 
-local function new_socket(o, call)
-    local socket = o.tcp()
+local function new_socket(deps, call)
+    local socket = deps.tcp()
     socket:settimeout(CONNECT_MS)
     call.socket, call.left = socket, false
     return socket
@@ -187,100 +189,111 @@ end
 -- The arguments of connect, by peer.
 local destinations = setmetatable({}, { __mode = "k" })
 
---- Connections are shared only by requests that would have opened the same one.
+--- Return the arguments for connecting to a peer. Requests share a pool only if address, pool size and TLS server name are equal.
 -- @treturn table address, port and pool; it also serves as the options of connect
 local function destination(peer, request)
     local size = request.keepalive and request.keepalive.size or 0
-    local name, to = request.tls and request.host or "", destinations[peer]
-    if not to or to.size ~= size or to.name ~= name then
+    local name, target = request.tls and request.host or "", destinations[peer]
+    if not target or target.size ~= size or target.name ~= name then
         local address, port = match(peer.address, "^(.*):(%d+)$")
-        to = {
+        target = {
             address = address, port = tonumber(port), size = size, name = name,
             pool = peer.address .. " " .. size .. " " .. name,
         }
-        destinations[peer] = to
+        destinations[peer] = target
     end
-    return to
+    return target
 end
 
-local function may_repeat(request, why)
-    return why ~= "timeout" and (request.repeatable or not request.body)
+local function may_repeat(request, reason)
+    return reason ~= "timeout" and (request.repeatable or not request.body)
 end
 
---- Leave the choice of the peer to a server of this nginx. Upstreams share no connection to it, so
--- that stray bytes of one cannot pass for the answer of another.
-local function through(o, call, id)
+--- Send the request through the internal nginx server (calls.lua), which picks the peer. Each upstream has its own connection
+-- pool, so that stray bytes from one upstream cannot be mistaken for another upstream's response.
+local function send_through_nginx(deps, call, id)
     while true do
-        local socket = new_socket(o, call)
-        local ok, err = socket:connect(o.socket, { pool = "through " .. id })
+        local socket = new_socket(deps, call)
+        local ok, err = socket:connect(deps.socket, { pool = "through " .. id })
         if not ok then
             return nil, err
         end
-        local used = socket:getreusedtimes()
-        local answer, why = exchange(call, used)
-        if answer or used == 0 or not may_repeat(call.request, why) then
-            return answer, why
+        local reuse_count = socket:getreusedtimes()
+        local response, reason = exchange(call, reuse_count)
+        if response or reuse_count == 0 or not may_repeat(call.request, reason) then
+            return response, reason
         end
     end
 end
 
 --- Send the request to one peer.
--- @return the answer; or nil, an error, and whether another try may follow
-local function try(o, call, upstream)
+-- @return the response; or nil, an error, and whether another try may follow
+local function try_one_peer(deps, call, upstream)
     local runtime = upstream.runtime
     runtime:look()
     local peer = pick(upstream, call)
     if not peer then
         return nil, nil, false
     end
-    local socket, to = new_socket(o, call), destination(peer, call.request)
-    local ok, why = socket:connect(to.address, to.port, to)
-    local used, answer = ok and socket:getreusedtimes() or 0, nil
+    local socket, target = new_socket(deps, call), destination(peer, call.request)
+    local ok, reason = socket:connect(target.address, target.port, target)
+    local reuse_count, response = ok and socket:getreusedtimes() or 0, nil
     if ok then
-        answer, why = exchange(call, used)
+        response, reason = exchange(call, reuse_count)
     else
-        -- Nothing else counts against a peer: the fault may lie in the request.
+        -- Only a failed connect counts against the peer's health. Other errors may be caused by the request.
         runtime:unreachable(peer)
     end
-    if answer then
+    if response then
         runtime:answered(peer)
-        return answer
+        return response
     end
-    -- The peer may have closed a kept connection just now, which is not a failed try.
-    if used == 0 then
+    -- The peer may have closed a keepalive connection just now, which is not a failed try.
+    if reuse_count == 0 then
         call.tries, call.tried = call.tries + 1, call.tried or {}
         call.tried[peer.address] = true
     end
-    return nil, peer.address .. ": " .. why, (not ok or may_repeat(call.request, why))
+    return nil, peer.address .. ": " .. reason, (not ok or may_repeat(call.request, reason))
         and call.tries < TRIES and call.now() < call.deadline
 end
 
---- Make the client.
--- @tparam table o tcp: ngx.socket.tcp; now: function() seconds; socket: config.calls_socket
--- @treturn function function(upstream, request) gives {status, headers = {[lower name] = {value}}},
---   or nil and an error. request has method, host, head (of call_head.lua), timeout (seconds for
---   the whole exchange; each connect may take 5 s), and optionally tls, keepalive {size, requests,
---   seconds}, wanted (of answer_head.lua) and body: a string, or a function that gives pieces and
---   then nil, with length.
---   Up to three peers are tried. A request with a body is sent twice only if it is repeatable.
---   With max_answer (bytes), the answer has its body, or sink gets it (client_body.lua).
---   through: see calls.lua.
-function _M.new(o)
+--- Create the client. It tries up to three peers for each request.
+-- @tparam table deps
+--   tcp     ngx.socket.tcp
+--   now     function() returns seconds
+--   socket  the address of the internal nginx server (config.calls_socket)
+-- @treturn function function(upstream, request) returns {status, headers = {[lower-case name] = {values}}}, or nil and an error.
+--
+-- A request must have these fields:
+--   method, host
+--   head        built by call_head.lua
+--   timeout     seconds for the whole exchange. Each connect may take 5 s.
+-- These fields are optional:
+--   tls         true to use TLS
+--   keepalive   {size, requests, seconds} of the connection pool
+--   wanted      the response headers to keep; see answer_head.lua
+--   body        a string, or a function that returns chunks and then nil
+--   length      the size of a body that is a function
+--   repeatable  true if the request may be sent again although it has a body
+--   max_answer  read up to this many bytes of the response body into response.body
+--   sink        receives the response body instead; see client_body.lua
+--   through     true to send the request through the internal nginx server; see calls.lua
+function _M.new(deps)
     return function(upstream, request)
         local call = {
-            request = request, now = o.now, deadline = o.now() + request.timeout, tries = 0,
+            request = request, now = deps.now, deadline = deps.now() + request.timeout, tries = 0,
             socket = false, left = false, any = false,
         }
         if request.through then
-            return through(o, call, upstream.runtime.id)
+            return send_through_nginx(deps, call, upstream.runtime.id)
         end
-        local answer, err, again = try(o, call, upstream)
-        while again do
-            local why
-            answer, why, again = try(o, call, upstream)
-            err = why or err
+        local response, err, may_retry = try_one_peer(deps, call, upstream)
+        while may_retry do
+            local reason
+            response, reason, may_retry = try_one_peer(deps, call, upstream)
+            err = reason or err
         end
-        return answer, not answer and (err or "it has no endpoints") or nil
+        return response, not response and (err or "it has no endpoints") or nil
     end
 end
 

@@ -1,4 +1,5 @@
---- Reads the body of an answer for upstream/client.lua.
+--- Reads the body of an HTTP/1 response for upstream/client.lua. The body may be chunked, have a Content-Length,
+-- or end when the connection closes.
 local content_length = require("headgate.upstream.answer_head").content_length
 
 local concat, find, lower = table.concat, string.find, string.lower
@@ -8,59 +9,63 @@ local _M = {}
 
 local LONGEST_LINE = 256 * 1024
 
---- @tparam function more gives further bytes, or nil
--- @treturn table line() gives nil and pass(n, take) false if the input ends too early; left()
---   counts the rest
-local function new_input(text, more)
-    local at, input = 1, {}
+--- Create a buffered reader.
+-- @tparam string text the bytes that were already received
+-- @tparam function read_more returns further bytes, or nil at the end of the input
+-- @treturn table
+--   line()            returns the next line without its CRLF, or nil if it is incomplete or too long
+--   pass(n, consume)  passes the next n bytes to consume(piece). Returns false if the input ends early or consume returns false.
+--   left()            returns the number of buffered bytes that have not been read
+local function new_reader(text, read_more)
+    local position, reader = 1, {}
     local function fill()
-        local piece = more()
+        local piece = read_more()
         if piece then
-            text, at = sub(text, at) .. piece, 1
+            text, position = sub(text, position) .. piece, 1
         end
         return piece
     end
-    function input.left()
-        return #text - at + 1
+    function reader.left()
+        return #text - position + 1
     end
-    local function bytes(n)
-        at = at + n
-        return sub(text, at - n, at - 1)
+    local function next_bytes(n)
+        position = position + n
+        return sub(text, position - n, position - 1)
     end
-    function input.pass(n, take)
+    function reader.pass(n, consume)
         while n > 0 do
-            local piece = (input.left() > 0 or fill()) and bytes(min(n, input.left()))
-            if not piece or not take(piece) then
+            local piece = (reader.left() > 0 or fill()) and next_bytes(min(n, reader.left()))
+            if not piece or not consume(piece) then
                 return false
             end
             n = n - #piece
         end
         return true
     end
-    function input.line()
+    function reader.line()
         repeat
-            local stop = find(text, "\r\n", at, true)
+            local stop = find(text, "\r\n", position, true)
             if stop then
-                return sub(bytes(stop - at + 2), 1, -3)
+                return sub(next_bytes(stop - position + 2), 1, -3)
             end
-        until input.left() > LONGEST_LINE or not fill()
+        until reader.left() > LONGEST_LINE or not fill()
         return nil
     end
-    return input
+    return reader
 end
 
 --- @treturn boolean whether the body is complete
-local function chunked(input, take, trailers)
+local function read_chunked(reader, consume, trailers)
     while true do
-        local size = tonumber(match(input.line() or "", "^%x+") or "", 16)
+        local size = tonumber(match(reader.line() or "", "^%x+") or "", 16)
         if size == 0 then
             break
         end
-        if not size or not input.pass(size, take) or input.line() ~= "" then
+        if not size or not reader.pass(size, consume) or reader.line() ~= "" then
             return false
         end
     end
-    for line in input.line do
+    for line in reader.line do
         local name, value = match(line, "^([^:]+):%s*(.*)")
         if not name then
             return line == ""
@@ -70,45 +75,46 @@ local function chunked(input, take, trailers)
     return false
 end
 
---- Set answer.trailers, and answer.body unless it is too long or broken.
--- @tparam string text what was read with the head
--- @tparam function receive gives further bytes, or nil and an error
--- @tparam number most bytes, with their framing
--- @tparam function|nil sink function(piece, answer) gets the body as it arrives, and returns true
---   for more. answer.body is then "" if the body was complete
--- @treturn boolean the answer has ended, and nothing follows it
-function _M.read(answer, text, receive, most, sink)
-    local read, err = #text, nil
-    local input = new_input(text, function()
+--- Read the body into response.body, and the trailers into response.trailers. response.body stays nil if the body is too long
+-- or malformed.
+-- @tparam string text the start of the body, which was received together with the headers
+-- @tparam function receive returns further bytes, or nil and an error
+-- @tparam number max_bytes the size limit, including the framing of chunks
+-- @tparam function|nil sink function(piece, response) receives the body as it arrives, and returns true to continue.
+--   With a sink, response.body is "" if the body was complete.
+-- @treturn boolean whether the response is complete and no extra bytes follow it, so that the connection can be reused
+function _M.read(response, text, receive, max_bytes, sink)
+    local bytes_read, err = #text, nil
+    local reader = new_reader(text, function()
         local piece
-        if read <= most then
+        if bytes_read <= max_bytes then
             piece, err = receive()
-            read = read + #(piece or "")
+            bytes_read = bytes_read + #(piece or "")
         end
         return piece
     end)
     local pieces = {}
-    local function take(piece)
+    local function consume(piece)
         if sink then
-            return sink(piece, answer)
+            return sink(piece, response)
         end
         pieces[#pieces + 1] = piece
         return true
     end
-    local length = content_length(answer)
+    local length = content_length(response)
     local complete
-    answer.trailers = {}
-    if answer.headers["transfer-encoding"] then
-        complete = chunked(input, take, answer.trailers)
+    response.trailers = {}
+    if response.headers["transfer-encoding"] then
+        complete = read_chunked(reader, consume, response.trailers)
     elseif length then
-        complete = input.pass(length, take)
+        complete = reader.pass(length, consume)
     else
-        input.pass(math.huge, take)
-        answer.body = err == "closed" and concat(pieces) or nil
+        reader.pass(math.huge, consume)
+        response.body = err == "closed" and concat(pieces) or nil
         return false
     end
-    answer.body = complete and concat(pieces) or nil
-    return complete and input.left() == 0
+    response.body = complete and concat(pieces) or nil
+    return complete and reader.left() == 0
 end
 
 return _M
