@@ -1,48 +1,49 @@
---- Tunes LuaJIT's garbage collector. By default it starts when the heap is twice the live data, and
--- the heap grows by half again before the cycle ends. 10,000 hosts take 20 MiB in a worker, and a
--- cycle over them takes 45 ms, in steps of at most 0.5 ms. A request leaves about 120 bytes of
--- garbage.
+--- Tunes LuaJIT's garbage collector to limit the memory of a worker. By default, a cycle starts when the heap is twice as large as
+-- the live data, and the heap grows by another half before the cycle ends.
+-- For scale: 10,000 hostnames take 20 MiB per worker, and a cycle over them takes 45 ms, in steps of at most 0.5 ms.
+-- A request leaves about 120 bytes of garbage.
 local _M = {}
 local mt = { __index = _M }
 
--- The collector's speed, in percent of the allocation rate. A higher one ends a cycle sooner, but
--- pauses longer: in a scrape of 10,000 hosts, 800 paused for 20 ms, 400 for 16, and the default 200
--- for 10 to 15.
-local STEPS = 400
--- Pauses are in percent of the live data. A small heap may grow freely. In a large one, this pause
--- costs 0.8 % of a core at 20,000 requests a second, and the default 0.4 %.
-local SMALL, SERVING = 300, 160
-local SMALL_KIB = 8192
--- Decoding objects leaves more garbage than requests do, and fragments the heap, which never
--- shrinks. This pause costs 14 us an object.
-local LOADING = 108
--- LOADING applies from this many decoded objects a second.
-local MANY = 500
+-- The collector's speed, in percent of the allocation rate. A higher value ends a cycle sooner, but blocks the worker for longer.
+-- During a metrics scrape of 10,000 hostnames, 800 blocked for 20 ms, 400 for 16 ms, and the default of 200 for 10 to 15 ms.
+local STEP_MULTIPLIER = 400
+-- LuaJIT's "pause" is the heap size at which the next cycle starts, in percent of the live data. A small heap may triple.
+-- For a large heap, a pause of 160 costs 0.8% of a core at 20,000 requests per second, compared with 0.4% for the default.
+local SMALL_HEAP_PAUSE, SERVING_PAUSE = 300, 160
+local SMALL_HEAP_KIB = 8192
+-- Decoding configuration objects creates more garbage than requests do, and fragments the heap, which never shrinks.
+-- So the collector runs almost continuously while many objects are decoded. That costs 14 microseconds per object.
+local LOADING_PAUSE = 108
+-- LOADING_PAUSE applies while at least this many objects are decoded per second.
+local LOADING_THRESHOLD = 500
 
 --- Call this in the master after loading. It collects the garbage that each worker would inherit.
--- @tparam table o collect: collectgarbage; built: function() how many objects were decoded so far
+-- @tparam table deps
+--   collect: collectgarbage
+--   built: returns the number of objects that have been decoded so far
 -- @treturn table
-function _M.new(o)
-    o.collect("collect")
-    return setmetatable({ collect = o.collect, built = o.built, seen = 0, pause = 0 }, mt)
+function _M.new(deps)
+    deps.collect("collect")
+    return setmetatable({ collect = deps.collect, built = deps.built, seen = 0, pause = 0 }, mt)
 end
 
---- In a worker, when it starts.
+--- Call this when a worker starts.
 function _M:start()
     self.seen = self.built()
-    self.collect("setstepmul", STEPS)
+    self.collect("setstepmul", STEP_MULTIPLIER)
     self:tick()
 end
 
---- Call this once a second.
+--- Choose the pause that fits the current workload. Call this once a second.
 function _M:tick()
-    local built, pause = self.built(), SERVING
-    if built - self.seen >= MANY then
-        pause = LOADING
-    elseif self.collect("count") < SMALL_KIB then
-        pause = SMALL
+    local decoded_count, pause = self.built(), SERVING_PAUSE
+    if decoded_count - self.seen >= LOADING_THRESHOLD then
+        pause = LOADING_PAUSE
+    elseif self.collect("count") < SMALL_HEAP_KIB then
+        pause = SMALL_HEAP_PAUSE
     end
-    self.seen = built
+    self.seen = decoded_count
     if self.pause ~= pause then
         self.pause = pause
         self.collect("setpause", pause)

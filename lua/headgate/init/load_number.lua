@@ -1,22 +1,24 @@
---- Tracks which load of the configuration is in force. During a reload, old workers still accept
--- connections for a moment, and must not answer for the new configuration. The master numbers its
--- loads. A load is in force once its first worker starts, so a failed reload changes nothing.
+--- Lets a worker find out that a reload has replaced it. During a reload, old workers still accept connections for a moment,
+-- and must not respond on behalf of the new configuration.
+--
+-- The master increments the "load number" each time it loads nginx.conf. A number becomes current only when its first worker starts,
+-- so a failed reload changes nothing. In all functions, `meta` is the shared dict that holds the numbers.
 local _M = {}
 
---- In the master, once for each load.
--- @treturn number the number of this load
+--- Allocate the next load number. The master calls this once at each start and reload.
+-- @treturn number
 function _M.number(meta)
     return assert(meta:incr("load", 1, 0))
 end
 
---- In a worker that takes requests: its load is in force, unless a later one is.
+--- Make the calling worker's load number the current number, unless a higher number is already current.
 function _M.claim(meta, number)
     if number > (meta:get("current") or 0) then
         meta:safe_set("current", number)
     end
 end
 
---- Report whether a later load is in force.
+--- Report whether workers with a higher load number have started.
 function _M.over(meta, number)
     return number < (meta:get("current") or 0)
 end

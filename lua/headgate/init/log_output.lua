@@ -1,7 +1,7 @@
 --- Keeps workers from blocking on their logs. nginx writes logs synchronously, so a stalled journal
 -- or a pipe that nobody reads would freeze a worker with all of its clients. Here nginx writes to
--- queues in memory instead (error_log.lua). Timers pass the lines on, and drop and count those
--- that the reader does not take.
+-- in-memory queues instead (error_log.lua). Timers forward the lines to the real log. If its reader is too slow,
+-- lines are dropped and counted.
 local descriptors = require "headgate.ffi.descriptors"
 local queues = require "headgate.init.error_log"
 
@@ -10,97 +10,103 @@ local _M = {}
 local STDERR = 2
 -- Up to this size, a write to a pipe is atomic. The lines of several workers then do not mix.
 local ATOMIC_BYTES = 4096
--- A reader that takes nothing for about a second counts as stalled.
+-- A reader that accepts no data for about one second is considered stalled.
 local RETRY_SECONDS, RETRIES = 0.01, 100
--- With more than this in a queue, nobody waits for the reader. That bounds the queue's memory.
+-- If a queue holds more than this, lines are dropped without waiting for the reader. That limits the queue's memory.
 local MAX_BACKLOG_BYTES = 4 * 1024 * 1024
 
---- Make the function that writes the lines of a queue.
--- @tparam table o write: function(text), see descriptors.write; sleep: function(seconds); dropped:
---   function(lines) counts lost lines
--- @treturn function function(text, backlog): whole lines, and the bytes that wait behind them
-function _M.writer(o)
+--- Create the function that writes the lines of a queue to the real log.
+-- @tparam table deps
+--   write: function(text), a non-blocking write; returns the number of bytes written, or nil after an error
+--   sleep: function(seconds)
+--   dropped: function(lines), counts lost lines
+-- @treturn function function(text, backlog), which takes complete lines and the number of bytes that are still queued
+function _M.writer(deps)
     local retries = 0
     return function(text, backlog)
         local from = 1
         while from <= #text do
             local piece = text:sub(from, from + ATOMIC_BYTES - 1)
-            local written = o.write(piece:match("^.*\n") or piece)
+            local written = deps.write(piece:match("^.*\n") or piece)
             if written and written > 0 then
                 from = from + written
                 retries = 0
             elseif written and retries < RETRIES and backlog <= MAX_BACKLOG_BYTES then
                 retries = retries + 1
-                o.sleep(RETRY_SECONDS)
+                deps.sleep(RETRY_SECONDS)
             else
                 local _, lines = text:sub(from):gsub("\n", "")
-                return o.dropped(lines)
+                return deps.dropped(lines)
             end
         end
     end
 end
 
-local function writer_for(o, fd, log)
+local function writer_for(deps, fd, log)
     return _M.writer({
-        write = function(text) return descriptors.write(fd, text) end, sleep = o.ngx.sleep,
-        dropped = function(lines) o.dropped(log, lines) end,
+        write = function(text) return descriptors.write(fd, text) end, sleep = deps.ngx.sleep,
+        dropped = function(lines) deps.dropped(log, lines) end,
     })
 end
 
 --- Put a queue in front of every log file that is a pipe.
--- @tparam table own the set of descriptors that this module has opened
-local function queue_pipes(o, own)
-    local ngx = o.ngx
+-- @tparam table handled_fds the set of file descriptors to skip, because this module has opened them or is about to divert them
+local function queue_pipes(deps, handled_fds)
+    local ngx = deps.ngx
 
+    -- Redirect fd to an in-memory file, and keep copying that file to the original pipe. Runs in a timer.
     local function forward(_, fd)
         local pipe, file = descriptors.divert(fd)
-        own[fd] = nil
+        handled_fds[fd] = nil
         if not pipe then
             return
         end
-        own[pipe] = true
+        handled_fds[pipe] = true
         local queue = queues.new({
-            path = "/proc/self/fd/" .. file, verbatim = true, yield = o.yield,
-            write = writer_for(o, pipe, "access"),
+            path = "/proc/self/fd/" .. file, verbatim = true, yield = deps.yield,
+            write = writer_for(deps, pipe, "access"),
         })
         repeat
             ngx.sleep(queues.SECONDS)
             queue:drain()
         until ngx.worker.exiting() or not descriptors.is_diverted(fd)
-        -- This loop would keep an old worker alive. nginx writes that worker's last lines itself.
+        -- The loop must end at shutdown, or it would keep the worker alive. From here on, nginx writes directly to the pipe again.
         descriptors.restore(fd, pipe)
         if not ngx.worker.exiting() then
-            queue_pipes(o, own) -- nginx has reopened its logs
+            queue_pipes(deps, handled_fds) -- nginx has reopened its logs
         end
         queue:drain()
-        own[pipe] = nil
+        handled_fds[pipe] = nil
         descriptors.close(pipe)
         descriptors.close(file)
     end
 
     for _, fd in ipairs(descriptors.log_pipes()) do
-        if not own[fd] then
-            own[fd] = true
+        if not handled_fds[fd] then
+            handled_fds[fd] = true
             descriptors.never_block(fd)
-            o.later(0, forward, fd)
+            deps.later(0, forward, fd)
         end
     end
 end
 
 --- Call this when a worker starts.
--- @tparam table o ngx; yield: lets others run; error_queue: its path, or nil; dropped:
---   function(log, lines) counts the lost lines of the log "error" or "access"; later: see
---   shared/timers.lua
-function _M.start(o)
-    -- The master and the other workers share this flag, so their own messages cannot block either.
+-- @tparam table deps
+--   ngx: the nginx API
+--   yield: lets other requests run
+--   error_queue: the path of the error log's queue, or nil
+--   dropped: function(log, lines), counts the lost lines of the log "error" or "access"
+--   later: function(delay, callback, ...), starts a timer (shared/timers.lua)
+function _M.start(deps)
+    -- The master and the other workers share the non-blocking flag of stderr, so their messages cannot block either.
     descriptors.never_block(STDERR)
-    queue_pipes(o, {})
+    queue_pipes(deps, {})
     -- One worker is enough. After a reload, its successor continues where it stopped.
-    if o.error_queue and o.ngx.worker.id() == 0 then
+    if deps.error_queue and deps.ngx.worker.id() == 0 then
         local queue = queues.new({
-            path = o.error_queue, write = writer_for(o, STDERR, "error"), yield = o.yield,
+            path = deps.error_queue, write = writer_for(deps, STDERR, "error"), yield = deps.yield,
         })
-        o.ngx.timer.every(queues.SECONDS, function() queue:drain() end)
+        deps.ngx.timer.every(queues.SECONDS, function() queue:drain() end)
     end
 end
 

@@ -1,28 +1,30 @@
---- Answers the checks of a CA (docs/design/0040-acme.md). The daemon says which tokens of HTTP-01
--- there are, and gets the connections of TLS-ALPN-01.
-local normal = require("headgate.http.text").server_name
+--- Serves ACME challenges (docs/design/0040-acme.md). For HTTP-01, nginx responds with the tokens that the daemon has sent it.
+-- For TLS-ALPN-01, nginx hands the connection over to the daemon.
+local normalize_name = require("headgate.http.text").server_name
 local span = require "headgate.ffi.span"
 
 local _M = {}
 
 local PREFIX = "/.well-known/acme-challenge/"
+-- Comparing this one byte rules out nearly all other paths cheaply.
 local DOT = PREFIX:byte(2)
 local MAX_TOKEN_BYTES = 256
--- In the dict headgate_meta, as one JSON object: there are few, and they are replaced together.
-local KEY = "acme"
--- The extension ALPN with the one protocol of RFC 8737.
-local ALPN, ONLY_ACME = 16, "\0\11\10acme-tls/1"
+-- All tokens are stored under this shared dict key as one JSON object, because there are few and they are replaced together.
+-- The object maps "<hostname>/<token>" to the response body.
+local TOKENS_KEY = "acme"
+-- The type of the ALPN extension, and its encoded value if the only protocol is acme-tls/1 (RFC 8737).
+local ALPN_EXTENSION, ACME_PROTOCOL_LIST = 16, "\0\11\10acme-tls/1"
 
---- Make the handler of PUT /v1/challenges.
--- @tparam table o meta, decode
--- @tparam table reply see api.lua
-function _M.handler(o, reply)
+--- Create the handler of PUT /v1/challenges, with which the daemon replaces the tokens.
+-- @tparam table deps meta (the shared dict) and decode (the JSON decoder)
+-- @tparam table reply helpers that read the request body and send JSON responses (control/api.lua)
+function _M.handler(deps, reply)
     return function()
         local body = reply.body()
-        if type(o.decode(body or "")) ~= "table" then
+        if type(deps.decode(body or "")) ~= "table" then
             return reply.refuse(400, "record", { message = "send a JSON object of tokens" })
         end
-        local stored, err = o.meta:safe_set(KEY, body)
+        local stored, err = deps.meta:safe_set(TOKENS_KEY, body)
         if not stored then
             return reply.refuse(507, "memory", { message = err })
         end
@@ -30,50 +32,54 @@ function _M.handler(o, reply)
     end
 end
 
---- Put the tokens in front of a request phase. All other requests go on to their routes, also those
--- for the tokens of cert-manager.
--- @tparam function route function(scheme), see request.lua
--- @tparam table o ngx, get, meta, decode; withheld: function(name) reports whether the name belongs
---   to another Ingress class than the address of the request
+--- Wrap the routing handler so that it serves known HTTP-01 tokens first. All other requests are routed as usual,
+-- including requests for cert-manager's tokens.
+-- @tparam function route the routing handler, function(scheme)
+-- @tparam table deps
+--   ngx: the nginx API
+--   get: reads an nginx variable
+--   meta: the shared dict with the tokens
+--   decode: the JSON decoder
+--   withheld: function(name), true if the hostname belongs to a different Ingress class than the address the client connected to
 -- @treturn function
-function _M.around(route, o)
-    local ngx, get = o.ngx, o.get
+function _M.around(route, deps)
+    local ngx, get = deps.ngx, deps.get
 
-    local function answer_to(path)
+    local function find_key_authorization(path)
         if #path > #PREFIX + MAX_TOKEN_BYTES or tostring(path:sub(1, #PREFIX)) ~= PREFIX then
             return nil
         end
-        local tokens = o.decode(o.meta:get(KEY) or "{}")
+        local tokens = deps.decode(deps.meta:get(TOKENS_KEY) or "{}")
         local name = get("host") or ""
-        local answer = tokens[name .. tostring(path:sub(#PREFIX))]
-        return answer and not o.withheld(name) and answer
+        local key_authorization = tokens[name .. tostring(path:sub(#PREFIX))]
+        return key_authorization and not deps.withheld(name) and key_authorization
     end
 
     return function(scheme)
         local path = get("uri", span.of)
-        local answer = path and path:byte(2) == DOT and answer_to(path)
-        if not answer then
+        local key_authorization = path and path:byte(2) == DOT and find_key_authorization(path)
+        if not key_authorization then
             return route(scheme)
         end
-        ngx.header["Content-Type"], ngx.header["Content-Length"] = "text/plain", #answer
-        ngx.print(answer)
+        ngx.header["Content-Type"], ngx.header["Content-Length"] = "text/plain", #key_authorization
+        ngx.print(key_authorization)
         return ngx.exit(ngx.HTTP_OK)
     end
 end
 
---- Put TLS-ALPN-01 in front of the phase of the ClientHello.
--- @tparam function hand_over function(recipient), see passthrough.lua
+--- Wrap the ClientHello handler so that TLS-ALPN-01 connections go to the daemon.
+-- @tparam function hand_over function(recipient), passes the client's socket to another process
 -- @tparam function withheld function(name), as for around()
 -- @treturn function
-function _M.before_hello(hello, hand_over, withheld)
+function _M.before_hello(next_handler, hand_over, withheld)
     local clienthello = require "ngx.ssl.clienthello"
     local extension = clienthello.get_client_hello_ext
     return function()
-        if extension(ALPN) == ONLY_ACME
-            and not withheld(normal(clienthello.get_client_hello_server_name())) then
+        if extension(ALPN_EXTENSION) == ACME_PROTOCOL_LIST
+            and not withheld(normalize_name(clienthello.get_client_hello_server_name())) then
             return hand_over("acme")
         end
-        return hello()
+        return next_handler()
     end
 end
 

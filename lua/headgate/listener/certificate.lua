@@ -1,9 +1,13 @@
---- Chooses the certificate of a handshake by SNI. It tries the host that serves the name (exact,
--- one-label wildcard, any host), then the default of the settings, then that of nginx.conf. A host
--- without a certificate gets the default one and not a wildcard's, which may belong to another
--- tenant. After any error, the handshake goes on with the certificate of nginx.conf.
+--- Chooses the certificate of a TLS handshake by SNI. It looks for the host that serves the name: first the exact name, then a
+-- one-label wildcard, then the catch-all host. If that gives no certificate, it uses the configured default certificate,
+-- and finally the certificate in nginx.conf, which is also the fallback after any error.
+--
+-- A host without a certificate gets the default certificate, never a wildcard host's, which may belong to another tenant.
+--
+-- In this file, `stamp` identifies the current configuration version for cache lookups. `suffix` is appended to a hostname
+-- to look it up in an Ingress class that has its own addresses.
 local class_suffix = require("headgate.route.class").suffix
-local normal = require("headgate.http.text").server_name
+local normalize_name = require("headgate.http.text").server_name
 
 local find, gsub, sub = string.find, string.gsub, string.sub
 
@@ -11,19 +15,19 @@ local _M = {}
 
 local MAX_NAME_BYTES = 253
 
-local built = 0
+local last_version = 0
 
---- The build function of state:kind("cert"). It keeps only a version number, because the PEM of
--- 5,000 certificates takes 6 MiB. The body is read again when it is parsed.
+--- Convert a certificate from the daemon to the value that a worker caches. That value is only a unique version number,
+-- because the PEM text of 5,000 certificates takes 6 MiB. The PEM is read from shared memory again when it is parsed.
 function _M.build_certificate(decoded)
     if type(decoded.chain) ~= "string" or type(decoded.key) ~= "string" then
         return nil, "a certificate without chain or key"
     end
-    built = built + 1
-    return built
+    last_version = last_version + 1
+    return last_version
 end
 
---- The build function of state:kind("sni").
+--- Convert an SNI entry from the daemon to the value that a worker caches: the certificate's ID.
 function _M.build_sni(decoded)
     if type(decoded.certificate) ~= "string" then
         return nil, "names no certificate"
@@ -31,31 +35,35 @@ function _M.build_sni(decoded)
     return decoded.certificate
 end
 
---- Make the function of the phase.
--- @tparam table o ssl: ngx.ssl; state, sni, certificates, settings: of this worker; report;
---   has_host: function(name, suffix) reports whether a host of that very name is served, in the
---   class with that suffix (class.lua);
---   cache: see lru_cache.lua, for parsed certificates: {token, chain, key}, without chain and key
---   when it never could be parsed
--- @treturn function function(port): the port of a class (listeners.lua), or nil
--- @treturn function function(id, stamp) gives a parsed certificate, or nil
-function _M.new(o)
-    local ssl, cache = o.ssl, o.cache
+--- Create the ssl_certificate_by_lua handler.
+-- @tparam table deps
+--   ssl: ngx.ssl
+--   state: this worker's view of the configuration
+--   sni, certificates, settings: this worker's caches of those objects
+--   report: records errors for the worker's status
+--   has_host: function(name, suffix), reports whether exactly that hostname is served
+--   cache: an LRU cache of parsed certificates {token (the version), chain, key}; chain and key are nil if parsing never succeeded
+--   reject: function(reason), fails the handshake
+--   log: writes to the error log
+-- @treturn function function(port), the handler; port describes the port of an Ingress class (listeners.lua), or is nil
+-- @treturn function function(id, stamp), which returns a parsed certificate or nil
+function _M.new(deps)
+    local ssl, cache = deps.ssl, deps.cache
 
-    --- Parse a certificate, once per pushed body. If that fails, the previous version stays in use.
-    local function parsed(id, stamp)
-        local token = o.certificates:get(id, stamp)
-        if not token then
+    --- Return a parsed certificate. Each version is parsed only once. If parsing fails, the previous version stays in use.
+    local function get_parsed(id, stamp)
+        local version = deps.certificates:get(id, stamp)
+        if not version then
             return nil
         end
-        local known = cache:get(id)
-        if known and known.token == token then
-            return known.chain and known
+        local cached = cache:get(id)
+        if cached and cached.token == version then
+            return cached.chain and cached
         end
-        local pem = o.certificates:read(id)
+        local pem = deps.certificates:read(id)
         if not pem then
             -- It was deleted just now.
-            return known and known.chain and known
+            return cached and cached.chain and cached
         end
         local chain, chain_err = ssl.parse_pem_cert(pem.chain)
         local key, key_err
@@ -63,69 +71,69 @@ function _M.new(o)
             key, key_err = ssl.parse_pem_priv_key(pem.key)
         end
         if not key then
-            o.report:failed("cert/" .. id, chain_err or key_err or "cannot be parsed")
-            known = known or {}
-            known.token = token
-            cache:set(id, known)
-            return known.chain and known
+            deps.report:failed("cert/" .. id, chain_err or key_err or "cannot be parsed")
+            cached = cached or {}
+            cached.token = version
+            cache:set(id, cached)
+            return cached.chain and cached
         end
-        known = { token = token, chain = chain, key = key }
-        cache:set(id, known)
-        return known
+        cached = { token = version, chain = chain, key = key }
+        cache:set(id, cached)
+        return cached
     end
 
-    --- @treturn table|nil the certificate of a host's own
-    -- @treturn boolean|nil the search ends here: there is such a host
-    local function by_name(name, suffix, stamp)
-        local id = o.sni:get(name .. suffix, stamp)
-        local found = id and parsed(id, stamp)
-        return found, found or o.has_host(name, suffix)
+    --- @treturn table|nil the host's own certificate
+    -- @treturn boolean|nil whether the host exists, which ends the search
+    local function lookup_host(name, suffix, stamp)
+        local id = deps.sni:get(name .. suffix, stamp)
+        local found = id and get_parsed(id, stamp)
+        return found, found or deps.has_host(name, suffix)
     end
 
-    local function of_host(name, suffix, stamp)
-        -- A client's name is never a wildcard. With a slash, it could name the host of a class.
+    local function find_host_certificate(name, suffix, stamp)
+        -- Ignore names that could match internal keys: a leading "*" would match a wildcard host, and a slash could select another class.
         if name and #name <= MAX_NAME_BYTES and not find(name, "^%*") and name ~= ""
             and not find(name, "/", 1, true) then
-            name = normal(name)
-            local found, ends = by_name(name, suffix, stamp)
-            if ends then
+            name = normalize_name(name)
+            local found, host_exists = lookup_host(name, suffix, stamp)
+            if host_exists then
                 return found
             end
             local dot = find(name, ".", 1, true)
             if dot and dot > 1 then
-                found, ends = by_name("*" .. sub(name, dot), suffix, stamp)
-                if ends then
+                found, host_exists = lookup_host("*" .. sub(name, dot), suffix, stamp)
+                if host_exists then
                     return found
                 end
             end
         end
-        return (by_name("", suffix, stamp))
+        return (lookup_host("", suffix, stamp))
     end
 
     local function choose(name, port, stamp)
-        local found = of_host(name, class_suffix(port and port.class), stamp)
+        local found = find_host_certificate(name, class_suffix(port and port.class), stamp)
         if found then
             return found
         elseif port then
-            return port.certificate and parsed(port.certificate, stamp)
+            return port.certificate and get_parsed(port.certificate, stamp)
         end
-        local settings = o.settings:get("global", stamp)
+        local settings = deps.settings:get("global", stamp)
         local id = settings and settings.defaultCertificate
-        return id and parsed(id, stamp)
+        return id and get_parsed(id, stamp)
     end
 
     local function is_known(name, port)
         local suffix = class_suffix(port and port.class)
-        name = normal(name)
+        name = normalize_name(name)
         return name ~= ""
-            and (o.has_host(name, suffix) or o.has_host((gsub(name, "^[^.]+", "*")), suffix))
+            and (deps.has_host(name, suffix) or deps.has_host((gsub(name, "^[^.]+", "*")), suffix))
     end
 
     return function(port)
-        local stamp = o.state:stamp()
-        local settings = o.settings:get("global", stamp)
+        local stamp = deps.state:stamp()
+        local settings = deps.settings:get("global", stamp)
         if settings and settings.rejectUnknown and not is_known(ssl.server_name(), port) then
-            return o.reject("unknown-server-name")
+            return deps.reject("unknown-server-name")
         end
         local found = choose(ssl.server_name(), port, stamp)
         if not found then
@@ -139,9 +147,9 @@ function _M.new(o)
             ok, err = ssl.set_priv_key(found.key)
         end
         if not ok then
-            o.log("certificate for ", ssl.server_name(), ": ", err)
+            deps.log("certificate for ", ssl.server_name(), ": ", err)
         end
-    end, parsed
+    end, get_parsed
 end
 
 return _M

@@ -1,4 +1,4 @@
---- Gives a socket of this worker to another process (unix(7), SCM_RIGHTS). Nothing here blocks.
+--- Passes a socket from this worker to another process over a Unix socket (SCM_RIGHTS, see unix(7)). No call blocks.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -27,44 +27,44 @@ int epoll_ctl(int epfd, int op, int fd, void *event);
 char *strerror(int number);
 ]]
 
--- Of Linux on amd64 and arm64.
+-- These values are valid for Linux on amd64 and arm64.
 local AF_UNIX, SOCK_SEQPACKET, SOCK_NONBLOCK, MSG_NOSIGNAL = 1, 5, 0x800, 0x4000
 local SOL_SOCKET, SCM_RIGHTS, EPOLL_CTL_DEL, ENOENT = 1, 1, 2, 2
--- A worker creates its epoll instance before it has connections.
-local DESCRIPTORS = 8192
+-- The highest descriptor to try when searching for the epoll instance. Its number is low, because it is created before any connection.
+local MAX_EPOLL_FD = 8192
 
-local part = ffi.new("headgate_iovec")
+local iovec = ffi.new("headgate_iovec")
 local rights = ffi.new("headgate_rights",
     ffi.offsetof("headgate_rights", "fd") + ffi.sizeof("int"), SOL_SOCKET, SCM_RIGHTS)
-local header = ffi.new("headgate_message", nil, 0, part, 1, rights, ffi.sizeof(rights))
-local epoll = 0
+local header = ffi.new("headgate_message", nil, 0, iovec, 1, rights, ffi.sizeof(rights))
+local epoll_fd = 0
 
---- Remove a socket from the worker's epoll instance. nginx leaves that to close(), which does it
--- only for the last copy of a socket.
+--- Remove a socket from the worker's epoll instance. nginx relies on close() for that, which only works for the last copy of a socket.
+-- nginx does not expose its epoll descriptor, so try descriptors until epoll_ctl accepts one, and remember it.
 function _M.unwatch(fd)
-    for candidate = epoll, DESCRIPTORS do
+    for candidate = epoll_fd, MAX_EPOLL_FD do
         if C.epoll_ctl(candidate, EPOLL_CTL_DEL, fd, nil) == 0 or ffi.errno() == ENOENT then
-            epoll = candidate
+            epoll_fd = candidate
             return true
         end
     end
     return false
 end
 
---- Send a socket with a message. The caller must have nginx close the socket, whatever happens.
--- @treturn string|nil what went wrong
+--- Send the socket fd and a message to the Unix socket at path. The caller must make nginx close fd afterwards, even after an error.
+-- @treturn string|nil the error message
 function _M.give(path, fd, message)
     if not _M.unwatch(fd) then
         return "nginx does not use epoll"
     end
     local address = ffi.new("headgate_unix_address", AF_UNIX, path)
-    part.base, part.length, rights.fd = message, #message, fd
-    local link = C.socket(AF_UNIX, SOCK_SEQPACKET + SOCK_NONBLOCK, 0)
-    local sent = link >= 0 and C.connect(link, address, ffi.sizeof(address)) == 0
-        and C.sendmsg(link, header, MSG_NOSIGNAL) == #message
+    iovec.base, iovec.length, rights.fd = message, #message, fd
+    local unix_socket = C.socket(AF_UNIX, SOCK_SEQPACKET + SOCK_NONBLOCK, 0)
+    local sent = unix_socket >= 0 and C.connect(unix_socket, address, ffi.sizeof(address)) == 0
+        and C.sendmsg(unix_socket, header, MSG_NOSIGNAL) == #message
     local errno = ffi.errno()
-    if link >= 0 then
-        C.close(link)
+    if unix_socket >= 0 then
+        C.close(unix_socket)
     end
     if not sent then
         return "the stream process does not take the connection: " .. ffi.string(C.strerror(errno))

@@ -1,15 +1,15 @@
---- Serves HTTP/2 in the clear beside HTTP/1.1 with nginx before 1.25.1, which takes the preface of
--- HTTP/2 for a bad request. The error page of that request gives the client's socket to a new
--- connection of the same worker: see docs/design/0024-h2c.md.
+--- Serves cleartext HTTP/2 (h2c) and HTTP/1.1 on the same port with nginx before 1.25.1. Those versions treat the HTTP/2 preface
+-- as a bad request. The error page of that request moves the client's socket to a new connection in the same worker.
+-- See docs/design/0024-h2c.md.
 local connection = require "headgate.ffi.h2c"
 
 local _M = {}
 
-local BAD_REQUEST, NO_ANSWER = 400, 444
--- nginx stops reading the request line here.
-local BEGINNING = "PRI *"
+local BAD_REQUEST, CLOSE_WITHOUT_RESPONSE = 400, 444
+-- The part of the HTTP/2 preface that nginx reads before it rejects the request line.
+local PREFACE_START = "PRI *"
 
---- The PROXY header again, because the new connection expects one, too.
+--- Rebuild the PROXY protocol header. nginx has consumed the original, and the new connection also expects one.
 local function proxy_header(var)
     local client = var.proxy_protocol_addr or ""
     if client == "" then
@@ -20,39 +20,42 @@ local function proxy_header(var)
         var.proxy_protocol_server_port)
 end
 
---- @tparam table o ngx; status: function() that of the answer so far; route: the router's phase
+--- @tparam table deps
+--   ngx: the nginx API
+--   status: returns the response status so far
+--   route: the normal routing handler
 -- @treturn function function(scheme), for server_rewrite_by_lua
 -- @treturn function function(proxy_protocol), for rewrite_by_lua of @headgate_h2c
-function _M.new(o)
-    local ngx, var, status, route = o.ngx, o.ngx.var, o.status, o.route
-    local logged = 0
+function _M.new(deps)
+    local ngx, var, status, route = deps.ngx, deps.ngx.var, deps.status, deps.route
+    local last_logged_at = 0
 
-    local function refused()
-        if var.connection_requests == "1" and (var.request or ""):sub(1, #BEGINNING) == BEGINNING
+    local function handle_bad_request()
+        if var.connection_requests == "1" and (var.request or ""):sub(1, #PREFACE_START) == PREFACE_START
             and (var.http2 or "") == "" then
             return ngx.exec("@headgate_h2c")
         end
         return ngx.exit(BAD_REQUEST)
     end
 
-    local function enter(scheme)
+    local function route_or_detect_h2c(scheme)
         if status() == BAD_REQUEST then
-            return refused()
+            return handle_bad_request()
         end
         route(scheme)
     end
 
-    local function switch(proxy_protocol)
-        local _ = var.server_addr -- has nginx ask the socket while that is possible
+    local function switch_to_h2c(proxy_protocol)
+        local _ = var.server_addr -- makes nginx look up the local address while it still has the socket
         local err = connection.restart(proxy_protocol and proxy_header(var) or "", ngx.sleep)
-        if err and logged ~= ngx.time() then
-            logged = ngx.time()
+        if err and last_logged_at ~= ngx.time() then
+            last_logged_at = ngx.time()
             ngx.log(ngx.ERR, "HTTP/2 without TLS: ", err)
         end
-        return ngx.exit(NO_ANSWER)
+        return ngx.exit(CLOSE_WITHOUT_RESPONSE)
     end
 
-    return enter, switch
+    return route_or_detect_h2c, switch_to_h2c
 end
 
 return _M

@@ -1,42 +1,43 @@
---- The TLS handshakes of the listeners of Gateways: certificates, client authorities, and the
--- listeners whose connections go to the stream process.
-local normal = require("headgate.http.text").server_name
+--- Handles TLS handshakes on Gateway API listeners. It chooses the server certificates, requests client certificates,
+-- and hands the connections of stream listeners (such as TLS passthrough) to the separate stream process.
+local normalize_name = require("headgate.http.text").server_name
 
 local gsub = string.gsub
 
 local _M = {}
 
--- Intermediates between a client's certificate and its authority.
-local DEPTH = 8
+-- The maximum number of intermediate certificates between a client certificate and its CA.
+local VERIFY_DEPTH = 8
 
 local function wildcard_of(name)
     return (gsub(name, "^[^.]+", "*"))
 end
 
---- The certificates to offer for a name. One that the daemon has chosen for the name, or else for
--- its wildcard, is offered alone. Without such a choice, it is the listener's own certificates that
--- are made for the name; if none is, all of its own.
-local function fitting(certificates, name)
-    local found, own, wildcard = {}, {}, wildcard_of(name)
+--- Select the certificates to offer for a server name. The first rule that matches applies:
+--   1. The one certificate that the daemon has assigned to the name, or else to its wildcard. It is marked `only`.
+--   2. The listener's own certificates that cover the name.
+--   3. All of the listener's own certificates.
+local function select_certificates(certificates, name)
+    local found, listener_certificates, wildcard = {}, {}, wildcard_of(name)
     local chosen
-    for _, c in ipairs(certificates) do
-        for _, made_for in ipairs(c.names) do
-            if c.only and made_for == name then
-                return { c }
-            elseif c.only and made_for == wildcard then
-                chosen = c
-            elseif made_for == name or made_for == wildcard then
-                found[#found + 1] = c
+    for _, candidate in ipairs(certificates) do
+        for _, covered_name in ipairs(candidate.names) do
+            if candidate.only and covered_name == name then
+                return { candidate }
+            elseif candidate.only and covered_name == wildcard then
+                chosen = candidate
+            elseif covered_name == name or covered_name == wildcard then
+                found[#found + 1] = candidate
             end
         end
-        own[#own + 1] = not c.only and c or nil
+        listener_certificates[#listener_certificates + 1] = not candidate.only and candidate or nil
     end
-    return chosen and { chosen } or found[1] and found or own
+    return chosen and { chosen } or found[1] and found or listener_certificates
 end
 
 --- Report whether a name waits for its first certificate from ACME. Its handshake then goes on with
 -- the generated certificate of nginx.conf, so that a CDN can fetch the CA's token over HTTPS.
-local function is_waiting(listener, name)
+local function awaits_acme_certificate(listener, name)
     if not listener.waiting then
         return false
     end
@@ -49,90 +50,98 @@ local function is_waiting(listener, name)
     return false
 end
 
---- @tparam table o ssl: ngx.ssl; listeners; state; connection: see connection.lua; reject:
---   function(reason) fails the handshake; parsed: function(id, stamp) gives a certificate;
---   sees_hellos: nginx.conf has the phase of the ClientHello
--- @treturn table certificate and hello, which put the listeners in front of these phases. The
---   phases are called with the port of a class, or with nil on the shared addresses.
-function _M.new(o)
-    local ssl, all, connection = o.ssl, o.listeners, o.connection
+--- @tparam table deps
+--   ssl: ngx.ssl
+--   listeners: looks up ports and listeners (listeners.lua)
+--   state: this worker's view of the configuration
+--   connection: low-level access to the client connection (ffi/connection.lua)
+--   reject: function(reason), fails the handshake
+--   parsed: function(id, stamp), returns a parsed certificate
+--   sees_hellos: true if nginx.conf has a ClientHello handler
+-- @treturn table the functions certificate and hello. Each wraps the handler that Ingresses use in that TLS phase. The wrapped
+--   handler receives the port of an Ingress class that has its own addresses, or nil on the shared addresses.
+function _M.new(deps)
+    local ssl, listeners, connection = deps.ssl, deps.listeners, deps.connection
 
-    --- @treturn table|nil the port; nil if the handshake is neither for a Gateway nor for a class
-    -- @treturn table|false its listener
-    local function locate(server_name)
-        if not all:in_use(o.state:stamp()) then
+    --- Find the port and the listener of the current handshake.
+    -- @treturn table|nil the port, or nil if it belongs neither to a Gateway nor to an Ingress class
+    -- @treturn table|false the listener
+    -- @treturn string the normalized server name
+    -- @treturn boolean whether the connection comes from `headgate explain`
+    local function find_listener(server_name)
+        if not listeners:in_use(deps.state:stamp()) then
             return nil
         end
         local address, number, explaining = connection.destination()
-        local port, name = all:port(address, number), normal(server_name())
+        local port, name = listeners:port(address, number), normalize_name(server_name())
         if port and port.class then
             return port
         end
-        local listener = port and port.tls and all:choose(port, name)
-        -- Clients of Ingresses that name no server keep the default certificate.
+        local listener = port and port.tls and listeners:choose(port, name)
+        -- On a port that is shared with Ingresses, clients without SNI get the Ingresses' default certificate.
         if not port or port.shared and (not listener or name == "") then
             return nil
         end
         return port, listener, name, explaining
     end
 
-    --- OpenSSL takes one certificate for each kind of key, and picks what the client supports.
-    local function offer(listener, name)
-        local taken = {}
-        for _, c in ipairs(fitting(listener.certificates, name)) do
-            local found = not taken[c.algorithm] and o.parsed(c.certificate, o.state:stamp())
-            if found and (next(taken) or ssl.clear_certs()) then
-                taken[c.algorithm] = ssl.set_cert(found.chain) and ssl.set_priv_key(found.key)
+    --- Set one certificate for each key type, such as RSA and ECDSA. OpenSSL picks a type that the client supports.
+    local function set_certificates(listener, name)
+        local set_by_algorithm = {}
+        for _, candidate in ipairs(select_certificates(listener.certificates, name)) do
+            local found = not set_by_algorithm[candidate.algorithm] and deps.parsed(candidate.certificate, deps.state:stamp())
+            if found and (next(set_by_algorithm) or ssl.clear_certs()) then
+                set_by_algorithm[candidate.algorithm] = ssl.set_cert(found.chain) and ssl.set_priv_key(found.key)
             end
         end
-        return next(taken) ~= nil
+        return next(set_by_algorithm) ~= nil
     end
 
-    local function ask_client(listener)
-        local authorities = all:authorities_of(listener)
-        return authorities and ssl.verify_client(authorities, DEPTH)
+    local function request_client_certificate(listener)
+        local authorities = listeners:authorities_of(listener)
+        return authorities and ssl.verify_client(authorities, VERIFY_DEPTH)
     end
 
-    local function certificate(otherwise)
+    local function certificate(ingress_handler)
         return function()
-            local port, listener, name, explaining = locate(ssl.server_name)
+            local port, listener, name, explaining = find_listener(ssl.server_name)
             local offered = listener and not listener.closed
-                and (offer(listener, name) or is_waiting(listener, name))
+                and (set_certificates(listener, name) or awaits_acme_certificate(listener, name))
             if explaining then
                 return
             end
-            -- A push may have come since the ClientHello. No session may bear the name of other
-            -- authorities than those that verify it.
-            local wanted = offered and listener.authorities or nil
-            if (wanted or o.sees_hellos) and connection.authorities() ~= wanted then
-                return o.reject("client-ca-unavailable")
+            -- The ClientHello handler has labelled the TLS session with the listener's client CAs. If the configuration has changed since,
+            -- reject the handshake: a session must never be labelled with other CAs than the ones that verified it.
+            local client_cas = offered and listener.authorities or nil
+            if (client_cas or deps.sees_hellos) and connection.authorities() ~= client_cas then
+                return deps.reject("client-ca-unavailable")
             elseif not port or port.class then
-                return otherwise(port)
+                return ingress_handler(port)
             elseif not offered then
-                return o.reject(listener and "no-certificate" or "no-tls-listener")
-            elseif wanted and not ask_client(listener) then
-                return o.reject("client-ca-unavailable")
-            elseif wanted and not listener.optional then
-                connection.insist()
-            elseif wanted then
-                connection.tolerate()
+                return deps.reject(listener and "no-certificate" or "no-tls-listener")
+            elseif client_cas and not request_client_certificate(listener) then
+                return deps.reject("client-ca-unavailable")
+            elseif client_cas and not listener.optional then
+                connection.insist() -- require a valid client certificate
+            elseif client_cas then
+                connection.tolerate() -- also accept clients without a valid certificate
             end
         end
     end
 
-    --- @tparam function hand_over function(listener ID), see passthrough.lua
-    local function hello(otherwise, hand_over)
+    --- @tparam function hand_over function(listener ID), passes the connection to the stream process
+    local function hello(ingress_handler, hand_over)
         local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
         return function()
-            local port, listener = locate(server_name)
+            local port, listener = find_listener(server_name)
             if not port or port.class then
-                return otherwise(port)
+                return ingress_handler(port)
             elseif listener and listener.stream or not listener and port.stream then
                 return hand_over(listener and not listener.closed and listener.id or "")
             end
-            connection.keep()
+            connection.keep() -- this connection stays in nginx
             if listener and listener.authorities then
-                connection.enter(listener.authorities)
+                connection.enter(listener.authorities) -- label the TLS session with the client CAs
             end
         end
     end

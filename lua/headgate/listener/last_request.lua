@@ -1,6 +1,6 @@
 --- Closes busy HTTP/1 connections gracefully before a reload. When a worker is told to exit, nginx
 -- closes its idle connections at once, and a request that is in transit is lost. The master sends
--- that signal 100 ms after it has started the new workers. Until then, the old ones answer with
+-- that signal 100 ms after it has started the new workers. During that time, the old workers respond with
 -- "Connection: close", so that clients open a new connection.
 local client_socket = require "headgate.ffi.client_socket"
 
@@ -8,14 +8,16 @@ local _M = {}
 
 --- Wrap the first phase of a request.
 -- @tparam function phase function(scheme)
--- @tparam table o get: see variable.lua; counters: see shared/counters.lua; load: this worker's,
---   see load_number.lua
+-- @tparam table deps
+--   get: reads an nginx variable
+--   load: this worker's load number, which increases with each reload
+--   counters: shared counters, whose load() returns the load number of the newest workers
 -- @treturn function
-function _M.around(phase, o)
-    local get, counters, load = o.get, o.counters, o.load
+function _M.around(phase, deps)
+    local get, counters, own_load_number = deps.get, deps.counters, deps.load
     return function(scheme)
-        -- Later versions of HTTP have GOAWAY.
-        if counters:load() > load and (get("server_protocol") or ""):sub(1, 7) == "HTTP/1." then
+        -- HTTP/2 and HTTP/3 do not need this, because they close gracefully with GOAWAY.
+        if counters:load() > own_load_number and (get("server_protocol") or ""):sub(1, 7) == "HTTP/1." then
             client_socket.end_keepalive()
         end
         return phase(scheme)

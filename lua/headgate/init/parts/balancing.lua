@@ -32,12 +32,12 @@ local tally = require "headgate.shared.tally"
 local tries = require "headgate.upstream.policy.tries"
 
 local ngx = ngx
-local steady = core.now
-local own_counters = core.counters
-local view = core.state
+local monotonic_now = core.now
+local counters = core.counters
+local state = core.state
 local variables = core.variables
-local get = core.get
-local handed = core.handover
+local get_variable = core.get
+local handover = core.handover
 local group = core.group
 
 --- Count a connection that found no source port, for the metrics and for `headgate status`.
@@ -48,21 +48,22 @@ local function report_port_error(id)
     core.meta:safe_set("source port error upstream", id)
 end
 
+-- The endpoint registry and the hang detector need each other, so the detector is declared first.
 local detector
-local own_peers = peers.new({
-    dict = ngx.shared.headgate_peers, counters = own_counters, now = steady, random = math.random,
+local peer_registry = peers.new({
+    dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
     semaphore = semaphore, log = function(...) ngx.log(ngx.NOTICE, ...) end,
-    workers = ngx.worker.count, get = get, client_closed = connection.closed,
+    workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer,
-    lacks_ports = source_ports.new({ now = steady, report = report_port_error }),
+    lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
     on_abandoned = function(runtime, peer, read) detector:suspect(runtime, peer, read) end,
 })
 detector = hang_detector.new({
-    peers = own_peers, ngx = ngx, semaphore = semaphore, later = core.timers.later,
+    peers = peer_registry, ngx = ngx, semaphore = semaphore, later = core.timers.later,
     send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
 })
 local requests = open_requests.new({
-    handover = handed, peers = own_peers, hang_detector = detector, limited = config.limited,
+    handover = handover, peers = peer_registry, hang_detector = detector, limited = config.limited,
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
 local close_surplus_connections = idle_connections.new({
@@ -70,7 +71,7 @@ local close_surplus_connections = idle_connections.new({
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
 local activity = cluster_activity.new({
-    dict = ngx.shared.headgate_peers, now = steady, worker = ngx.worker,
+    dict = ngx.shared.headgate_peers, now = monotonic_now, worker = ngx.worker,
     idle_sockets = proxied_requests.list_pooled,
     count = function(cluster, amount)
         filter_counters.new(ngx.shared.headgate_metrics, "cluster_requests_total", cluster)(amount)
@@ -93,33 +94,34 @@ local function start()
     end
 end
 
---- ngx.crc32_long for a text (span.lua).
+--- Like ngx.crc32_long, but also accepts a span (a pointer and a length, see span.lua).
 local function crc32(text)
     local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text)
     return sum
 end
 
-local upstreams = view:kind("upstream", balancer.builder({
-    crc32 = crc32, get = get, random = math.random, now = steady, peers = own_peers, ngx = ngx,
+-- state:kind(kind, build) returns a per-worker cache of the daemon's objects of that kind, each converted by build.
+local upstreams = state:kind("upstream", balancer.builder({
+    crc32 = crc32, get = get_variable, random = math.random, now = monotonic_now, peers = peer_registry, ngx = ngx,
     dict = ngx.shared.headgate_clients, group = group, activity = activity,
 }))
 
-local sessions = route_sessions.new({ ngx = ngx, get = get, state = view, upstreams = upstreams })
-local backend_tls = view:kind("setting", backend_context.builder(ssl, config.ca_paths))
-local own_tries = tries.new({
-    ngx = ngx, get = get, get_request = base.get_request, place = handed.place, state = view,
-    tls = backend_tls, sessions = sessions, now = steady, random = math.random,
+local sessions = route_sessions.new({ ngx = ngx, get = get_variable, state = state, upstreams = upstreams })
+local backend_tls = state:kind("setting", backend_context.builder(ssl, config.ca_paths))
+local retries = tries.new({
+    ngx = ngx, get = get_variable, get_request = base.get_request, place = handover.place, state = state,
+    tls = backend_tls, sessions = sessions, now = monotonic_now, random = math.random,
     closed = connection.closed,
 })
 
-local own_cache = config.cache_folder and cached.new({
-    ngx = ngx, get = get, set = variables.set, handover = handed, peers = own_peers,
-    tries = own_tries, space = config.cache_space, later = core.timers.later,
+local response_cache = config.cache_folder and cached.new({
+    ngx = ngx, get = get_variable, set = variables.set, handover = handover, peers = peer_registry,
+    tries = retries, space = config.cache_space, later = core.timers.later,
     free = function() return bodies.free(config.cache_folder) end,
 })
 
-local spare = spare_try.new({
-    path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = steady,
+local spare_retry = spare_try.new({
+    path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = monotonic_now,
     exiting = ngx.worker.exiting, log = function(...) ngx.log(ngx.NOTICE, ...) end,
 })
 
@@ -128,13 +130,13 @@ return {
     cluster_activity = activity,
     hang_detector = detector,
     on_replace = slow_start.push_observer({
-        state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = steady,
+        state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = monotonic_now,
     }),
-    peers = own_peers,
+    peers = peer_registry,
     upstreams = upstreams,
     sessions = sessions,
     backend_tls = backend_tls,
-    tries = own_tries,
-    cache = own_cache,
-    spare_try = spare,
+    tries = retries,
+    cache = response_cache,
+    spare_try = spare_retry,
 }

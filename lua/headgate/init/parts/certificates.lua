@@ -13,12 +13,12 @@ local private_key = require "headgate.ffi.private_key"
 local reason_list = require "headgate.telemetry.reason_list"
 
 local ngx = ngx
-local view = core.state
+local state = core.state
 local has_host = core.has_host
 
 -- A parsed certificate takes 10 KiB (ECDSA) to 30 KiB (an RSA chain) in each of up to 64 workers. A
 -- cache miss makes a full handshake 2.6 times as expensive.
-local CERTIFICATES = 1024
+local CACHE_CAPACITY = 1024
 
 --- Free a parsed certificate. OpenSSL counts the references of open connections itself.
 local function free_certificate(parsed)
@@ -30,8 +30,8 @@ local function free_certificate(parsed)
     end
 end
 
-local certificates = view:kind("cert", certificate.build_certificate)
-local cache = lru_cache.new(CERTIFICATES, function(parsed, id)
+local certificates = state:kind("cert", certificate.build_certificate)
+local cache = lru_cache.new(CACHE_CAPACITY, function(parsed, id)
     free_certificate(parsed)
     if id then
         certificates:forget(id)
@@ -51,10 +51,11 @@ local function reject(reason)
 end
 
 local certificate_of_host, parsed_certificate = certificate.new({
-    ssl = ssl, state = view, settings = core.settings, report = core.report,
-    sni = view:kind("sni", certificate.build_sni),
+    ssl = ssl, state = state, settings = core.settings, report = core.report,
+    sni = state:kind("sni", certificate.build_sni),
     certificates = certificates, reject = reject,
     has_host = function(name, suffix)
+        -- A slash separates a hostname from the suffix of its Ingress class, so a client must not be able to send one.
         return not name:find("/", 1, true) and has_host(name .. suffix)
     end,
     cache = cache,
@@ -72,7 +73,7 @@ local preloader = preload.new({
 })
 
 preload_list.ensure(core.meta, core.dict)
--- During a reload, the old workers serve while the master parses. At a start, clients would wait.
+-- Parse certificates in the master only on a reload, when the old workers keep serving. At the first start, clients would have to wait.
 if config.load > 1 then
     preloader.in_master()
 end

@@ -1,4 +1,4 @@
---- Creates the objects that every other part needs: the clock, the state that the daemon has
+--- Creates the objects that the rest of the proxy depends on: the clock, the configuration that the daemon has
 -- pushed, the counters that all workers share, and access to the current request.
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
@@ -29,36 +29,37 @@ local meta = ngx.shared.headgate_meta
 
 pcall(ffi.cdef, "extern volatile uintptr_t ngx_current_msec;")
 
---- Seconds of the monotonic clock of nginx's timers, which is the same in all workers.
-local function steady()
+--- Return nginx's monotonic timer clock in seconds. It is the same in all workers.
+local function monotonic_now()
     return tonumber(ffi.C.ngx_current_msec) / 1000
 end
 
---- Let others run. nginx without OpenResty's patches warns of a sleep of 0 each time.
-local function pause()
+--- Let other requests run. The sleep is not 0, because nginx without OpenResty's patches logs a warning for each sleep of 0.
+local function yield()
     ngx.sleep(0.001)
 end
 
-local own_timers = timers.new({ at = ngx.timer.at, now = steady })
-local own_report = report.new({
-    meta = meta, now = steady, encode = cjson.encode,
+local worker_timers = timers.new({ at = ngx.timer.at, now = monotonic_now })
+local worker_report = report.new({
+    meta = meta, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
-local own_counters = assert(shared_counters.open({
-    dict = ngx.shared.headgate_peers, home = meta, now = steady, random = math.random,
+local counters = assert(shared_counters.open({
+    dict = ngx.shared.headgate_peers, home = meta, now = monotonic_now, random = math.random,
 }))
-local view = state.new({
-    dict = dict, meta = meta, counters = own_counters, decode = cjson.decode, report = own_report,
-    yield = pause,
+local pushed_state = state.new({
+    dict = dict, meta = meta, counters = counters, decode = cjson.decode, report = worker_report,
+    yield = yield,
 })
-local settings = view:kind("setting", function(decoded) return decoded end)
-local client_lists = view:kind("setting", clients.build)
+-- kind() returns a per-worker cache of the pushed objects of one kind, each converted by the given function.
+local settings = pushed_state:kind("setting", function(decoded) return decoded end)
+local client_lists = pushed_state:kind("setting", clients.build)
 
 local function has_host(name)
     return dict:get("host/" .. name) ~= nil
 end
 
---- Is a later load of the configuration in force?
+--- Report whether this worker is exiting, or has been replaced by a reload.
 local function retired()
     return ngx.worker.exiting() or load_number.over(meta, config.load)
 end
@@ -67,42 +68,44 @@ local variables = variable.open({
     var = ngx.var, get_request = base.get_request, nginx = ffi.C,
     allocate = request_fields.allocate,
 })
-local get = variables.get
-local handed = handover.new({ get_request = base.get_request })
+local get_variable = variables.get
+-- The handover passes the routing result of a request on to its later phases.
+local request_handover = handover.new({ get_request = base.get_request })
 local headers = header_list.new({ get_request = base.get_request, nginx = ffi.C })
 
---- The status of the answer, as ngx.status gives it, read as variable.lua reads.
-local function status_now()
+--- Return ngx.status through a direct FFI call. The local variable avoids a tail call, for the sake of the JIT compiler (variable.lua).
+local function response_status()
     local status = ffi.C.ngx_http_lua_ffi_get_resp_status(base.get_request())
     return status
 end
 
-local own_quotas = config.quota_folder and quota_files.new(config.quota_folder)
+local quotas = config.quota_folder and quota_files.new(config.quota_folder)
+-- Replicates state to the other edge hosts. It is nil if there is nothing to replicate.
 local group = ngx.shared.headgate_group and group_sender.new({
-    dict = ngx.shared.headgate_group, later = own_timers.later, now = ngx.now,
-    quotas = own_quotas and group_quotas.new(own_quotas, ngx.md5_bin),
+    dict = ngx.shared.headgate_group, later = worker_timers.later, now = ngx.now,
+    quotas = quotas and group_quotas.new(quotas, ngx.md5_bin),
 })
 
 return {
     dict = dict,
     meta = meta,
-    now = steady,
-    yield = pause,
-    timers = own_timers,
-    cleanups = cleanups.new(handed.place),
-    report = own_report,
-    counters = own_counters,
-    state = view,
-    stores = pdk.new_stores(ngx, own_counters),
+    now = monotonic_now,
+    yield = yield,
+    timers = worker_timers,
+    cleanups = cleanups.new(request_handover.place),
+    report = worker_report,
+    counters = counters,
+    state = pushed_state,
+    stores = pdk.new_stores(ngx, counters),
     settings = settings,
     client_lists = client_lists,
     variables = variables,
-    get = get,
-    handover = handed,
+    get = get_variable,
+    handover = request_handover,
     headers = headers,
-    status = status_now,
+    status = response_status,
     retired = retired,
     has_host = has_host,
     group = group,
-    quota_files = own_quotas,
+    quota_files = quotas,
 }

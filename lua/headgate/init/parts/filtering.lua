@@ -1,5 +1,5 @@
---- Loads the filters, such as authentication and rate limits, and builds the PDK through which
--- they use the rest of the proxy. It also creates the accounting of request bodies on disk.
+--- Loads the filters, such as authentication and rate limits, and builds the plugin development kit (PDK), the API through which
+-- filters use the rest of the proxy. It also creates the tracker of the disk space that request bodies use.
 local base = require "resty.core.base"
 
 local balancing = require "headgate.init.parts.balancing"
@@ -21,67 +21,68 @@ local routing = require "headgate.init.parts.routing"
 local telemetry = require "headgate.init.parts.telemetry"
 
 local ngx = ngx
-local steady = core.now
-local own_report = core.report
-local own_counters = core.counters
-local view = core.state
+local monotonic_now = core.now
+local worker_report = core.report
+local counters = core.counters
+local state = core.state
 local client_lists = core.client_lists
 local variables = core.variables
-local get = core.get
-local handed = core.handover
+local get_variable = core.get
+local handover = core.handover
 local headers = core.headers
 local later = core.timers.later
 local group = core.group
-local own_quotas = core.quota_files
+local quota_files = core.quota_files
 local upstreams = balancing.upstreams
 local sessions = balancing.sessions
 local backend_tls = balancing.backend_tls
-local own_tries = balancing.tries
-local own_cache = balancing.cache
+local retries = balancing.tries
+local response_cache = balancing.cache
 local re = routing.re
-local own_router = routing.router
+local router = routing.router
 
-local own_bodies = config.body_space and bodies.new({
-    space = config.body_space, most = config.body_most, counters = own_counters,
-    place = handed.place,
+local body_space = config.body_space and bodies.new({
+    space = config.body_space, most = config.body_most, counters = counters,
+    place = handover.place,
     watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = later }),
     ends = config.log_phase, meta = core.meta, file_limit = descriptors.limit,
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 
-local for_pdk = {
+local pdk_deps = {
     settle_reason = telemetry.failures.settle,
-    report = own_report,
-    ngx = ngx, get = get, body = variables.body, re = re, response = response_lines, now = steady,
-    random = math.random, config = config, state = view, counters = own_counters, handover = handed,
-    router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
+    report = worker_report,
+    ngx = ngx, get = get_variable, body = variables.body, re = re, response = response_lines, now = monotonic_now,
+    random = math.random, config = config, state = state, counters = counters, handover = handover,
+    router = router, upstreams = upstreams, clients = client_lists, bodies = body_space,
     append = variables.append, header_list = headers.list, find_header = headers.find,
-    country = countries.finder(config.countries, steady), group = group, stores = core.stores,
+    country = countries.finder(config.countries, monotonic_now), group = group, stores = core.stores,
     later = later, defer = core.cleanups.defer, odd_headers = config.odd_headers,
 }
-for_pdk.builtin = {
-    tries = own_tries, sessions = sessions, backend_tls = backend_tls,
-    upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
+-- Internals that only headgate's built-in filters use.
+pdk_deps.builtin = {
+    tries = retries, sessions = sessions, backend_tls = backend_tls,
+    upstream = function() return upstreams:get(handover.upstream(), state:stamp()) end,
     tests_cluster = function()
-        local upstream = for_pdk.builtin.upstream()
+        local upstream = pdk_deps.builtin.upstream()
         return upstream and upstream.clusters and upstream.clusters:tested() ~= nil
     end,
     own_route = function(name, call, r, class)
-        return own_route.find(for_pdk, name, call, r, class)
+        return own_route.find(pdk_deps, name, call, r, class)
     end,
     authorities = config.authorities, class_suffix = class_suffix,
     session_name = connection.session_name,
     hang_detector = balancing.hang_detector,
-    quota_files = own_quotas,
-    cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = own_cache,
+    quota_files = quota_files,
+    cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = response_cache,
 }
-local own_filters = filters.new({
-    place = handed.place, state = view, report = own_report, exit = ngx.exit,
-    kinds = filters.load(pdk.new(for_pdk)), metatable = filter_request.metatable(for_pdk),
-    unknown = own_cache and own_cache.header, odd_headers = config.odd_headers,
+local filter_runner = filters.new({
+    place = handover.place, state = state, report = worker_report, exit = ngx.exit,
+    kinds = filters.load(pdk.new(pdk_deps)), metatable = filter_request.metatable(pdk_deps),
+    unknown = response_cache and response_cache.header, odd_headers = config.odd_headers,
 })
 
 return {
-    bodies = own_bodies,
-    filters = own_filters,
+    bodies = body_space,
+    filters = filter_runner,
 }

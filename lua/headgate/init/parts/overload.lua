@@ -33,14 +33,14 @@ _M.usage = usage.new({
 
 local connections
 
---- The work of each second. After a reload, the new worker with the same number reports instead.
+--- Publish this worker's connection usage. Call this once a second. After a reload, the new worker with the same ID publishes instead.
 function _M.tick()
     if connections and not core.retired() then
         _M.usage.publish(connections)
     end
 end
 
---- Turn the protection on in this worker, after nginx's structures have been checked.
+--- Enable the protection in this worker. It reads nginx's C structs, so call this only after their layout has been verified.
 function _M.start()
     if not ngx.worker.id() then
         return -- a helper process of nginx, such as the cache manager

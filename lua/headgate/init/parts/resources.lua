@@ -1,4 +1,4 @@
---- Creates the reporter of the proxy's finite resources.
+--- Creates the object that reports the proxy's resource usage: connections, file descriptors, shared memory and disk space.
 local core = require "headgate.init.parts.core"
 local filtering = require "headgate.init.parts.filtering"
 local overload = require "headgate.init.parts.overload"

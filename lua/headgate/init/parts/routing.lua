@@ -27,27 +27,29 @@ local stall = require "headgate.control.stall"
 
 local ngx = ngx
 local dict = core.dict
-local view = core.state
+local state = core.state
 local variables = core.variables
-local get = core.get
-local handed = core.handover
+local get_variable = core.get
+local handover = core.handover
 local retired = core.retired
 local has_host = core.has_host
 local sessions = balancing.sessions
 
-local hosts = view:kind("host", previous_load.keeping(rule_hosts.builder({
+-- This worker's cache of the routes of each hostname.
+local hosts = state:kind("host", previous_load.keeping(rule_hosts.builder({
     other = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 }), retired))
 
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
 ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
-local regex_runs = regex_time.new({
-    pcre = function(go_on) return pcre.new({ nginx = ffi.C, go_on = go_on }) end,
-    data = span.data, place = handed.place, clocks = stall.CLOCKS,
+local regex_timer = regex_time.new({
+    pcre = function(may_continue) return pcre.new({ nginx = ffi.C, go_on = may_continue }) end,
+    data = span.data, place = handover.place, clocks = stall.CLOCKS,
 })
-local re = regex.new(regex_runs.run)
+local re = regex.new(regex_timer.run)
 
---- re.find for the groups of a rewrite. Without them the peer would get another path.
+--- Like re.find, but responds with 503 if the regex engine fails. Rewrites use it, because without
+-- the capture groups the backend would receive the wrong path.
 local function find_or_refuse(subject, pattern, options, _, n)
     local from, to, err = re.find(subject, pattern, options, nil, n)
     if err then
@@ -56,41 +58,43 @@ local function find_or_refuse(subject, pattern, options, _, n)
     return from, to
 end
 
-local function new_router(found_in)
+local function new_router(host_cache)
     return router.new({
-        hosts = found_in, re_find = re.find, re_match = re.match, sessions = sessions,
-        get = get, args = read_query, random = math.random,
+        hosts = host_cache, re_find = re.find, re_match = re.match, sessions = sessions,
+        get = get_variable, args = read_query, random = math.random,
     })
 end
 
-local own_router = new_router(hosts)
+local default_router = new_router(hosts)
 
-local own_listeners = listeners.new({
-    state = view, has_host = has_host, config = config, parse = ssl.parse_pem_cert,
+local listener_table = listeners.new({
+    state = state, has_host = has_host, config = config, parse = ssl.parse_pem_cert,
 })
 
-local function by_listener(inner, unverified)
+-- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account.
+local function by_listener(inner_router, unverified)
     return reserved.router(listener_requests.router({
-        listeners = own_listeners, router = inner, get = get, whole = variables.whole,
+        listeners = listener_table, router = inner_router, get = get_variable, whole = variables.whole,
         connection = connection, destination = client_socket.destination, unverified = unverified,
-    }), config.reserved, get)
+    }), config.reserved, get_variable)
 end
 
-local whole_router = by_listener(new_router(view:kind("host", rule_hosts.builder({
+-- This router keeps all fields of each route, for callers such as `headgate explain`.
+local whole_router = by_listener(new_router(state:kind("host", rule_hosts.builder({
     other = router.build_whole_host, route = router.build_whole_route, whole = true,
     dict = dict, decode = cjson.decode,
 }))), true)
 
 return {
     hosts = hosts,
-    regex_time = regex_runs,
+    regex_time = regex_timer,
     re = re,
     find_or_refuse = find_or_refuse,
-    router = own_router,
-    listeners = own_listeners,
+    router = default_router,
+    listeners = listener_table,
     by_listener = by_listener,
     current_port = listener_requests.current_port({
-        listeners = own_listeners, get = get, whole = variables.whole,
+        listeners = listener_table, get = get_variable, whole = variables.whole,
     }),
     whole_router = whole_router,
 }

@@ -22,39 +22,39 @@ local traffic = require "headgate.telemetry.traffic"
 
 local ngx = ngx
 local dict = core.dict
-local steady = core.now
-local pause = core.yield
-local view = core.state
+local monotonic_now = core.now
+local yield = core.yield
+local state = core.state
 local variables = core.variables
-local get = core.get
-local handed = core.handover
+local get_variable = core.get
+local handover = core.handover
 local headers = core.headers
-local own_peers = balancing.peers
+local peer_registry = balancing.peers
 local hosts = routing.hosts
 
-local own_ids = request_id.new({ set = variables.set, nginx = ffi.C })
+local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
---- Seconds since the current request began, by the wall clock. From the functions behind
--- ngx.now and ngx.req.start_time, which end in calls of a built-in (see variable.lua).
+--- Return the wall-clock seconds since the current request began. This calls the C functions behind ngx.now and ngx.req.start_time
+-- directly, because their Lua wrappers end in tail calls that hinder the JIT compiler (see variable.lua).
 local function request_age()
     local seconds = ffi.C.ngx_http_lua_ffi_now()
         - ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
     return seconds
 end
 
---- When the current request began, likewise.
+--- Return the time at which the current request began.
 local function request_start()
     local seconds = ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
     return seconds
 end
 
-local on_a_listener = rule_hosts.label_finder({
-    state = view, hosts = hosts, listeners = routing.listeners,
+local exists_on_listener = rule_hosts.label_finder({
+    state = state, hosts = hosts, listeners = routing.listeners,
 })
 
---- Does the host of some Ingress class with addresses of its own have the label?
-local function in_a_class(name, label)
-    local stamp = view:stamp()
+--- Report whether a route with this metrics label exists for the hostname in an Ingress class that has its own addresses.
+local function exists_in_class(name, label)
+    local stamp = state:stamp()
     for _, class in ipairs(routing.listeners:classes(stamp)) do
         local host = hosts:peek(name .. class_suffix(class.name), stamp)
         if host and metrics.has_label(host, label) then
@@ -64,54 +64,54 @@ local function in_a_class(name, label)
     return false
 end
 
---- Is the route or upstream of a metrics series still pushed?
+--- Report whether the route or upstream that a metrics label refers to still exists.
 local function has_route(label)
     local id = metrics.upstream_of(label)
     if id then
         return dict:get("upstream/" .. id) ~= nil
     end
-    local host = hosts:peek(metrics.host_of(label), view:stamp())
+    local host = hosts:peek(metrics.host_of(label), state:stamp())
     return host ~= nil and metrics.has_label(host, label)
-        or in_a_class(metrics.host_of(label), label)
-        or on_a_listener(metrics.host_of(label), label)
+        or exists_in_class(metrics.host_of(label), label)
+        or exists_on_listener(metrics.host_of(label), label)
 end
 
-local own_metrics = metrics.new({
-    dict = ngx.shared.headgate_metrics, get = get, now = ngx.now,
-    numbers = variables, fields = request_fields, handover = handed,
-    age = request_age, peers = own_peers, exists = has_route,
+local request_metrics = metrics.new({
+    dict = ngx.shared.headgate_metrics, get = get_variable, now = ngx.now,
+    numbers = variables, fields = request_fields, handover = handover,
+    age = request_age, peers = peer_registry, exists = has_route,
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
-    yield = pause,
+    yield = yield,
 })
 
---- Has upstream/source_ports.lua just found that no source port is left for an endpoint?
+--- Report whether nginx has recently run out of source ports for an endpoint (upstream/source_ports.lua).
 local function lacks_source_port(address)
-    local runtime = own_peers.runtimes[handed.upstream() or ""]
+    local runtime = peer_registry.runtimes[handover.upstream() or ""]
     local peer = runtime and known_of(runtime)[address]
-    return peer and steady() < (peer.no_ports_until or 0)
+    return peer and monotonic_now() < (peer.no_ports_until or 0)
 end
 
 local failure_reports = config.metrics and failure_report.new({
-    dict = ngx.shared.headgate_failures, get = get, label = handed.label, encode = cjson.encode,
+    dict = ngx.shared.headgate_failures, get = get_variable, label = handover.label, encode = cjson.encode,
     now = ngx.now, exiting = ngx.worker.exiting,
 })
-local own_failures = failures.new({
-    ngx = ngx, get = get, outcome = outcome, lacks_source_port = lacks_source_port,
+local failure_tracker = failures.new({
+    ngx = ngx, get = get_variable, outcome = outcome, lacks_source_port = lacks_source_port,
     report = failure_reports and failure_reports.add,
 })
 
 local trace_ids = traceparent.generator()
 local tracer = config.tracing and tracing.new({
-    settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
-    req = ngx.req, ids = trace_ids, random = math.random, now = steady,
+    settings = config.tracing, dict = ngx.shared.headgate_traces, get = get_variable, handover = handover,
+    req = ngx.req, ids = trace_ids, random = math.random, now = monotonic_now,
     may_have = headers.may_have, append = variables.append, later = core.timers.later,
     clock = tracing.clock, started = request_start, age = request_age,
 })
 
 return {
-    request_ids = own_ids,
-    metrics = own_metrics,
-    failures = own_failures,
+    request_ids = request_ids,
+    metrics = request_metrics,
+    failures = failure_tracker,
     failure_reports = failure_reports,
     trace_ids = trace_ids,
     tracer = tracer,

@@ -13,13 +13,13 @@ local siblings = require "headgate.control.siblings"
 local ngx = ngx
 local dict = core.dict
 local meta = core.meta
-local steady = core.now
-local pause = core.yield
-local view = core.state
-local get = core.get
+local monotonic_now = core.now
+local yield = core.yield
+local state = core.state
+local get_variable = core.get
 local retired = core.retired
 local group = core.group
-local own_peers = balancing.peers
+local peer_registry = balancing.peers
 local upstreams = balancing.upstreams
 
 local _M = {}
@@ -27,14 +27,13 @@ local _M = {}
 pcall(ffi.cdef, "extern volatile uintptr_t *ngx_stat_accepted, *ngx_stat_handled;")
 
 local function count_connections()
-    local handled = tonumber(ffi.C.ngx_stat_handled[0]) -- first: it never exceeds the other
+    local handled = tonumber(ffi.C.ngx_stat_handled[0]) -- read first, so that accepted - handled is never negative
     local accepted = tonumber(ffi.C.ngx_stat_accepted[0])
     return { accepted = accepted, dropped = accepted - handled }
 end
 
---- The connections that were accepted since nginx started, and those of them that were dropped at
--- once, because a worker had no room for them.
--- @treturn table accepted, dropped; empty where nginx is built without stub_status
+--- Return how many connections nginx has accepted since it started, and how many it dropped because a worker was at its limit.
+-- @treturn table accepted and dropped; empty if nginx was built without the stub_status module
 local function connections()
     local ok, counts = pcall(count_connections)
     return ok and counts or {}
@@ -45,19 +44,19 @@ local function nginx_version()
     return string.format("%d.%d.%d", n / 1000000, n / 1000 % 1000, n % 1000)
 end
 
---- content_by_lua of the control socket.
+--- The content_by_lua handler of the control socket.
 _M.control = control.new({
     ngx = ngx, dict = dict, meta = meta, config = config, encode = cjson.encode,
-    decode = cjson.decode, now = steady, state = view, upstreams = upstreams, peers = own_peers,
+    decode = cjson.decode, now = monotonic_now, state = state, upstreams = upstreams, peers = peer_registry,
     on_replace = balancing.on_replace, cluster_activity = balancing.cluster_activity,
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
-    retired = retired, yield = pause, group = group, stores = core.stores,
+    retired = retired, yield = yield, group = group, stores = core.stores,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     failures = ngx.shared.headgate_failures,
     siblings = function() return siblings.new(io.open) end,
     resources = resources.report,
     exposition = {
-        dict = ngx.shared.headgate_metrics, get = get, connections = connections,
+        dict = ngx.shared.headgate_metrics, get = get_variable, connections = connections,
         dicts = {
             { name = "state", dict = dict }, { name = "meta", dict = meta },
             { name = "peers", dict = ngx.shared.headgate_peers },

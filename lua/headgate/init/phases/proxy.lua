@@ -16,58 +16,58 @@ local telemetry = require "headgate.init.parts.telemetry"
 local was_kept = require("headgate.ffi.peer").was_kept
 
 local ngx = ngx
-local view = core.state
-local get = core.get
-local handed = core.handover
+local state = core.state
+local get_variable = core.get
+local handover = core.handover
 local cleanups = core.cleanups
-local status_now = core.status
-local own_peers = balancing.peers
+local response_status = core.status
+local peer_registry = balancing.peers
 local upstreams = balancing.upstreams
-local own_tries = balancing.tries
-local own_cache = balancing.cache
-local spare = balancing.spare_try
-local own_metrics = telemetry.metrics
+local retries = balancing.tries
+local response_cache = balancing.cache
+local spare_try = balancing.spare_try
+local metrics = telemetry.metrics
 local failures = telemetry.failures
 local tracer = telemetry.tracer
-local own_bodies = filtering.bodies
-local own_filters = filtering.filters
+local body_space = filtering.bodies
+local filters = filtering.filters
 
 local _M = {}
 
---- rewrite_by_lua after a failed try of a route with a backend policy.
-_M.retry = own_tries.retry
+--- The rewrite_by_lua handler that runs after a failed attempt on a route with a backend policy.
+_M.retry = retries.retry
 
---- balancer_by_lua of the pool of spare_try.lua.
-_M.balance_retry = spare.balance
+--- The balancer_by_lua handler of the internal upstream block that upstream/spare_try.lua uses for retries.
+_M.balance_retry = spare_try.balance
 
---- balancer_by_lua.
+--- The balancer_by_lua handler, which picks an endpoint.
 _M.balance = balancer.new({
-    ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
-    upstreams = upstreams, spare = spare, policy_tries = own_tries, was_kept = was_kept,
-    claim = own_cache and own_cache.claim,
-    timeout_is_final = not config.custom_retries and handed.is_gateway_route or nil,
+    ngx = ngx, api = ngx_balancer, get = get_variable, handover = handover, state = state,
+    upstreams = upstreams, spare = spare_try, policy_tries = retries, was_kept = was_kept,
+    claim = response_cache and response_cache.claim,
+    timeout_is_final = not config.custom_retries and handover.is_gateway_route or nil,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)
 end
 
---- log_by_lua: the end of each request.
+--- The log_by_lua handler. It records the result of a request and releases its resources.
 -- @tparam boolean|nil has_reason true if a filter has recorded a failure, whatever the status is
 function _M.log(has_reason)
-    local id = handed.upstream()
-    local status = status_now()
-    if id then
-        own_peers:finished(id, status, get)
+    local upstream_id = handover.upstream()
+    local status = response_status()
+    if upstream_id then
+        peer_registry:finished(upstream_id, status, get_variable)
     end
     local reason
     if status >= 400 or status < 200 or has_reason or not is_surely_complete() then
         reason = failures.finish(status, has_reason)
     end
     if config.metrics then
-        own_metrics:count(status, reason)
+        metrics:count(status, reason)
     end
-    if own_bodies then
-        own_bodies:leave()
+    if body_space then
+        body_space:leave()
     end
     if tracer then
         tracer.finish(status)
@@ -75,42 +75,43 @@ function _M.log(has_reason)
     if cleanups.pending > 0 then
         cleanups.finish()
     end
-    handed.forget()
+    handover.forget()
 end
 
---- rewrite_by_lua and header_filter_by_lua of routes with filters, and their log_by_lua in explain.
-_M.run_steps = own_filters.run
-_M.filter_steps = own_filters.header
-_M.end_steps = own_filters.log
+--- These handlers run a route's filters (called "steps" in nginx.conf): run_steps in rewrite_by_lua and filter_steps in
+-- header_filter_by_lua. end_steps is the log_by_lua handler for the test requests of `headgate explain`.
+_M.run_steps = filters.run
+_M.filter_steps = filters.header
+_M.end_steps = filters.log
 
---- body_filter_by_lua of routes with a filter that needs it.
+--- The body_filter_by_lua handler of routes whose filters process the response body.
 function _M.filter_body()
-    return own_filters.body() and ngx.ERROR or nil
+    return filters.body() and ngx.ERROR or nil
 end
 
---- server_rewrite_by_lua and log_by_lua of the server that passes on the proxy's own requests.
+--- The server_rewrite_by_lua and log_by_lua handlers of the internal server that forwards the proxy's own HTTP requests.
 _M.call, _M.end_call = calls.server({
-    ngx = ngx, get = get, state = view, upstreams = upstreams, peers = own_peers,
-    handover = handed, profiles = config.profiles, policy_tries = own_tries,
+    ngx = ngx, get = get_variable, state = state, upstreams = upstreams, peers = peer_registry,
+    handover = handover, profiles = config.profiles, policy_tries = retries,
 })
 
---- rewrite_by_lua of error pages: function(status).
-_M.error_page = own_filters.error
+--- The rewrite_by_lua handler of error pages. It takes the status code.
+_M.error_page = filters.error
 
---- rewrite_by_lua after a 500 of nginx, where a body may have outgrown its room.
+--- The rewrite_by_lua handler for a 500 that nginx generated. It responds with 507 if the request body ran out of disk space.
 function _M.failed()
-    if own_bodies:lacked_room() then
+    if body_space:lacked_room() then
         return reasons.exit(ngx, 507, "no-body-space")
     end
     return reasons.exit(ngx, 500, failures.settle(500))
 end
 
-local function reserve_response(most, length)
-    local namespace = (handed.upstream() or ""):match("^[^/]*")
-    return own_bodies:reserve_response(namespace, most, length)
+local function reserve_response(max_bytes, length)
+    local namespace = (handover.upstream() or ""):match("^[^/]*")
+    return body_space:reserve_response(namespace, max_bytes, length)
 end
 
---- header_filter_by_lua of routes whose responses may be buffered on disk.
+--- The header_filter_by_lua handler of routes whose responses may be buffered on disk. It limits the size of the temporary file.
 function _M.limit_buffering()
     if not response_buffering.limit_file(reserve_response, core.variables.whole) then
         core.report:failed("nginx/buffering", "this build of nginx has other structures than "
@@ -118,19 +119,19 @@ function _M.limit_buffering()
     end
 end
 
---- log_by_lua of routes with filters.
+--- The log_by_lua handler of routes with filters.
 function _M.log_steps()
     if config.log_phase then
         _M.log(core.variables.filled("headgate_reason"))
     else
         cleanups.finish()
     end
-    own_filters.log()
+    filters.log()
 end
 
---- header_filter_by_lua, where it is asked for.
+--- The optional header_filter_by_lua handler that checks the framing of a backend's response (upstream/framing.lua).
 _M.check_answer = framing.new({
-    ngx = ngx, status = status_now, get = get, handover = handed,
+    ngx = ngx, status = response_status, get = get_variable, handover = handover,
 })
 
 return _M

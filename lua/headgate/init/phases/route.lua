@@ -31,125 +31,126 @@ local uploads = require "headgate.route.uploads"
 
 local ngx = ngx
 local meta = core.meta
-local own_report = core.report
-local own_counters = core.counters
-local view = core.state
+local worker_report = core.report
+local counters = core.counters
+local state = core.state
 local settings = core.settings
 local client_lists = core.client_lists
 local variables = core.variables
-local get = core.get
-local handed = core.handover
+local get_variable = core.get
+local request_handover = core.handover
 local headers = core.headers
-local status_now = core.status
-local own_peers = balancing.peers
+local response_status = core.status
+local peer_registry = balancing.peers
 local upstreams = balancing.upstreams
-local regex_runs = routing.regex_time
+local regex_timer = routing.regex_time
 local re = routing.re
 local find_or_refuse = routing.find_or_refuse
-local own_router = routing.router
+local router = routing.router
 local by_listener = routing.by_listener
 local whole_router = routing.whole_router
-local own_ids = telemetry.request_ids
-local own_metrics = telemetry.metrics
+local request_ids = telemetry.request_ids
+local metrics = telemetry.metrics
 local tracer = telemetry.tracer
-local own_bodies = filtering.bodies
-local own_filters = filtering.filters
+local body_space = filtering.bodies
+local filters = filtering.filters
 
 local _M = {}
 
-local remove_forged = forwarding.new({
-    names = config.forwarding, get = get, clear = ngx.req.clear_header, list = headers.list,
+local remove_forged_headers = forwarding.new({
+    names = config.forwarding, get = get_variable, clear = ngx.req.clear_header, list = headers.list,
     trusts = config.trusts,
 })
 
-local for_rules = {
-    ngx = ngx, get = get, re = re, config = config, state = view, report = own_report,
-    restart_regexes = regex_runs.restart,
-    rules = view:kind("setting", global_rules.build), router = whole_router,
+local global_rule_deps = {
+    ngx = ngx, get = get_variable, re = re, config = config, state = state, report = worker_report,
+    restart_regexes = regex_timer.restart,
+    rules = state:kind("setting", global_rules.build), router = whole_router,
 }
---- header_filter_by_lua, where headers are set for all hosts.
-_M.set_headers = global_rules.header_filter(for_rules)
+--- The header_filter_by_lua handler that sets the response headers that are configured for all hostnames.
+_M.set_headers = global_rules.header_filter(global_rule_deps)
 
---- Make a request phase: that of clients, or that of explain, which brings some parts of its own.
-local function new_route(o)
+--- Build a routing handler. It is built twice, for client traffic and for `headgate explain`. deps holds the dependencies that differ.
+local function new_route_handler(deps)
     local context = {
-        ngx = ngx, variables = variables, config = config, state = view, shedding = o.shedding,
-        router = o.router, handover = o.handover, metrics = o.metrics, explain = o.explain,
-        limited = o.limited, uploads = o.uploads,
+        ngx = ngx, variables = variables, config = config, state = state, shedding = deps.shedding,
+        router = deps.router, handover = deps.handover, metrics = deps.metrics, explain = deps.explain,
+        limited = deps.limited, uploads = deps.uploads,
         responses = responses.new({
-            ngx = ngx, get = get, settings = settings, re_find = find_or_refuse,
+            ngx = ngx, get = get_variable, settings = settings, re_find = find_or_refuse,
         }),
         headers = {
-            remove_forged = remove_forged, find = headers.find, set_request_id = own_ids.set,
-            write = o.head or function() end,
+            remove_forged = remove_forged_headers, find = headers.find, set_request_id = request_ids.set,
+            write = deps.head or function() end,
         },
     }
-    local own_ambiguity = ambiguity.new({
-        router = o.unwatched or o.router, filters = own_filters, loose = config.loose_paths,
+    local ambiguity_check = ambiguity.new({
+        router = deps.unwatched or deps.router, filters = filters, loose = config.loose_paths,
     })
-    local own_backend = backend.new(context, {
-        upstreams = o.upstreams, random = math.random, peers = o.peers, bodies = o.bodies,
+    local backend_selector = backend.new(context, {
+        upstreams = deps.upstreams, random = math.random, peers = deps.peers, bodies = deps.bodies,
         rewrite_target = rewrite_target.new({
-            ngx = ngx, get = get, re_find = find_or_refuse, sent = o.sent,
+            ngx = ngx, get = get_variable, re_find = find_or_refuse, sent = deps.sent,
         }),
     })
-    local own_guarded = guarded.new(context, {
-        filters = own_filters, backend = own_backend, ambiguity = own_ambiguity,
-        clients = o.clients, plain_steps = o.plain_steps,
+    local guarded_routes = guarded.new(context, {
+        filters = filters, backend = backend_selector, ambiguity = ambiguity_check,
+        clients = deps.clients, plain_steps = deps.plain_steps,
     })
     local route = request.new(context, {
-        backend = own_backend, guarded = own_guarded, ambiguity = own_ambiguity,
-        settings = settings, report = own_report, hang_up = o.hang_up, trace = o.trace,
+        backend = backend_selector, guarded = guarded_routes, ambiguity = ambiguity_check,
+        settings = settings, report = worker_report, hang_up = deps.hang_up, trace = deps.trace,
         misdirected = config.passthrough and passthrough.misdirected,
     })
-    return regex_runs.timed(global_rules.around(route, for_rules, o.refused))
+    return regex_timer.timed(global_rules.around(route, global_rule_deps, deps.refused))
 end
 
---- server_rewrite_by_lua: function(scheme).
-_M.route = last_request.around(new_route({
-    router = by_listener(own_router), hang_up = connection.hang_up, shedding = overload.shedding,
-    upstreams = upstreams, clients = client_lists, handover = handed,
-    peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
+--- The server_rewrite_by_lua handler for client traffic. It takes the scheme, "http" or "https".
+_M.route = last_request.around(new_route_handler({
+    router = by_listener(router), hang_up = connection.hang_up, shedding = overload.shedding,
+    upstreams = upstreams, clients = client_lists, handover = request_handover,
+    peers = peer_registry, metrics = config.metrics and metrics or nil, bodies = body_space,
     trace = tracer and tracer.begin, plain_steps = config.plain_steps,
     limited = limited.new(config, upstreams),
     uploads = uploads.new({
-        config = config, get = get, bodies = own_bodies, defer = core.cleanups.defer,
+        config = config, get = get_variable, bodies = body_space, defer = core.cleanups.defer,
     }),
     head = not config.trusts and request_head.new(variables, headers.list),
-}), { get = get, counters = own_counters, load = config.load })
+}), { get = get_variable, counters = counters, load = config.load })
 
 if config.acme then
     _M.route = acme.around(_M.route, {
-        ngx = ngx, get = get, meta = meta, decode = cjson.decode,
+        ngx = ngx, get = get_variable, meta = meta, decode = cjson.decode,
         withheld = function(name)
-            local stamp = view:stamp()
+            local stamp = state:stamp()
             return routing.listeners:withholds(routing.current_port(stamp), name, stamp)
         end,
     })
 end
 
---- The same where nginx cannot tell HTTP/2 from HTTP/1.1, and rewrite_by_lua of its preface.
-_M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = status_now, route = _M.route })
+--- For nginx versions that cannot serve cleartext HTTP/2 (h2c) and HTTP/1.1 on one port. route_or_h2c replaces `route` and
+-- detects the HTTP/2 preface. switch_to_h2c is the rewrite_by_lua handler that then switches the connection.
+_M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = response_status, route = _M.route })
 
-local watched = explain.watch({
+local recorder = explain.watch({
     router = whole_router, upstreams = upstreams,
     clients = client_lists, address = function() return ngx.var.remote_addr end,
-    publish = function(seen) ngx.var.headgate_explain = cjson.encode(seen) end,
-    revision = function() return view:committed() end,
+    publish = function(decisions) ngx.var.headgate_explain = cjson.encode(decisions) end,
+    revision = function() return state:committed() end,
 })
---- server_rewrite_by_lua of the sockets of `headgate explain`: function(scheme).
+--- The server_rewrite_by_lua handler of the sockets that `headgate explain` uses. It takes the scheme.
 _M.explain = explain.phase({
     var = ngx.var,
-    route = new_route({
-        router = watched.router, upstreams = watched.upstreams, clients = watched.clients,
-        unwatched = whole_router, explain = watched,
-        -- Explained requests have no log phase, which would clear what was handed over.
+    route = new_route_handler({
+        router = recorder.router, upstreams = recorder.upstreams, clients = recorder.clients,
+        unwatched = whole_router, explain = recorder,
+        -- Use a separate store for the routing result, because these requests have no log phase that would clear it.
         handover = handover.new({ get_request = base.get_request }),
         sent = function(target) ngx.var.headgate_target = target end,
-        refused = watched.refused, hang_up = function() return ngx.exit(ngx.HTTP_FORBIDDEN) end,
+        refused = recorder.refused, hang_up = function() return ngx.exit(ngx.HTTP_FORBIDDEN) end,
     }),
 })
---- content_by_lua of the peer that explained requests are sent to.
+--- The content_by_lua handler of the fake backend that receives the requests of `headgate explain`.
 _M.explained = explain.echo({ ngx = ngx, encode = cjson.encode })
 
 return _M

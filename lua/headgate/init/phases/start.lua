@@ -22,30 +22,30 @@ local telemetry = require "headgate.init.parts.telemetry"
 local ngx = ngx
 local dict = core.dict
 local meta = core.meta
-local steady = core.now
-local pause = core.yield
-local own_report = core.report
-local own_counters = core.counters
-local view = core.state
+local monotonic_now = core.now
+local yield = core.yield
+local worker_report = core.report
+local counters = core.counters
+local state = core.state
 local variables = core.variables
-local own_peers = balancing.peers
+local peer_registry = balancing.peers
 local upstreams = balancing.upstreams
-local spare = balancing.spare_try
-local own_ids = telemetry.request_ids
-local own_metrics = telemetry.metrics
+local spare_try = balancing.spare_try
+local request_ids = telemetry.request_ids
+local metrics = telemetry.metrics
 local trace_ids = telemetry.trace_ids
 
 local _M = {}
 
-local shared_peers = ngx.shared.headgate_peers
+local peers_dict = ngx.shared.headgate_peers
 
-local own_heap = heap.new({
-    collect = collectgarbage, built = function() return view:decoded() end,
+local gc_tuner = heap.new({
+    collect = collectgarbage, built = function() return state:decoded() end,
 })
 
---- Is an upstream still pushed? If not, it is dropped from the cache: its runtime state is deleted,
--- and the same upstream must get a new one if it comes back.
-local function pushed(id)
+--- Report whether an upstream is still configured. If it is not, evict it from the cache: the caller deletes its runtime state,
+-- so the upstream must be rebuilt if it is added again.
+local function upstream_exists(id)
     if dict:get("upstream/" .. id) then
         return true
     end
@@ -53,25 +53,25 @@ local function pushed(id)
     return false
 end
 
---- The background work of each second.
+--- Do the background work that is due once a second.
 local function tick()
-    own_heap:tick()
+    gc_tuner:tick()
     overload.tick()
-    resources.tick(pause)
-    if config.listeners ~= 0 then -- the temporary gateway of `headgate explain` must call nobody
+    resources.tick(yield)
+    if config.listeners ~= 0 then -- the temporary nginx of `headgate explain` has no listeners, and must make no outgoing calls
         filtering.filters.tick()
         if ngx.worker.id() then -- nginx's cache manager and cache loader make no handshakes
             certificates.preloader.tick()
         end
     end
     load_number.claim(meta, config.load)
-    own_peers:sweep(view:sweep() and pushed or nil, view.yield)
-    local now = steady()
-    local reaped = shared_peers:get("reaped")
-    -- The key has no TTL, which would follow the wall clock. It does no harm if two workers reap at
-    -- once.
-    if (not reaped or now - reaped >= 1) and shared_peers:safe_set("reaped", now) then
-        own_counters:reap(own_report.pid, siblings.new(io.open))
+    peer_registry:sweep(state:sweep() and upstream_exists or nil, state.yield)
+    local now = monotonic_now()
+    local last_cleanup = peers_dict:get("reaped")
+    -- Once a second, one worker cleans up the counters of dead workers and the shared stores. It is harmless if two workers do so.
+    -- The key holds a monotonic time instead of a TTL, because TTLs follow the wall clock.
+    if (not last_cleanup or now - last_cleanup >= 1) and peers_dict:safe_set("reaped", now) then
+        counters:reap(worker_report.pid, siblings.new(io.open))
         core.stores:sweep()
         if ngx.shared.headgate_store_index:safe_add("logouts are inherited", true) then
             logout.inherit(ngx.shared.headgate_logins, core.stores)
@@ -79,35 +79,36 @@ local function tick()
     end
 end
 
---- Check nginx's private structures. What needs one that differs stays off, and status shows that.
+--- Verify that nginx's private C structs have the layout that our FFI code expects. A feature that depends on a mismatched
+-- struct stays disabled, and `headgate status` reports it.
 local function check_structures()
-    for name, why in pairs(layout.check(base.get_request(), ngx.config.nginx_version)) do
-        own_report:failed("nginx/" .. name, why)
-        ngx.log(ngx.ERR, why)
+    for name, message in pairs(layout.check(base.get_request(), ngx.config.nginx_version)) do
+        worker_report:failed("nginx/" .. name, message)
+        ngx.log(ngx.ERR, message)
     end
     if not layout.fits.variable then
         variables.distrust()
     end
 end
 
---- init_worker_by_lua: start what each worker does beside requests.
+--- The init_worker_by_lua handler. It initializes the worker and starts its timers.
 function _M.start()
-    own_report.pid = ngx.worker.pid()
-    own_report.generation = config.generation
+    worker_report.pid = ngx.worker.pid()
+    worker_report.generation = config.generation
     if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID
-        own_report.on_leave = crashes.register(meta, ngx.worker.id(), config.load, steady())
+        worker_report.on_leave = crashes.register(meta, ngx.worker.id(), config.load, monotonic_now())
     end
-    own_metrics.pid = own_report.pid
+    metrics.pid = worker_report.pid
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
-    own_ids.seed(random.bytes(16))
+    request_ids.seed(random.bytes(16))
     trace_ids.seed(random.bytes(24))
     load_number.claim(meta, config.load)
-    own_counters:set_load(config.load)
-    if not own_counters:claim(own_report.pid, siblings.new(io.open)) then
+    counters:set_load(config.load)
+    if not counters:claim(worker_report.pid, siblings.new(io.open)) then
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end
-    own_heap:start()
-    core.timers.later(0, spare.tick)
+    gc_tuner:start()
+    core.timers.later(0, spare_try.tick)
     local ok, err = ngx.timer.every(1, function(premature)
         core.timers.recover()
         if not premature then
@@ -115,14 +116,14 @@ function _M.start()
         elseif config.http3 then
             quic.leave()
         end
-        own_report:write()
-        -- Failures go first, because the daemon asks for them only when it finds new counts.
+        worker_report:write()
+        -- Flush failure reports before the metrics, because the daemon fetches the reports only after it sees new counts.
         if telemetry.failure_reports then
             telemetry.failure_reports.flush()
         end
-        own_metrics:tick(premature)
+        metrics:tick(premature)
         core.stores:flush()
-        spare.tick()
+        spare_try.tick()
     end)
     if not ok then
         ngx.log(ngx.ERR, "the timer of the worker: ", err)
@@ -130,10 +131,10 @@ function _M.start()
     balancing.start()
     check_structures()
     overload.start()
-    view:refresh()
-    own_report:write()
+    state:refresh()
+    worker_report:write()
     log_output.start({
-        ngx = ngx, yield = pause, error_queue = config.error_queue,
+        ngx = ngx, yield = yield, error_queue = config.error_queue,
         dropped = resources.dropped_lines, later = core.timers.later,
     })
 end

@@ -15,57 +15,57 @@ local ticket_keys = require "headgate.ffi.ticket_keys"
 local tickets = require "headgate.listener.tickets"
 
 local ngx = ngx
-local steady = core.now
-local view = core.state
+local monotonic_now = core.now
+local state = core.state
 local group = core.group
-local own_router = routing.router
-local own_listeners = routing.listeners
+local router = routing.router
+local listeners = routing.listeners
 
 local _M = {}
 
 local handshakes = listener_handshakes.new({
-    ssl = ssl, listeners = own_listeners, state = view, connection = connection,
+    ssl = ssl, listeners = listeners, state = state, connection = connection,
     reject = certificates.reject, parsed = certificates.parsed,
     sees_hellos = config.passthrough ~= nil,
 })
 
---- ssl_client_hello_by_lua, while TLS is passed through, a Gateway verifies clients, or the group
--- shares its session tickets.
+--- The ssl_client_hello_by_lua handler. nginx.conf uses it if TLS passthrough is on, a Gateway verifies client certificates,
+-- or the edge hosts share their session ticket keys.
 _M.pass_through = config.passthrough and handshakes.hello(
     passthrough.new({
-        ngx = ngx, router = own_router, state = view, socket = config.passthrough,
+        ngx = ngx, router = router, state = state, socket = config.passthrough,
         reserved = config.reserved,
     }),
     passthrough.to_listener({ ngx = ngx, socket = config.passthrough }))
 
---- Does a name belong to another Ingress class than the address of the handshake?
-local function withheld(name)
-    local stamp = view:stamp()
-    local port = own_listeners:in_use(stamp) and own_listeners:port(connection.destination())
-    return own_listeners:withholds(port, name, stamp)
+--- Report whether a hostname belongs to a different Ingress class than the address that the client connected to.
+local function belongs_to_other_class(name)
+    local stamp = state:stamp()
+    local port = listeners:in_use(stamp) and listeners:port(connection.destination())
+    return listeners:withholds(port, name, stamp)
 end
 
 if config.acme_socket then
     _M.pass_through = acme.before_hello(_M.pass_through,
-        passthrough.giver({ ngx = ngx, socket = config.acme_socket }), withheld)
+        passthrough.giver({ ngx = ngx, socket = config.acme_socket }), belongs_to_other_class)
 end
 
 if config.ticket_seconds then
     _M.pass_through = tickets.before_hello(_M.pass_through, {
-        group = group, seconds = config.ticket_seconds, now = steady, keys = ticket_keys,
+        group = group, seconds = config.ticket_seconds, now = monotonic_now, keys = ticket_keys,
     })
 end
 
---- ssl_certificate_by_lua.
+--- The ssl_certificate_by_lua handler.
 _M.choose_certificate = handshakes.certificate(certificates.of_host)
 
---- content_by_lua for clients whose certificate nginx has refused.
+--- The content_by_lua handler for clients whose certificate nginx has rejected. The callback finds the request's route.
 _M.refuse_certificate = client_certificate.refusal(function(name, path)
     reasons.set(ngx, "client-certificate")
-    local stamp = view:stamp()
+    local stamp = state:stamp()
     local port = routing.current_port(stamp)
-    local host = own_router:in_class(port and port.class):host(name, stamp)
-    return host and own_router:match(host, path)
+    local host = router:in_class(port and port.class):host(name, stamp)
+    return host and router:match(host, path)
 end)
 
 return _M
