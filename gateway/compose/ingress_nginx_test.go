@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// moved is a cluster whose Ingresses were written for ingress-nginx.
+// compatWorld is a test cluster for checking that Ingresses behave as they did with ingress-nginx. It starts with the Service t/web.
 type moved struct {
 	*composetest.World
 	t *testing.T
@@ -27,7 +27,7 @@ func newMoved(t *testing.T) moved {
 	return w
 }
 
-// pods makes a Service with two ports and one endpoint.
+// putService creates a Service with one endpoint. Port 80 leads to the pod's port 8080, and port 81 to its port "ops" (9090).
 func (w moved) pods(key, spec, address string) {
 	_, name, _ := strings.Cut(key, "/")
 	w.Spec("Service "+key, spec, "ports: [{name: web, port: 80, targetPort: 8080}, {name: admin, port: 81, targetPort: ops}]")
@@ -36,11 +36,12 @@ func (w moved) pods(key, spec, address string) {
 		ports: [{name: web, port: 8080}, {name: admin, port: 9090}], endpoints: [{addresses: [%s]}]}`, namespace, name, address))
 }
 
-// ingress has one path to "service:port". Its annotations are entries of a mapping, without the prefix.
+// putIngress creates an Ingress with one path. backend is "service:port", tls is an entry of spec.tls or "", and each annotation is
+// "name: value" without the ingress-nginx prefix.
 func (w moved) ingress(key, host, path, backend, tls string, annotations ...string) {
 	service, port, _ := strings.Cut(backend, ":")
 	field := "number"
-	if port[0] > '9' {
+	if port[0] > '9' { // The port starts with a letter.
 		field = "name"
 	}
 	w.Apply("Ingress "+key, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {tls: [%s], rules: [{host: %q, http: {paths: [
@@ -54,7 +55,7 @@ func (w moved) certificate(key, kind string, names ...string) {
 	w.Put("Secret "+key, secret)
 }
 
-// build also checks that nothing depends on earlier builds.
+// build builds the model, and checks that the incremental build equals a full build.
 func (w moved) build() *compose.Result {
 	w.t.Helper()
 	r := w.Build()
@@ -73,7 +74,7 @@ func (w moved) host(r *compose.Result, name model.HostName) *model.Host {
 	return r.Model.Hosts[at]
 }
 
-// reaches compares the peers of h.test, and then the reasons of all problems.
+// expectEndpoints checks the endpoint addresses of h.test, followed by the reasons of all problems. step labels a failure.
 func (w moved) reaches(what, want string) {
 	w.t.Helper()
 	r := w.build()
@@ -107,6 +108,7 @@ func TestBackendMayNameTargetPort(t *testing.T) {
 	w.reaches("a port goes before a targetPort", "10.244.0.1:9090")
 }
 
+// An ExternalName may point to another Service of the cluster. headgate runs outside the cluster, so it looks up that Service itself.
 func TestExternalNameOfTheCluster(t *testing.T) {
 	w := newMoved(t)
 	alias := func(key, name string) { w.Spec("Service "+key, "type: ExternalName", "externalName: "+name) }
@@ -115,7 +117,7 @@ func TestExternalNameOfTheCluster(t *testing.T) {
 	w.resolve(snapshot.Resolution{Name: "two.u.svc.cluster.local", Err: "no such name", Unknown: true})
 	w.reaches("the Service is missing", "UnresolvedExternalName")
 	w.pods("u/two", "clusterIP: None", "10.244.0.2")
-	w.reaches("it has come", "10.244.0.2:8080")
+	w.reaches("the Service is created", "10.244.0.2:8080")
 	w.pods("u/two", "clusterIP: None", "10.244.0.3")
 	w.reaches("its pod has moved", "10.244.0.3:8080")
 	w.ingress("t/a", "h.test", "/", "alias:99", "")
@@ -129,6 +131,7 @@ func TestExternalNameOfTheCluster(t *testing.T) {
 	alias("t/next", "alias.t.svc")
 	w.reaches("a loop", "InvalidExternalName")
 
+	// These names are ambiguous. They mean a Service only if DNS reports that they do not exist.
 	for _, name := range []string{"two.u.svc.k8s.example", "two.u"} {
 		alias("t/alias", name)
 		w.reaches("before DNS has answered", "")
@@ -145,7 +148,7 @@ func TestExternalNameOfTheCluster(t *testing.T) {
 	w.reaches("another product protects it", "ClosedForProtection")
 }
 
-// shows compares certificate, redirect and HSTS of a host.
+// expectTLS checks a host's TLS settings: the name of its certificate, "redirect" if HTTP redirects to HTTPS, and "hsts" if HSTS is on.
 func (w moved) shows(what string, name model.HostName, want string) {
 	w.t.Helper()
 	h := w.host(w.build(), name)
@@ -163,6 +166,7 @@ func (w moved) shows(what string, name model.HostName, want string) {
 
 const tlsType = "kubernetes.io/tls"
 
+// A Secret of type Opaque can hold a certificate, but it must be fetched by name. So must a missing Secret, whose type is unknown.
 func TestCertificateOfTypeOpaque(t *testing.T) {
 	w := newMoved(t)
 	w.Options.Settings.DefaultCertificate = "edge/default"
@@ -186,6 +190,7 @@ func TestCertificateOfTypeOpaque(t *testing.T) {
 	asks("[]")
 }
 
+// A certificate in spec.tls is also used for a host that its entry does not list, if it is valid for that host.
 func TestCertificateOfAnEntryForOtherHosts(t *testing.T) {
 	w := newMoved(t)
 	w.ingress("t/a", "shop.a.test", "/", "web:80", "{hosts: [a.test], secretName: cert}")
@@ -195,6 +200,7 @@ func TestCertificateOfAnEntryForOtherHosts(t *testing.T) {
 	w.shows("it is valid", "shop.a.test", "t/cert redirect hsts")
 }
 
+// A host without a certificate uses the certificate of a matching wildcard Ingress in the same namespace.
 func TestCertificateOfAWildcardIngress(t *testing.T) {
 	w := newMoved(t)
 	w.ingress("u/other", "other.a.test", "/", "web:80", "")
@@ -229,12 +235,13 @@ func TestDefaultCertificateThatIsValid(t *testing.T) {
 	w.shows("it has other names now", "alias.b.test", "hsts")
 }
 
+// Host.Rest is the route for requests that match no path. It inherits the redirects and rewrite rules of the host's oldest Ingress.
 func TestRestOfAHost(t *testing.T) {
 	const away, rewrite = "permanent-redirect: 'https://new.test/'", "configuration-snippet: 'rewrite ^/$ /app/ redirect;'"
 	for _, c := range []struct {
 		host, path  string
 		annotations []string
-		want        string
+		want        string // "https" for a redirect to HTTPS, followed by the kinds of the route's filters
 	}{
 		{"h.test", "/app", nil, ""},
 		{"h.test", "/app", []string{"force-ssl-redirect: 'true'"}, "https"},
@@ -267,6 +274,7 @@ func TestRestOfAHost(t *testing.T) {
 	}
 }
 
+// A snippet responds to /key, which matches no Ingress path. That response must require the host's client certificates too.
 func TestRestOfAHostAsksForClientCertificates(t *testing.T) {
 	const answer, verify = `server-snippet: 'location = /key { return 200 a; }'`, "auth-tls-secret: t/ca"
 	w := newMoved(t)
@@ -289,11 +297,13 @@ func TestRestOfAHostAsksForClientCertificates(t *testing.T) {
 	w.Put("Secret t/ca", ca)
 	has("with it", "rules client_certificate")
 	w.ingress("t/oldest", "h.test", "/app", "web:80", "{hosts: [h.test]}", answer)
-	has("nobody asks", "rules")
+	has("no Ingress requires certificates", "rules")
 	w.ingress("t/younger", "h.test", "/api", "web:80", "", verify)
-	has("a neighbour asks for the whole host", "rules client_certificate")
+	has("another Ingress of the host requires certificates", "rules client_certificate")
 }
 
+// Custom error pages must not let rejected clients reach a protected Service. The filter is marked as Guarded if the pages come from
+// such a Service, even when an ExternalName hides that.
 func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	w := newMoved(t)
 	w.pods("u/pages", "clusterIP: None", "10.244.0.2")

@@ -11,8 +11,11 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
+// Each distinct TLS setting needs its own nginx server block. Their number is limited for each namespace and in total. When the total
+// is exceeded, a namespace with many server blocks gives one up.
 func TestServersAreShared(t *testing.T) {
 	var list []*snapshot.Ingress
+	// addIngresses adds Ingresses named i0, i1 and so on. Each has unique ciphers, and is younger than the previous one.
 	add := func(namespace string, count int) {
 		for range count {
 			n := len(list)
@@ -36,11 +39,11 @@ func TestServersAreShared(t *testing.T) {
 	}
 	add("a", ingresshost.MaxServers+1)
 	check(list, ingresshost.MaxServers, "i32")
-	check(list[1:], ingresshost.MaxServers, "")
+	check(list[1:], ingresshost.MaxServers, "") // Deleting one Ingress makes room for i32.
 	for _, namespace := range []string{"b", "c", "d"} {
 		add(namespace, ingresshost.MaxServers)
 	}
 	add("e", 1)
-	check(list[1:], ingresshost.MaxServersOfAll, "i128") // the last of d, not the only one of e
+	check(list[1:], ingresshost.MaxServersOfAll, "i128") // i128 is the youngest Ingress of d. The only Ingress of e is served.
 	check(nil, 0, "")
 }

@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/luastate"
 )
 
+// A policy with about 400 KB of JWT claim values applies to 1,000 hosts. The state that is sent to nginx must contain the values once,
+// and only a reference to them for each host.
 func TestALargePolicyIsPushedOnce(t *testing.T) {
 	var claims, rules []string
 	for claim := range 16 {

@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
+// An Ingress has a snippet with 1,900 rules, and 1,000 paths. The build must not copy the snippet for each path. The host exceeds its
+// size limit, so only some of the paths are served. 2020 is the year in which the Ingress was created.
 func TestMemoryDoesNotGrowWithSnippetTimesPaths(t *testing.T) {
 	var snippet strings.Builder
 	for i := range 1900 {
@@ -22,11 +24,12 @@ func TestMemoryDoesNotGrowWithSnippetTimesPaths(t *testing.T) {
 	if served := countServed(r.Model.Hosts[0], "n"); served == 0 || served == 1000 {
 		t.Errorf("%d paths are served, want those that fit", served)
 	}
-	if used := (after.TotalAlloc - before.TotalAlloc) >> 20; used > 40 {
+	if used := (after.TotalAlloc - before.TotalAlloc) >> 20; used > 40 { // in MiB
 		t.Errorf("the build allocated %d MiB", used)
 	}
 }
 
+// To save memory, all server aliases of a host must share one copy of its routes.
 func TestAliasesShareTheirRoutes(t *testing.T) {
 	var aliases []string
 	for i := range 20 {

@@ -10,6 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The policies of a namespace share a memory quota, which here fits a single IP range. Older policies are served first, and equal
+// lists count once. So n/b and n/c fit, n/a fits only after they are deleted, and the namespace n-2 is not affected.
 func TestTheValuesOfANamespacesPoliciesAreBounded(t *testing.T) {
 	policy := func(namespace, name string, age, address int) *snapshot.EdgePolicy {
 		return &snapshot.EdgePolicy{

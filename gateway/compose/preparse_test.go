@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// clusterWithTLS is cluster with an ECDSA certificate for every other host.
+// clusterWithTLS returns a snapshot in which every second host has an ECDSA certificate.
 func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
 	tb.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -47,7 +47,7 @@ func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
 	return s
 }
 
-// Secrets that arrive all at once are parsed on several cores, those that arrive one by one are not.
+// Many new Secrets in one build are parsed in parallel. The result must be the same as when they arrive one by one.
 func TestManySecretsAtOnceEqualOneByOne(t *testing.T) {
 	s := clusterWithTLS(t, 200)
 	s.Secrets[7].Data = snapshot.SecretData{"tls.crt": []byte("broken")}
@@ -66,7 +66,8 @@ func TestManySecretsAtOnceEqualOneByOne(t *testing.T) {
 	}
 }
 
-// BenchmarkFullWithCertificates is BenchmarkFull with an ECDSA certificate for every other host, as in bench-scale (budget: 1 s).
+// BenchmarkFullWithCertificates measures a full build of 10,000 hosts, half of them with a certificate, as in `make bench-scale`. The
+// budget is 1 s.
 func BenchmarkFullWithCertificates(b *testing.B) {
 	s := clusterWithTLS(b, 10_000)
 	for b.Loop() {

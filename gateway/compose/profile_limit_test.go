@@ -15,7 +15,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// tuned is an Ingress of a year whose annotations are name, value, name, value…; its path is its name.
+// These tests cover the limits on profiles. A profile is a combination of proxy settings, such as buffer sizes, that needs its own
+// section of nginx.conf.
+//
+// annotatedIngress returns an Ingress for <name>.example that was created in the given year. annotations alternates between names and
+// values.
 func tuned(namespace, name string, year int, annotations ...string) *snapshot.Ingress {
 	class, prefix := "us", networkingv1.PathTypePrefix
 	in := &snapshot.Ingress{
@@ -34,7 +38,7 @@ func tuned(namespace, name string, year int, annotations ...string) *snapshot.In
 	return in
 }
 
-// tunedWorld is a cluster of Ingresses, and a Service s in their namespaces.
+// snapshotWithIngresses returns a snapshot with the Ingresses, and with a Service s in the namespaces m and n.
 func tunedWorld(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: "us"}}, Controller: "us"}}}
 	for _, namespace := range []string{"m", "n"} {
@@ -48,7 +52,7 @@ func tunedWorld(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
 	return s
 }
 
-// servedAndTold says which Ingresses' paths have a backend, and which were told that their namespace asks for too much.
+// servedAndRejected returns the names of the Ingresses that have a backend, and the names of those that exceed their namespace's limit.
 func servedAndTold(r *Result) (served, told string) {
 	var s, p []string
 	for _, h := range r.Model.Hosts {
@@ -66,12 +70,13 @@ func servedAndTold(r *Result) (served, told string) {
 	return strings.Join(s, " "), strings.Join(p, " ")
 }
 
-// TestProfilesOfANamespaceAreLimited: the oldest Ingresses get what they ask for, other namespaces notice nothing, and who
-// lost gets it when there is room again.
+// A namespace may have two profiles here. Its oldest Ingresses get them, other namespaces are not affected, and a rejected Ingress is
+// served once a profile becomes free.
 func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	const size = "proxy-buffer-size"
 	a, b, c := tuned("n", "a", 2020, size, "64k"), tuned("n", "b", 2021, size, "96k"), tuned("n", "c", 2022, size, "128k")
 	same, other := tuned("n", "d", 2023, size, "64k"), tuned("m", "e", 2023, size, "128k")
+	// These settings do not count towards the limit.
 	free, usual := tuned("n", "f", 2023, "proxy-body-size", "8m"), tuned("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
 	old := tuned("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
@@ -81,7 +86,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 		ingresses    []*snapshot.Ingress
 		served, told string
 	}{
-		{"as many as there may be", []*snapshot.Ingress{a, b, same, other, free, usual}, "a b d e f g", ""},
+		{"at the limit", []*snapshot.Ingress{a, b, same, other, free, usual}, "a b d e f g", ""},
 		{"one more", []*snapshot.Ingress{a, b, c, same, other, free, usual}, "a b d e f g", "c"},
 		{"an older one comes", []*snapshot.Ingress{a, b, c, same, old, other}, "a d e z", "b c"},
 		{"it has gone", []*snapshot.Ingress{a, b, c, same, other}, "a b d e", "c"},
@@ -89,12 +94,12 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	} {
 		r := builder.Build(tunedWorld(step.ingresses...), testNow)
 		if served, told := servedAndTold(r); served != step.served || told != step.told {
-			t.Errorf("%s: served %q and told %q, want %q and %q", step.what, served, told, step.served, step.told)
+			t.Errorf("%s: served %q and rejected %q, want %q and %q", step.what, served, told, step.served, step.told)
 		}
 	}
 }
 
-// TestProfilesOfAllAreShared: where namespaces ask for more than there is room for, the modest one gets all of it.
+// If all namespaces together exceed the total limit, the namespace with few profiles keeps all of them.
 func TestProfilesOfAllAreShared(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.TotalProfiles = 4
@@ -103,15 +108,15 @@ func TestProfilesOfAllAreShared(t *testing.T) {
 		all = append(all, tuned("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
 	}
 	if served, told := servedAndTold(builder.Build(tunedWorld(all...), testNow)); served != "i0 i1 i2 shop" || told != "i3 i4" {
-		t.Errorf("served %q, told %q", served, told)
+		t.Errorf("served %q, rejected %q", served, told)
 	}
 	if served, told := servedAndTold(builder.Build(tunedWorld(all[1:]...), testNow)); served != "i0 i1 i2 i3" || told != "i4" {
-		t.Errorf("alone: served %q, told %q", served, told)
+		t.Errorf("alone: served %q, rejected %q", served, told)
 	}
 }
 
-// TestIdentitiesOfANamespaceAreLimited: one Ingress may ask for as many TLS identities as it names Services. What is not served
-// is not in the model either.
+// An identity is a set of TLS settings for a backend, including its server name, and needs a profile. One Ingress with five Services
+// therefore needs five. The two identities above the limit must be left out of the model.
 func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	in := tuned("n", "a", 2020, "backend-protocol", "HTTPS", "proxy-ssl-secret", "peers", "proxy-ssl-server-name", "on")
 	s := tunedWorld(in)
@@ -133,12 +138,12 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	r := builder.Build(s, testNow)
 	served, told := servedAndTold(r)
 	if len(strings.Fields(served)) != 3 || len(strings.Fields(told)) != 2 || len(r.Model.Identities) != 3 || len(r.Model.Profiles) != 3 {
-		t.Errorf("served %q, told %q, %d identities, %d profiles, want three of each; problems %v", served, told, len(r.Model.Identities), len(r.Model.Profiles), r.Problems)
+		t.Errorf("served %q, rejected %q, %d identities, %d profiles, want three of each; problems %v", served, told, len(r.Model.Identities), len(r.Model.Profiles), r.Problems)
 	}
 }
 
-// TestManyProfilesCostLittle: thousands of valid values must not make the builds slow either. Allocations are counted: they grow
-// with the Ingresses and not with their square, and one Ingress that changes costs a small part of a whole build.
+// Thousands of different settings must not make builds slow. The number of allocations must grow linearly with the Ingresses, and
+// changing one Ingress must cost a small fraction of a full build.
 func TestManyProfilesCostLittle(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 3000 {
@@ -150,7 +155,7 @@ func TestManyProfilesCostLittle(t *testing.T) {
 	served, told := servedAndTold(r)
 	if n, m := len(strings.Fields(served)),
 		len(strings.Fields(told)); n != core.MaxProfiles+1 || m != len(all)-core.MaxProfiles || !strings.Contains(served, "good") {
-		t.Errorf("%d served, %d told", n, m)
+		t.Errorf("%d served, %d rejected", n, m)
 	}
 	if n := len(r.Model.Profiles); n != core.MaxProfiles+1 {
 		t.Errorf("%d profiles", n)
@@ -161,7 +166,8 @@ func TestManyProfilesCostLittle(t *testing.T) {
 
 	cost := func(of []*snapshot.Ingress) (whole, change float64) {
 		worlds := []*snapshot.Snapshot{tunedWorld(append(slices.Clone(of), good)...), tunedWorld(append(slices.Clone(of), tuned("m", "good", 2026))...)}
-		worlds[1].Services, worlds[1].IngressClasses = worlds[0].Services, worlds[0].IngressClasses // which did not change
+		// Unchanged objects must keep their pointers.
+		worlds[1].Services, worlds[1].IngressClasses = worlds[0].Services, worlds[0].IngressClasses
 		whole = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(worlds[0], testNow) })
 		b, n := New(builder.state.Options), 0
 		b.Build(worlds[0], testNow)
@@ -173,6 +179,7 @@ func TestManyProfilesCostLittle(t *testing.T) {
 	}
 	few, _ := cost(all[:600])
 	many, change := cost(all[:2400])
+	// Four times as many Ingresses may cost four times as much, plus a margin of 25%.
 	if most := 4 * 1.25 * few; many > most {
 		t.Errorf("%.0f allocations for 2400 profiles, %.0f for 600: want at most %.0f", many, few, most)
 	}

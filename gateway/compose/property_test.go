@@ -20,12 +20,13 @@ import (
 	"headgate/internal/sorted"
 )
 
-// ourIngresses serves the class and the controller "us".
+// ourIngresses returns a source that accepts Ingresses whose class or controller is "us".
 func ourIngresses() []claim.Source {
 	return []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}}}
 }
 
-// world is a small cluster that random edits change. Every edit makes new objects, as sources do.
+// world is a small cluster that the property test edits at random. Each edit creates a new object, because the Builder detects changes
+// by comparing pointers.
 type world struct {
 	ingresses map[snapshot.Key]*snapshot.Ingress
 	classes   map[snapshot.Key]*snapshot.IngressClass
@@ -33,8 +34,8 @@ type world struct {
 	slices    map[snapshot.Key]*snapshot.EndpointSlice
 	secrets   map[snapshot.Key]*snapshot.Secret
 	answers   map[snapshot.Key]*snapshot.Resolution
-	verdicts  []snapshot.Verdict
-	classless *snapshot.Classless
+	verdicts  []snapshot.Verdict  // results of active health checks
+	classless *snapshot.Classless // the served Ingresses that name no class
 }
 
 func newWorld() *world {
@@ -65,6 +66,7 @@ func pick[T any](t *rapid.T, label string, from ...T) T {
 	return rapid.SampledFrom(from).Draw(t, label)
 }
 
+// The random objects draw from few values, so that they often conflict. Some values are invalid on purpose.
 var (
 	someNamespaces = []string{"n", "m"}
 	someHosts      = []string{"a.example", "b.example", "*.example", "", "bad_host"}
@@ -99,7 +101,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", someSecrets...)}
 		if rapid.IntRange(0, 3).Draw(t, "issued") == 0 {
 			key = claim.IssuedKey(model.HostName(pick(t, "name", someHosts[:2]...)))
-			certificates = certificates[:len(certificates)-1] // none of these is broken
+			certificates = certificates[:len(certificates)-1] // An ACME certificate is never broken, so drop the last one.
 		}
 		change(w.secrets, key, remove, func() *snapshot.Secret {
 			s := *pick(t, "certificate", certificates...)
@@ -124,7 +126,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 	}
 }
 
-// judge says of some peers that are checked that they are down, in a new list as a checker's; some verdicts are older than that.
+// randomizeHealth imitates the health checker. It marks random endpoints as down, and keeps some of the earlier results.
 func (w *world) judge(t *rapid.T, checks []*Check) {
 	if rapid.IntRange(0, 2).Draw(t, "judge") == 0 {
 		return
@@ -170,7 +172,7 @@ func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		{"proxy-read-timeout", "9"}, {"proxy-body-size", "20m"}, {"proxy-buffering", "on"}, {"backend-protocol", "HTTPS"},
 		{"backend-protocol", "FCGI"}, {"fastcgi-index", "i.php"}, {"backend-protocol", "HTTPS"}, {"proxy-ssl-secret", "c"}, {"proxy-ssl-secret", "d"},
 		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"}, {"ssl-passthrough", "true"}, {"ssl-passthrough", "true"},
-	}), 0, 4).Draw(t, "annotations") { // one in thirty cannot be read
+	}), 0, 4).Draw(t, "annotations") { // About one annotation in thirty is invalid.
 		in.Annotations["nginx.ingress.kubernetes.io/"+a[0]] = a[1]
 	}
 	if wish := pick(t, "acme", "", "", "true", "false"); wish != "" {
@@ -251,8 +253,8 @@ func someSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 	return s
 }
 
-// TestIncrementalEqualsFromScratch proves that what a Builder kept from earlier builds changes nothing: after
-// every edit a new Builder with the same memory builds the same.
+// The Builder's caches must never change its result. After each batch of random edits, the incremental build must equal a full build
+// by a new Builder that has inherited the same last good versions.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	certificates, acme := testCertificates(), claim.ACME{On: true, Namespaces: []string{"m"}}
 	options := Options{
@@ -274,6 +276,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			w.edit(t, certificates)
 		}
 		b := New(options)
+		// Sometimes use tiny limits, so that the small cluster exceeds them.
 		b.state.Capacity = core.Capacity{
 			NamespaceProfiles: pick(t, "mostProfiles", 1, 2, core.MaxProfiles),
 			PolicyBytes:       b.state.PolicyBytes,
@@ -298,6 +301,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
 			w.judge(t, got.Checks.Slice())
+			// Imitate the proxy: it validates the regexes, rejects a profile, or has not responded yet.
 			switch rapid.IntRange(0, 5).Draw(t, "proxy") {
 			case 0, 1, 2:
 				verdicts := map[string]string{}
@@ -313,7 +317,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			}
 		}
 	}
-	// A forgotten mark showed after 30 to 480 worlds; rapid makes 100 a round.
+	// It took 30 to 480 random clusters to detect a missing cache invalidation, and rapid.Check tries only 100.
 	for range 6 {
 		rapid.Check(t, check)
 	}
@@ -321,6 +325,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 
 func requireEqual(t *rapid.T, got, want *Result) {
 	t.Helper()
+	// slices.Concat turns an empty slice into nil, so that the two compare as equal.
 	parts := func(r *Result) map[string]any {
 		return map[string]any{
 			"settings": r.Model.Settings, "hosts": slices.Concat(r.Model.Hosts), "upstreams": r.Model.Upstreams.Slice(),
@@ -342,7 +347,7 @@ func requireEqual(t *rapid.T, got, want *Result) {
 	}
 }
 
-// routesProfiles are those of the routes but the default one, as Model.Profiles must have them.
+// profilesInUse returns the expected value of Model.Profiles: the profiles of all routes, sorted, without the default profile.
 func routesProfiles(m *model.Model) []model.Profile {
 	used := map[string]model.Profile{}
 	for _, h := range m.Hosts {
@@ -363,7 +368,7 @@ func routesProfiles(m *model.Model) []model.Profile {
 	return all
 }
 
-// spelled follows the pointers of a list.
+// formatDeep formats a value for a failure message, and dereferences the pointers in a list.
 func spelled(v any) string {
 	list := reflect.ValueOf(v)
 	if list.Kind() != reflect.Slice {

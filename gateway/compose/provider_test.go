@@ -13,14 +13,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// No route uses the policy, so its provider is fetched but not pushed.
+// The status of a JWT policy follows the state of its identity provider: pending, ready, failing. No route uses the policy, so the
+// provider's keys are fetched but not sent to nginx (Model.Shared stays empty).
 func TestAPolicyFollowsItsProvider(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Spec("EdgePolicy a/api", `authenticate: [{jwt: {issuer: "https://id.example", audiences: [shop]}}]`)
 	check := func(want edgepolicy.ProviderState) *provider.Fetch {
 		t.Helper()
 		r := w.Build()
-		w.Snapshot = new(*w.Snapshot) // the Builder compares the next one with its own
+		w.Snapshot = new(*w.Snapshot) // Copy the snapshot, because the Builder keeps the old one to detect changes.
 		if s := r.Policies[0]; s.Provider != want || s.Served == nil || len(r.Providers) != 1 || len(r.Model.Shared) > 0 {
 			t.Fatalf("status %+v, want state %d; providers %v; shared %v", s, want, r.Providers, r.Model.Shared)
 		}
@@ -32,6 +33,7 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 	if server := check(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream == "" {
 		t.Errorf("the server of the keys is %+v", server)
 	}
+	// The key server resolves to a multicast address, which must never be called.
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "keys.example", Addresses: []netip.Addr{netip.MustParseAddr("224.0.0.1")}}}
 	if server := check(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream != "" || server.Refused == "" {
 		t.Errorf("with a refused address, the server of the keys is %+v", server)
@@ -45,7 +47,8 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 	}
 }
 
-// Any namespace can write a policy, and so cause these calls. They must not pass an allowlist that admits only 127.0.0.1.
+// If DNS does not know an identity provider, headgate calls it through its own listener. Any namespace can cause such calls by writing
+// a policy, so they must not use loopback, where they would pass an allow-list that admits only 127.0.0.1.
 func TestAProviderWithoutDNSIsNotCalledOverLoopback(t *testing.T) {
 	for _, c := range []struct {
 		name, listener string

@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/reach"
 )
 
-// siteOnANode takes the mode of a Service and the rest of its spec.
+// siteOnANode is a manifest template for a site with one pod on the node n1. Its arguments are the value of the headgate.io/reach
+// annotation and the rest of the Service's spec.
 const siteOnANode = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -32,11 +33,15 @@ ports: [{port: 80}]
 endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
 `
 
+// An edge host can reach a pod directly over an IP route, through a NodePort, or through the Service's cluster IP. The choice (a
+// reach.Way) depends on the annotation, on the Service, and on whether the node's pods are reachable.
 func TestPeersFollowTheWays(t *testing.T) {
 	const plain, nodePort = "ports: [{port: 80}]", "type: LoadBalancer, ports: [{port: 80, nodePort: 30080}]"
 	for _, c := range []struct {
-		mode, spec    string
-		pods          reach.State
+		mode, spec string
+		pods       reach.State // whether the pod network is reachable
+		// want is the way, the address, the upstream's Reconnect time, and its health check if it has one. problem is a part of the expected
+		// problem message.
 		want, problem string
 	}{
 		{"auto", nodePort, reach.Up, "route 10.244.1.2:80 1s", ""},
@@ -73,15 +78,17 @@ func TestPeersFollowTheWays(t *testing.T) {
 		if got != c.want || (len(r.Problems) == 0) != (c.problem == "") || !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
 			t.Errorf("%v: got %s, %v", c, got, r.Problems)
 		}
+		// A planner computes the table from Result.Backends. If the table changed those backends in turn, the two would loop forever.
 		planned := *r.Backends.Slice()[0]
-		planned.NeedsCompanion = false // it follows from the table, and the planner does not read it
+		planned.NeedsCompanion = false // This field may depend on the table, because the planner does not read it.
 		if !planned.Equal(before.Backends.Slice()[0]) || b.UseWays(table, nil) {
-			t.Errorf("%v: builds and plans would never come to rest", c)
+			t.Errorf("%v: builds and plans would never converge", c)
 		}
 	}
 }
 
-// Anybody can write the controller's label. The controller corrects such a slice only if its Service has a selector.
+// Anyone can put the managed-by label of the EndpointSlice controller on a slice. The controller corrects such a slice only if its
+// Service has a selector, so without a selector the endpoints count as written by hand.
 func TestEndpointsOfAServiceWithoutASelectorAreWrittenByHand(t *testing.T) {
 	site := strings.Replace(siteOnANode, "labels: {", "labels: {endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io, ", 1)
 	for selector, want := range map[string]bool{"{}": true, "{app: web}": false} {

@@ -29,7 +29,8 @@ metadata: {name: web, namespace: shop}
 spec: {ports: [{port: 80}]}
 `
 
-// TestRenew: the last good version outlives a change of the options, the new options hold, and the old Builder is as it was.
+// Renew creates a Builder with new options. It must apply them, keep serving the last good version of an invalid Ingress, and leave
+// the old Builder unchanged. The last good version is recognized by its timeout of 77 s, which prints as 1m17s.
 func TestRenew(t *testing.T) {
 	good, err := composetest.Snapshot([]byte(strings.Replace(renewed, "TIME", "77", 1)))
 	if err != nil {

@@ -23,7 +23,8 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// routeBed is a Gateway with one listener, and the Services a and b in the namespaces shop and blog.
+// routeFixture is a cluster for HTTPRoute tests. It has a Gateway with one listener, and the Services a and b in the namespaces shop
+// and blog.
 type routeBed struct {
 	tb      testing.TB
 	s       snapshot.Snapshot
@@ -60,6 +61,7 @@ func (b *routeBed) route(namespace, name, fields string) *snapshot.HTTPRoute {
 	return r
 }
 
+// put adds or replaces a route. It copies the sorted list, because the Builder still holds the old one.
 func (b *routeBed) put(r *snapshot.HTTPRoute) {
 	all := b.s.HTTPRoutes
 	at, found := slices.BinarySearchFunc(all, r, func(x, y *snapshot.HTTPRoute) int { return x.Compare(y.Key) })
@@ -70,7 +72,7 @@ func (b *routeBed) put(r *snapshot.HTTPRoute) {
 	b.s.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
 }
 
-// build accepts every regex.
+// build builds the model, and treats every regex as valid.
 func (b *routeBed) build(builder *compose.Builder) *compose.Result {
 	s := b.s
 	r := builder.Build(&s, composetest.Now())
@@ -85,6 +87,8 @@ func (b *routeBed) build(builder *compose.Builder) *compose.Result {
 	return builder.Build(&s, composetest.Now())
 }
 
+// The rules of a large host are sent to nginx in chunks, called pages. Changing one route must re-encode only a few pages, and the
+// result must equal a full build.
 func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 	b, random := newRouteBed(t), rand.New(rand.NewPCG(1, 2))
 	change := func() {
@@ -112,7 +116,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		if !slices.EqualFunc(state.Objects(), luastate.NewEncoder().Encode(want.Model).Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
-		// The host, the page that the rule has left, and the two halves of the one that it has entered.
+		// At most 4+1 objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
 		if fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) }); len(fresh) > 4+1 {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
 		}
@@ -123,6 +127,8 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 	}
 }
 
+// checkHostDecodes decodes a host from the state that is sent to nginx, and compares it with want. In that state, a pointer is a name
+// that maps to the hash of an encoded body.
 func readsBack(t *testing.T, state luastate.State, place int, want *model.Host) {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
@@ -141,6 +147,8 @@ func readsBack(t *testing.T, state luastate.State, place int, want *model.Host) 
 	}
 }
 
+// The namespace blog adds more rules to a host than its share allows. Its youngest route then rejects all requests under its path
+// prefix, while its older routes and the other namespace are still served.
 func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 	b := newRouteBed(t)
 	for i := range 20 {
@@ -164,6 +172,8 @@ func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 	}
 }
 
+// Global restrictions for Ingresses (authentication, IP allow-list, firewall, snippet) also apply to HTTPRoutes. The global HTTPS
+// redirect does not.
 func TestRestrictionsOfTheAdministratorHoldForRules(t *testing.T) {
 	b := newRouteBed(t)
 	source := b.options.Sources[0].(ingress.Source)
@@ -182,7 +192,7 @@ func TestRestrictionsOfTheAdministratorHoldForRules(t *testing.T) {
 	}
 }
 
-// BenchmarkOneOf5000HTTPRoutes is the way from a snapshot with one changed route to the plan of the push.
+// BenchmarkOneOf5000HTTPRoutes changes one route, and measures building, encoding and computing the update for nginx.
 func BenchmarkOneOf5000HTTPRoutes(b *testing.B) {
 	for name, hosts := range map[string]string{"own hosts": "hostnames: [h%[1]d.test], ", "one host": ""} {
 		b.Run(name, func(b *testing.B) {

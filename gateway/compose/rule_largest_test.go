@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// listOf repeats an entry of a list, with its index for each #.
+// listOf returns a YAML list of n entries, with each # replaced by the index. For example, listOf(2, "a#") is "[a0, a1]".
 func listOf(n int, entry string) string {
 	entries := make([]string, n)
 	for i := range entries {
@@ -26,13 +26,14 @@ func listOf(n int, entry string) string {
 	return "[" + strings.Join(entries, ", ") + "]"
 }
 
-// largestRoute has 16 rules, and 16,384 combinations of listeners, host names, matches and backends.
+// largestRoute describes a worst-case HTTPRoute. It has 16 rules, and 16,384 combinations of listeners, hostnames, matches and backends.
 type largestRoute struct {
 	gateways, listeners, hostnames int
-	matches, backends              int // of each rule
-	match, filters                 string
+	matches, backends              int    // of each rule
+	match, filters                 string // YAML for the extra conditions of each match, and for the filters
 }
 
+// largestRoutes returns the worst cases by name. In the names, a "pair" is a listener and a hostname, which form one virtual host.
 func largestRoutes() map[string]largestRoute {
 	values := listOf(16, "{name: v#, value: some-value-#}")
 	contents := map[string]largestRoute{
@@ -53,7 +54,7 @@ func largestRoutes() map[string]largestRoute {
 	return all
 }
 
-// bed has the Gateways for the route.
+// newFixture returns a cluster with the Gateways that the route attaches to.
 func (l largestRoute) bed(tb testing.TB) *routeBed {
 	b := newRouteBed(tb)
 	b.s.Gateways = nil
@@ -66,6 +67,7 @@ func (l largestRoute) bed(tb testing.TB) *routeBed {
 	return b
 }
 
+// newRoute returns the HTTPRoute, with all its backends pointing to the given Service.
 func (l largestRoute) version(b *routeBed, service string) *snapshot.HTTPRoute {
 	rules := make([]string, 16)
 	for i := range rules {
@@ -78,7 +80,8 @@ func (l largestRoute) version(b *routeBed, service string) *snapshot.HTTPRoute {
 	return r
 }
 
-// passes returns a function that goes the way from the snapshot to the plan of the push, and takes that as applied.
+// newReconciler returns a function that imitates one pass of the daemon: it builds and encodes the model, computes the update for
+// nginx, and records that update as applied.
 func (b *routeBed) passes() func() (*compose.Result, plan.Delta) {
 	builder, encoder := compose.New(b.options), luastate.NewEncoder()
 	applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
@@ -99,6 +102,7 @@ func pushedBytes(d plan.Delta) (n int) {
 	return n
 }
 
+// A route with many virtual hosts is built once. Its update contains no more encoded objects (bodies) than a single host needs.
 func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 	for _, name := range []string{"1024 pairs with mirrors", "8 pairs with plain"} {
 		largest := largestRoutes()[name]
@@ -122,8 +126,9 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 	}
 }
 
+// Several hosts share the rules of the route "wide". Adding the route "narrow" to one of them must not change the others.
 func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
-	for _, matches := range []int{1, 64} { // in the body of the host, and in pages
+	for _, matches := range []int{1, 64} { // One match is encoded inside the host; 64 are split into separate pages.
 		b := newRouteBed(t)
 		rules := "rules: [{matches: " + listOf(matches, "{path: {value: /m#}}") + ", backendRefs: [{name: a, port: 80}, {name: b, port: 80}]}]"
 		builder, encoder := compose.New(b.options), luastate.NewEncoder()
@@ -149,6 +154,7 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 	}
 }
 
+// countEncodedRoutes encodes the hosts, and returns the number of routes in the encoded state.
 func heldRoutes(t *testing.T, hosts []*model.Host) int {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
@@ -163,7 +169,8 @@ func heldRoutes(t *testing.T, hosts []*model.Host) int {
 }
 
 func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
-	for url, want := range map[string][]string{ // the servers that a.test and b.test ask; "": the gateway itself
+	// want lists the authentication servers that a.test and b.test call. "" means the gateway itself.
+	for url, want := range map[string][]string{
 		"http://auth.$host/check": {"auth.a.test", "auth.b.test"},
 		"http://b.test/check":     {"b.test", ""},
 		"http://auth.test/check":  {"auth.test", "auth.test"},
@@ -192,7 +199,7 @@ func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
 	}
 }
 
-// BenchmarkLargestHTTPRoute changes all backends of such a route. No other change is served meanwhile.
+// BenchmarkLargestHTTPRoute changes all backends of a worst-case route. The time matters because all other changes wait meanwhile.
 func BenchmarkLargestHTTPRoute(b *testing.B) {
 	for name, largest := range largestRoutes() {
 		b.Run(name, func(b *testing.B) {
