@@ -46,7 +46,7 @@ local function compile_rule(rule, route)
 end
 
 --- Test a request against one rule. A request with a method override, such as X-HTTP-Method-Override, matches no list of methods.
---  @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
+-- @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
 local function rule_matches(entry, rule, r)
     if rule.allowed and (not rule.allowed[r.get("request_method")] or overrides_method(r)) then
         return false
@@ -63,7 +63,7 @@ local function rule_matches(entry, rule, r)
 end
 
 --- Try the rules from index i on. This uses tail calls, because LuaJIT compiles short loops badly.
---  @treturn number|nil nil if a rule matches; otherwise 403, or 503 if a rule could not be evaluated
+-- @treturn number|nil nil if a rule matches; otherwise 403, or 503 if a rule could not be evaluated
 local function rejection_status(entry, i, status, r)
     local rule = entry.rules[i]
     if not rule then
@@ -76,8 +76,8 @@ local function rejection_status(entry, i, status, r)
     return rejection_status(entry, i + 1, matched == nil and 503 or status, r)
 end
 
---- Record why no rule admits the request, and respond. A browser with a login gets a page that says
--- who is signed in, unless the route has its own error page.
+--- Record why no rule matches, and send the error response. A browser with an OIDC session gets a page that names the signed-in user,
+-- unless the route has its own error page for 403.
 local function reject(verdicts, entry, status, r)
     r:note("EdgePolicy " .. entry.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
@@ -89,6 +89,7 @@ local function reject(verdicts, entry, status, r)
         or r:answer(status, status == 403 and "forbidden" or "not-loaded")
 end
 
+-- Return a function that runs previous_checks and then checks one more policy. That function returns true if it has sent a response.
 local function append_policy_check(verdicts, previous_checks, entry)
     return function(r)
         if previous_checks and previous_checks(r) then
