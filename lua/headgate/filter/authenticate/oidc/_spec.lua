@@ -1,5 +1,5 @@
--- test/system/login has the flow with a real provider. This has what a real provider
--- would not send.
+-- Unit tests of the OIDC login, mostly with input that a real provider would not send. test/system/login tests the whole flow with a
+-- real provider.
 require "spec.support.openssl"
 local cjson = require "cjson.safe"
 local clients = require "headgate.filter.authenticate.oidc.client"
@@ -19,13 +19,14 @@ end
 
 describe("the cookies of a login", function()
     local NAME = "__Host-headgate-session-1"
+    -- Fragments from which random Cookie headers are built.
     local PIECES = {
         NAME, NAME .. "=", "; " .. NAME .. "=", NAME:upper(), "headgate-session-", "__Host-", ";",
         "__Secure-", "; ", " ", "\t", "=", ",", '"', "%", "a", "b=c", "\0", "\255", "(", "-",
     }
 
-    --- Split a header in the plainest way.
-    local function reference(header)
+    --- A simple parser to compare with. It returns the first four values of the cookie NAME, and the header without any session cookies.
+    local function reference_parse(header)
         local values, others = {}, {}
         for part in (header .. ";"):gmatch("([^;]*);") do
             local cookie = part:match("^[ \t]*(.-)[ \t]*$")
@@ -40,7 +41,7 @@ describe("the cookies of a login", function()
         return values, others[1] and table.concat(others, "; ")
     end
 
-    it("are found and removed in random headers as by a plain parser", function()
+    it("are found and removed in random headers just as the reference parser does", function()
         math.randomseed(SEED)
         local found = 0
         for _ = 1, 10000 do
@@ -49,7 +50,7 @@ describe("the cookies of a login", function()
                 parts[i] = pick(PIECES)
             end
             local header = table.concat(parts)
-            local values, others = reference(header)
+            local values, others = reference_parse(header)
             local got = parser.values(header, NAME)
             if #got ~= #values or table.concat(got, ";") ~= table.concat(values, ";")
                 or parser.without_sessions(header) ~= others then
@@ -60,7 +61,7 @@ describe("the cookies of a login", function()
         assert.is_true(found > 1000)
     end)
 
-    it("open only with their key and for their use", function()
+    it("decrypt only with the same key and purpose", function()
         local sealed = seal.close(KEY, "use", { a = "b" })
         assert.same({ a = "b" }, seal.open(KEY, "use", sealed))
         assert.is_nil(seal.open(("x"):rep(32), "use", sealed))
@@ -68,12 +69,13 @@ describe("the cookies of a login", function()
         assert.are_not.equal(sealed, seal.close(KEY, "use", { a = "b" }))
     end)
 
-    it("open after no random change", function()
+    it("fail to decrypt after any random change", function()
         math.randomseed(SEED)
         for _ = 1, 5000 do
             local sealed = seal.close(KEY, "use", { ("x"):rep(math.random(0, 40)) })
             local from = math.random(#sealed + 1)
             local new = pick({ "", "A", "=", "AAAA", "_", string.char(math.random(0, 255)) })
+            -- Insert `new`, or let it replace one character or the whole rest.
             local changed = sealed:sub(1, from - 1) .. new .. sealed:sub(from + pick({ 0, 1, 999 }))
             if (seal.open(KEY, "use", changed) ~= nil) ~= (changed == sealed) then
                 error(("seed %d: %q for %q"):format(SEED, changed, sealed))
@@ -88,48 +90,53 @@ describe("a session", function()
         secret = KEY, lifetime = 3600,
     }
     sessions.prepare(CONF, 8192)
-    local now, answers, sent, id_token, provider, r, real_ngx
+    -- The state of the fake provider. responses[endpoint] is { status, body }, or nil for a timeout. sent[endpoint] is the last
+    -- request to it. id_token[1] holds the claims of the ID token, and `r` is the client's request.
+    local now, responses, sent, id_token, provider, r, real_ngx
 
-    local function nothing() end
-    local function same(text) return text end
+    local function noop() end
+    local function unchanged(text) return text end
 
-    local function proxy(name)
-        local o = { proxy = name, sign = same, dict = fixture.dict() }
-        o.dict.add, o.dict.set = o.dict.safe_add, o.dict.safe_set
-        o.providers = {
+    -- Simulate a gateway host with the given name. Returns its OAuth client and its session refresher.
+    local function new_proxy(name)
+        local deps = { proxy = name, sign = unchanged, dict = fixture.dict() }
+        deps.dict.add, deps.dict.set = deps.dict.safe_add, deps.dict.safe_set
+        deps.providers = {
             get = function() return provider end,
             verify = function() return unpack(id_token) end,
-            call = function(endpoint, _, asked)
-                sent[endpoint] = asked
-                local answer = answers[endpoint]
-                return answer and { status = answer[1], body = cjson.encode(answer[2]) }, "timeout"
+            call = function(endpoint, _, request)
+                sent[endpoint] = request
+                local response = responses[endpoint]
+                return response and { status = response[1], body = cjson.encode(response[2]) }, "timeout"
             end,
         }
-        o.client = clients.new(o)
-        o.defer = function(cleanup) return cleanup end
-        return o.client, refreshes.new(o)
+        deps.client = clients.new(deps)
+        deps.defer = function(cleanup) return cleanup end
+        return deps.client, refreshes.new(deps)
     end
 
+    -- Log in on the proxy "one" with the nonce "n". Returns the session, or nil and a failure.
     local function login()
-        return proxy("one").session(CONF, provider, r, answers.token[2],
+        return new_proxy("one").session(CONF, provider, r, responses.token[2],
             { id = "id", began = now, nonce = "n" })
     end
 
     before_each(function()
         now, sent, real_ngx = 1000, {}, _G.ngx
         _G.ngx = {
-            now = function() return now end, log = nothing, escape_uri = same, encode_base64 = same,
+            now = function() return now end, log = noop, escape_uri = unchanged, encode_base64 = unchanged,
         }
         provider = { authorizationURL = "u", token = "token", jwks = "jwks", userinfo = "userinfo" }
         id_token = { { sub = "ann", iss = "i", nonce = "n", exp = 1, role = "admin" } }
-        answers = {
+        responses = {
             jwks = { 200, { keys = {} } },
             userinfo = { 200, { sub = "ann", groups = { "g" }, role = "x" } },
             token = { 200, { access_token = "a", id_token = "t", refresh_token = "r1" } },
         }
         r = {
-            get = same, scheme = function() return "https" end, after_filters = nothing,
+            get = unchanged, scheme = function() return "https" end, after_filters = noop,
             routes_with_paths = function()
+                -- The policy under test, a/b, uses the claim "groups". The claim "team" belongs to another policy.
                 return {
                     { named_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
                     { named_claims = { team = true }, claims_from = { ["c/d"] = "c/d" } },
@@ -140,7 +147,7 @@ describe("a session", function()
 
     after_each(function() _G.ngx = real_ngx end)
 
-    it("has the claims of the ID token, and then those of userinfo", function()
+    it("merges the claims of the ID token and userinfo, and prefers the ID token", function()
         assert.same({ sub = "ann", iss = "i", role = "admin", groups = { "g" } }, login().claims)
     end)
 
@@ -152,11 +159,11 @@ describe("a session", function()
         assert.same({ 7, "-123456789012345" }, claims.org.ids)
     end)
 
-    it("takes no claims of another user, nor the verification of another address", function()
+    it("ignores userinfo for another user, and email_verified for another address", function()
         id_token[1].email = "boss@a.test"
-        answers.userinfo[2] = { sub = "ann", email = "ann@a.test", email_verified = true }
+        responses.userinfo[2] = { sub = "ann", email = "ann@a.test", email_verified = true }
         assert.is_nil(login().claims.email_verified)
-        answers.userinfo[2] = { sub = "bob", groups = { "g" } }
+        responses.userinfo[2] = { sub = "bob", groups = { "g" } }
         assert.is_nil(login().claims.groups)
     end)
 
@@ -170,28 +177,30 @@ describe("a session", function()
         end)
     end
 
-    it("begins while userinfo is down only if the ID token has all named claims", function()
-        answers.userinfo = nil
-        assert.is_true(select(2, login()).passing)
+    it("begins while userinfo is down only if the ID token has all required claims", function()
+        responses.userinfo = nil
+        assert.is_true(select(2, login()).passing) -- `passing` marks a temporary failure
         id_token[1].groups = { "g" }
         assert.is_table((login()))
     end)
 
     it("is refreshed first by the proxy that made it, and never without a token", function()
-        local session, own, other = login(), select(2, proxy("one")), select(2, proxy("two"))
+        local session, own, other = login(), select(2, new_proxy("one")), select(2, new_proxy("two"))
+        -- The login is at time 1000. Its own proxy refreshes after 75% of the 300 s interval.
         assert.same({ 1225, 1300 }, { own.due(session), other.due(session) })
         session.token = nil
         assert.equal(math.huge, own.due(session))
     end)
 
+    -- Advance the clock until the session is due on every proxy, and refresh it.
     local function renew(session, refresh)
         now = session.late
-        return (refresh or select(2, proxy("one"))).renew(CONF, r, session)
+        return (refresh or select(2, new_proxy("one"))).renew(CONF, r, session)
     end
 
     it("is refreshed once for all requests with its cookie", function()
-        local session, refresh = login(), select(2, proxy("one"))
-        answers.token[2].refresh_token = "r2"
+        local session, refresh = login(), select(2, new_proxy("one"))
+        responses.token[2].refresh_token = "r2"
         assert.equal("r2", renew(session, refresh).token)
         sent = {}
         assert.equal("r2", renew(session, refresh).token)
@@ -200,7 +209,7 @@ describe("a session", function()
 
     it("loses the claims that userinfo has dropped, also without a new ID token", function()
         local session = login()
-        answers.token[2], answers.userinfo[2] = { access_token = "a" }, { sub = "ann" }
+        responses.token[2], responses.userinfo[2] = { access_token = "a" }, { sub = "ann" }
         session = renew(session)
         assert.same({ sub = "ann", iss = "i", role = "admin" }, session.claims)
         assert.equal("r1", session.token)
@@ -210,19 +219,19 @@ describe("a session", function()
         local session = login()
         id_token[1].sub = "bob"
         assert.is_nil(renew(session))
-        answers.token = { 400, { error = "invalid_grant" } }
+        responses.token = { 400, { error = "invalid_grant" } }
         assert.is_nil(renew(session))
     end)
 
-    it("goes on while the provider fails, and keeps a token that was rotated before", function()
+    it("survives a provider outage, and keeps an already rotated refresh token", function()
         local session = login()
-        answers.token[2].refresh_token, answers.userinfo = "r2", { 502, {} }
+        responses.token[2].refresh_token, responses.userinfo = "r2", { 502, {} }
         assert.equal("r2", renew(session).token)
-        answers.token = { 503, {} }
+        responses.token = { 503, {} }
         assert.same({ "g" }, renew(session).claims.groups)
     end)
 
-    it("sends the secret in the body only if the provider takes it nowhere else", function()
+    it("sends the secret in the body only if the provider does not support Basic auth", function()
         renew(login())
         assert.equal("Basic edge:s", sent.token.headers.authorization)
         provider.authMethods = { "client_secret_post" }

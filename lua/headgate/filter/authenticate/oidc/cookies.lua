@@ -1,8 +1,8 @@
---- Reads and writes the cookies of a login. A "kind" describes one of them: it has a name, a path,
--- and a domain if the cookie is for all hosts of that domain.
+--- Reads and writes the cookies of the OIDC login. `r` is the request. `spec` describes one cookie: its name, its path, and a domain if
+-- the cookie is valid on all hosts of that domain.
 --
--- A value that is too long for one cookie is split. With three parts, the cookies are
--- "NAME=3.first", "NAME-2=second" and "NAME-3=third". No value has a dot of its own.
+-- A value that is too long for one cookie is split. With three parts, the cookies are "NAME=3.first", "NAME-2=second" and
+-- "NAME-3=third". The values themselves never contain a dot.
 local parser = require "headgate.pdk.cookies"
 
 local _M = {}
@@ -10,36 +10,37 @@ local _M = {}
 -- Browsers drop a cookie whose name and value have more than 4,096 bytes together.
 local MAX_COOKIE, MAX_PART = 4096, 4000
 local MAX_PARTS = 4
--- MAX_PARTS cookies hold this much, even with the longest name.
+-- MAX_PARTS cookies can hold this many bytes, even with the longest cookie name.
 local MAX_VALUE = 15000
--- All cookies of a request share one header line. This much of it is left for the application's.
+-- All cookies of a request share one header line. This many bytes of it are reserved for the application's cookies.
 local RESERVED_BYTES = 2048
 -- How many unfinished logins a browser can have on one host.
 local ATTEMPT_SLOTS = 32
+-- Clients are hashed onto this many counters, which hand out the attempt IDs.
 local ATTEMPT_COUNTERS = 1024
 
---- @tparam number max_header_bytes pdk.max_header_bytes
+--- @tparam number max_header_bytes the longest header line that nginx accepts
 -- @treturn number the length of the longest value that a login may store
 function _M.capacity(max_header_bytes)
     return math.max(MAX_PART, math.min(max_header_bytes - RESERVED_BYTES, MAX_VALUE))
 end
 
---- Browsers take a name with one of these prefixes only over TLS, and with the first one only from
--- the host itself.
-function _M.name(kind, r)
+--- Return the full cookie name. Browsers accept the prefixes __Host- and __Secure- only over TLS. __Host- also keeps other hosts from
+-- setting the cookie.
+function _M.name(spec, r)
     if r:scheme() ~= "https" then
-        return kind.name
+        return spec.name
     end
-    return (kind.path == "/" and not kind.domain and "__Host-" or "__Secure-") .. kind.name
+    return (spec.path == "/" and not spec.domain and "__Host-" or "__Secure-") .. spec.name
 end
 
-local function header_of(r)
+-- Return the client's Cookie header. r.sent_cookies holds the original if session cookies were already removed from the request.
+local function cookie_header(r)
     return r.sent_cookies and tostring(r.sent_cookies) or r.get("http_cookie")
 end
 
---- Append the other parts to the first cookie of a value. If one is missing, the result does not
--- open.
-local function joined(header, name, first)
+--- Reassemble a split value, given its first cookie. If a part is missing, the result later fails to decrypt.
+local function join_parts(header, name, first)
     local count, value = first:match("^(%d)%.(.*)")
     if not count then
         return first
@@ -50,12 +51,12 @@ local function joined(header, name, first)
     return value
 end
 
---- @treturn table the values of a cookie in the request
-function _M.sent(kind, r)
-    local header, name = header_of(r), _M.name(kind, r)
+--- @treturn table all values that the client sent for the cookie
+function _M.sent(spec, r)
+    local header, name = cookie_header(r), _M.name(spec, r)
     local values = {}
     for i, first in ipairs(parser.values(header, name)) do
-        values[i] = joined(header, name, first)
+        values[i] = join_parts(header, name, first)
     end
     return values
 end
@@ -66,34 +67,34 @@ local function split(name, value)
         return { value }
     end
     local parts = {}
-    for at = 1, #value, size do
-        parts[#parts + 1] = value:sub(at, at + size - 1)
+    for offset = 1, #value, size do
+        parts[#parts + 1] = value:sub(offset, offset + size - 1)
     end
     parts[1] = #parts .. "." .. parts[1]
     return parts
 end
 
---- What a route does to the cookies of its backend must not reach these.
-local function add_header(kind, r, name, value, seconds)
+--- Add a Set-Cookie header after all other filters have run, so that the route's rewriting of backend cookies does not affect it.
+local function add_set_cookie(spec, r, name, value, max_age)
     local cookie = ("%s=%s; Path=%s%s; Max-Age=%d; HttpOnly; SameSite=Lax%s"):format(
-        name, value, kind.path, kind.domain and "; Domain=" .. kind.domain or "",
-        math.ceil(seconds), r:scheme() == "https" and "; Secure" or "")
+        name, value, spec.path, spec.domain and "; Domain=" .. spec.domain or "",
+        math.ceil(max_age), r:scheme() == "https" and "; Secure" or "")
     r:after_filters(function() r.response.add("Set-Cookie", cookie) end)
 end
 
---- Set a cookie, and delete the parts that are left of an earlier, longer value.
--- @tparam string value of at most capacity() bytes
--- @tparam number seconds 0 deletes the cookie
-function _M.set(kind, r, value, seconds)
-    local name = _M.name(kind, r)
+--- Set a cookie, and delete any parts that remain from an earlier, longer value.
+-- @tparam string value at most capacity() bytes
+-- @tparam number max_age in seconds; 0 deletes the cookie
+function _M.set(spec, r, value, max_age)
+    local name = _M.name(spec, r)
     local parts = split(name, value)
-    add_header(kind, r, name, parts[1], seconds)
+    add_set_cookie(spec, r, name, parts[1], max_age)
     for number = 2, MAX_PARTS do
         local part_name = name .. "-" .. number
         if parts[number] then
-            add_header(kind, r, part_name, parts[number], seconds)
-        elseif parser.values(header_of(r), part_name)[1] then
-            add_header(kind, r, part_name, "", 0)
+            add_set_cookie(spec, r, part_name, parts[number], max_age)
+        elseif parser.values(cookie_header(r), part_name)[1] then
+            add_set_cookie(spec, r, part_name, "", 0)
         end
     end
 end
@@ -106,7 +107,7 @@ end
 function _M.next_attempt_id(dict, r)
     local client = r.get("binary_remote_addr") .. r.get("host") .. (r.get("http_user_agent") or "")
     local counter = "oidc attempts " .. ngx.crc32_long(client) % ATTEMPT_COUNTERS
-    -- Counters begin at the time, so that those of two edge hosts are seldom in step.
+    -- Start a new counter at a value derived from the clock, so that two gateway hosts rarely hand out the same ID.
     local start = math.floor(ngx.now() * 1000) % ATTEMPT_SLOTS
     return tostring((dict:incr(counter, 1, start) or start) % ATTEMPT_SLOTS)
 end

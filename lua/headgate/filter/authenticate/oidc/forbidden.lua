@@ -1,5 +1,5 @@
---- The page for a user who has logged in, but whom no rule of allow admits. The user may have
--- chosen the wrong account, so the page names it and offers a logout. The rules are not revealed.
+--- Shows the 403 page for a user who has logged in with OIDC but matches none of the policy's `allow` rules. The user may have chosen
+-- the wrong account, so the page names the account and offers a logout. It does not reveal the rules.
 local page = require "headgate.filter.authenticate.oidc.page"
 local user = require "headgate.pdk.user"
 
@@ -7,7 +7,8 @@ local TEXT = "You are signed in as %s, and this account may not open this page. 
     .. "another account, or ask the administrator of this site for access. The ID of this request "
     .. "is %s."
 
---- @treturn boolean true if it has responded. Scripts and images get the plain 403.
+--- @tparam table r the request
+-- @treturn boolean true if the page was sent; false for scripts and images, which get the plain 403 response
 return function(_, r, claims)
     if not page.is_navigation(r) then
         return false

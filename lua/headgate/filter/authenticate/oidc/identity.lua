@@ -1,5 +1,13 @@
---- Collects the claims of a user from the provider's tokens and from its userinfo endpoint. If
--- several of them have a claim, the ID token wins, then the access token, then userinfo.
+--- Collects a user's claims from the OIDC provider's tokens and userinfo endpoint. If several sources have the same claim, the ID token
+-- wins, then the access token, then userinfo. The result is a `user` table:
+--
+--   claims   the merged claims
+--   info     the set of claim names that did not come from the ID token
+--   doubted  the time since which userinfo has been rejecting the calls, or nil
+--   retry    true if userinfo has failed and should be called again soon
+--
+-- A session has the first three fields too. A `failure` is a table with `why`, a message, and `passing`, which is true for a temporary
+-- error.
 local find_claim = require("headgate.pdk.claims").find
 local json = require "headgate.filter.authenticate.json"
 local outage = require "headgate.filter.authenticate.oidc.outage"
@@ -8,21 +16,20 @@ local UNKNOWN_KEY = require("headgate.filter.authenticate.provider").UNKNOWN_KEY
 
 local _M = {}
 
-local CALL_SECONDS = 10
--- How long a session keeps its claims from userinfo while that endpoint refuses to give them again.
-local DOUBT_SECONDS = 300
--- These describe a token, not a user.
-local OF_TOKEN = {
+local CALL_TIMEOUT = 10
+-- How long a session keeps its old userinfo claims while that endpoint rejects the calls.
+local USERINFO_GRACE_SECONDS = 300
+-- These claims describe the token rather than the user, so sessions do not store them.
+local TOKEN_METADATA = {
     aud = true, azp = true, exp = true, iat = true, nbf = true, jti = true, nonce = true,
     at_hash = true, c_hash = true, s_hash = true, sid = true, session_state = true, typ = true,
 }
--- The claims that a signed userinfo response may lack (OpenID Connect Core, section 5.3.2), and
--- those that an access token may lack.
+-- The claims that may be missing from a signed userinfo response (OpenID Connect Core, section 5.3.2), and from an access token.
 local OPTIONAL_IN_USERINFO = { aud = true, exp = true }
 local OPTIONAL_IN_ACCESS_TOKEN = { sub = true }
 
---- Are all claims present that the policies name?
-local function suffices(conf, claims, r)
+--- Report whether every claim that the policies use is present.
+local function has_required_claims(conf, claims, r)
     for name in pairs(sessions.named(conf, r)) do
         if find_claim(claims, name) == nil then
             return false
@@ -32,22 +39,22 @@ local function suffices(conf, claims, r)
 end
 
 --- Split the claims of a session by their origin.
--- @treturn table those that only a new ID token can renew
--- @treturn table the others
+-- @treturn table the claims from the ID token, which only a new ID token can update
+-- @treturn table the claims from the access token and from userinfo
 local function split_claims(session)
-    local of_id_token, others = { sub = session.claims.sub, iss = session.claims.iss }, {}
+    local from_id_token, others = { sub = session.claims.sub, iss = session.claims.iss }, {}
     for name, value in pairs(session.claims) do
         if session.info[name] then
             others[name] = value
         else
-            of_id_token[name] = value
+            from_id_token[name] = value
         end
     end
-    return of_id_token, others
+    return from_id_token, others
 end
 
---- Give a user those claims that it does not have yet.
--- @tparam string|nil email the address that email_verified in the new claims is about
+--- Add claims to a user, without overwriting existing ones. email_verified is ignored if it refers to another address than the user's.
+-- @tparam string|nil email the address to which claims.email_verified refers
 -- @treturn boolean whether any claim was added
 local function add_claims(user, claims, email)
     if user.claims.email ~= nil and user.claims.email ~= email then
@@ -55,7 +62,7 @@ local function add_claims(user, claims, email)
     end
     local added = false
     for name, value in pairs(claims) do
-        if not OF_TOKEN[name] and find_claim(user.claims, name) == nil then
+        if not TOKEN_METADATA[name] and find_claim(user.claims, name) == nil then
             user.claims[name] = value
             user.info[name] = 1
             added = true
@@ -64,51 +71,52 @@ local function add_claims(user, claims, email)
     return added
 end
 
---- Keep the claims that userinfo gave earlier, because it has failed now. During an outage they
--- stay until it is over. If the endpoint refuses, they stay for DOUBT_SECONDS.
-local function keep_earlier_claims(user, before, failure)
-    local doubted = before.doubted
+--- Reuse the previous session's userinfo claims after the userinfo call has failed. During an outage, the claims are kept until it
+-- ends. If the endpoint rejects the call, they are kept for USERINFO_GRACE_SECONDS.
+local function keep_earlier_claims(user, previous, failure)
+    local rejected_since = previous.doubted
     if not failure.passing then
-        doubted = doubted or math.floor(ngx.now())
-        if ngx.now() >= doubted + DOUBT_SECONDS then
+        rejected_since = rejected_since or math.floor(ngx.now())
+        if ngx.now() >= rejected_since + USERINFO_GRACE_SECONDS then
             return
         end
     end
-    local _, earlier = split_claims(before)
-    if add_claims(user, earlier, before.claims.email) then
-        user.doubted = doubted
+    local _, earlier = split_claims(previous)
+    if add_claims(user, earlier, previous.claims.email) then
+        user.doubted = rejected_since
         user.retry = true
     end
 end
 
---- @tparam table providers see provider.lua
--- @treturn table read
+--- @tparam table providers verifies tokens and calls the provider's endpoints (provider.lua)
+-- @treturn table an object with the function read
 function _M.new(providers)
     local self = {}
 
     --- Check an ID token (OpenID Connect Core, sections 3.1.3.7 and 12.2).
-    -- @tparam table expected the nonce, unless this is a refresh; the claims, unless it is a login
+    -- @tparam table expected has `nonce` except at a refresh, and the old `claims` except at a new login
     -- @return the claims about the user; or nil and a failure
     local function read_id_token(conf, provider, r, token, expected)
         if type(token) ~= "string" or token == "" then
             return nil, { why = "the ID token is missing" }
         end
-        local all, why, status = providers.verify(provider, token, { conf.clientID }, r, conf)
-        if not all then
+        local token_claims, why, status = providers.verify(provider, token, { conf.clientID }, r, conf)
+        if not token_claims then
             return nil, {
                 why = "the ID token is refused: " .. why,
-                passing = status ~= 401 or why == UNKNOWN_KEY, -- keys are not fetched at will
+                -- An unknown key may be temporary, because fetches of new keys are rate-limited.
+                passing = status ~= 401 or why == UNKNOWN_KEY,
             }
-        elseif expected.nonce and all.nonce ~= expected.nonce then
+        elseif expected.nonce and token_claims.nonce ~= expected.nonce then
             return nil, { why = "the ID token has the nonce of another login" }
-        elseif all.azp and all.azp ~= conf.clientID then
+        elseif token_claims.azp and token_claims.azp ~= conf.clientID then
             return nil, { why = "the ID token was issued to another client" }
-        elseif type(all.sub) ~= "string" or expected.claims and all.sub ~= expected.claims.sub then
+        elseif type(token_claims.sub) ~= "string" or expected.claims and token_claims.sub ~= expected.claims.sub then
             return nil, { why = "the ID token names no user, or another one than before" }
         end
         local claims = {}
-        for name, value in pairs(all) do
-            if not OF_TOKEN[name] then
+        for name, value in pairs(token_claims) do
+            if not TOKEN_METADATA[name] then
                 claims[name] = value
             end
         end
@@ -117,36 +125,36 @@ function _M.new(providers)
 
     --- Add the claims that the provider puts only into its access token, such as Keycloak's roles.
     -- The audience of that token is some API, so azp must show that it was issued to this client.
-    local function add_access_token(conf, provider, r, token, user)
-        local all = providers.verify(provider, token, nil, r,
+    local function add_access_token_claims(conf, provider, r, token, user)
+        local token_claims = providers.verify(provider, token, nil, r,
             { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN })
-        if not all or all.azp and all.azp ~= conf.clientID
-            or all.sub and all.sub ~= user.claims.sub then
+        if not token_claims or token_claims.azp and token_claims.azp ~= conf.clientID
+            or token_claims.sub and token_claims.sub ~= user.claims.sub then
             return
         end
         local wanted = {}
         for _, name in ipairs(conf.accessTokenClaims) do
-            wanted[name] = all[name]
+            wanted[name] = token_claims[name]
         end
         add_claims(user, wanted)
     end
 
-    --- Ask the userinfo endpoint, which answers with JSON or with a signed JWT.
+    --- Call the userinfo endpoint, which responds with JSON or with a signed JWT.
     -- @return the claims; or nil and a failure
     local function read_userinfo(conf, provider, r, token, sub)
-        local answer, err = providers.call(provider.userinfo, r, {
+        local response, err = providers.call(provider.userinfo, r, {
             method = "GET", headers = { authorization = "Bearer " .. token },
-            timeout = CALL_SECONDS,
+            timeout = CALL_TIMEOUT,
         })
-        local failure = outage.of_userinfo(answer, err)
+        local failure = outage.of_userinfo(response, err)
         if failure then
             return nil, failure
         end
-        local claims, why = nil, "status " .. answer.status
-        if answer.status == 200 then
-            claims = json.object(answer.body)
+        local claims, why = nil, "status " .. response.status
+        if response.status == 200 then
+            claims = json.object(response.body)
             if not claims then
-                claims, why = providers.verify(provider, answer.body:match("^%S*"),
+                claims, why = providers.verify(provider, response.body:match("^%S*"),
                     { conf.clientID }, r,
                     { failures = conf.failures, optional = OPTIONAL_IN_USERINFO })
             end
@@ -161,14 +169,14 @@ function _M.new(providers)
     end
 
     --- @treturn table|nil a failure, if a login cannot go on without userinfo
-    local function add_userinfo(conf, provider, r, token, user, before)
+    local function add_userinfo(conf, provider, r, token, user, previous)
         local claims, failure = read_userinfo(conf, provider, r, token, user.claims.sub)
         if claims then
             add_claims(user, claims, claims.email)
             return nil
-        elseif before.claims then
-            keep_earlier_claims(user, before, failure)
-        elseif not suffices(conf, user.claims, r) then
+        elseif previous.claims then
+            keep_earlier_claims(user, previous, failure)
+        elseif not has_required_claims(conf, user.claims, r) then
             if failure.passing then
                 return failure
             end
@@ -178,28 +186,26 @@ function _M.new(providers)
         return nil
     end
 
-    --- Find out who the user is. It yields.
+    --- Collect the user's claims. This function yields.
     -- @tparam table tokens the response of the token endpoint
-    -- @tparam table before see client.session
-    -- @treturn[1] table the user: claims, info and doubted as in a session (session.lua), and
-    --   retry, which is true if userinfo has failed and should be asked again soon
-    -- @treturn[2] nil
-    -- @treturn[2] table a failure (see client.lua)
-    function self.read(conf, provider, r, tokens, before)
+    -- @tparam table previous the old session, if any, plus `nonce` if the tokens came from a browser redirect
+    -- @return the user; or nil and a failure
+    function self.read(conf, provider, r, tokens, previous)
         local user, failure = { info = {} }, nil
-        if not before.nonce and not tokens.id_token then -- a refresh need not bring an ID token
-            user.claims = split_claims(before)
+        if not previous.nonce and not tokens.id_token then -- a refresh response may omit the ID token
+            user.claims = split_claims(previous)
         else
-            user.claims, failure = read_id_token(conf, provider, r, tokens.id_token, before)
+            user.claims, failure = read_id_token(conf, provider, r, tokens.id_token, previous)
         end
         if failure then
             return nil, failure
         end
         if conf.accessTokenClaims then
-            add_access_token(conf, provider, r, tokens.access_token, user)
+            add_access_token_claims(conf, provider, r, tokens.access_token, user)
         end
+        -- The access token goes into a header, so it must consist of visible ASCII characters.
         if provider.userinfo and not tokens.access_token:find("[^!-~]") then
-            failure = add_userinfo(conf, provider, r, tokens.access_token, user, before)
+            failure = add_userinfo(conf, provider, r, tokens.access_token, user, previous)
         end
         return not failure and user or nil, failure
     end

@@ -1,8 +1,12 @@
---- The authorization code flow (OpenID Connect Core, section 3.1) with PKCE (RFC 7636). No proxy
--- remembers an attempt: it is sealed into the parameter state, and a small cookie of its own ties
--- it to the browser. So any edge host can finish it, and tabs do not disturb each other.
+--- The authorization code flow (OpenID Connect Core, section 3.1) with PKCE (RFC 7636).
 --
--- A recheck (recheck.lua) is the same flow with prompt=none, for a user who already has a session.
+-- The proxy stores nothing about a login attempt. The attempt is encrypted ("sealed") into the `state` parameter, and a small cookie
+-- for each attempt ties it to the browser. So any gateway host can finish a login, and browser tabs do not interfere with each other.
+--
+-- A "recheck" is the same flow with prompt=none. It confirms an existing session that has no refresh token.
+--
+-- `conf` is a policy's OIDC configuration, and `r` is the request. A `failure` has a message (`why`), and optionally `passing` (the
+-- error is temporary), an HTTP `status`, and the provider's error `code` and `description`.
 local base64url = require "headgate.filter.authenticate.base64url"
 local claims = require "headgate.pdk.claims"
 local clients = require "headgate.filter.authenticate.oidc.client"
@@ -17,21 +21,22 @@ local unmapped = require("headgate.pdk.text").unmapped
 local _M = {}
 
 local ATTEMPT_SECONDS = 900
--- The target travels in the URLs of the provider, which limits their length.
+-- The longest path to return to after the login. It is sent inside `state`, and providers limit the length of their URLs.
 local MAX_TARGET = 1800
 local RETRY_AFTER = 10
--- A recheck that the provider could not answer is repeated after this time.
+-- If the provider is unavailable during a recheck, the recheck is repeated after this time.
 local POSTPONE_SECONDS = 60
 -- Each warning about the provider's setup is logged at most this often for a policy.
 local WARN_SECONDS = 3600
 -- With these error codes, the provider reports its own outage (RFC 6749 section 4.1.2.1).
 local OUTAGE_CODES = { server_error = true, temporarily_unavailable = true }
-local FAILED = "Login failed"
--- No limit of a route covers the callback. So an address may bring one bad code a second.
-local BAD_CODES = rate.bucket(1, 1, 30)
+local FAILURE_TITLE = "Login failed"
+-- The rate limits of routes do not apply to the callback. So each client IP may send only one invalid authorization code per second,
+-- with a burst of 30.
+local BAD_CODE_LIMIT = rate.bucket(1, 1, 30)
 
--- What the operator can do about an error code of the provider.
-local REGISTER = "register {client} at the provider as a web application with the authorization "
+-- Advice for the operator, by the provider's error code. DEFAULT_ADVICE is for all other codes.
+local DEFAULT_ADVICE = "register {client} at the provider as a web application with the authorization "
     .. "code flow and the redirect URI {callback}"
 local ADVICE = {
     access_denied = "the user has declined, or is not assigned to {client} at the provider",
@@ -39,16 +44,16 @@ local ADVICE = {
         .. "provider",
     invalid_scope = "allow {client} the scopes \"{scopes}\" at the provider, or write others into "
         .. "the field scopes",
-    invalid_grant = "try again; if it keeps failing, " .. REGISTER,
+    invalid_grant = "try again; if it keeps failing, " .. DEFAULT_ADVICE,
 }
 
-local function cookie_of(attempt)
+local function attempt_cookie(attempt)
     return { name = "headgate-login-" .. attempt.id, path = page.CALLBACK }
 end
 
---- The path and query to return to. They follow the origin of the request, so no other host can be
--- meant.
-local function target_of(r)
+--- Return the path and query to go back to after the login. They are appended to the request's own origin, so they cannot redirect to
+-- another host.
+local function return_target(r)
     local target = (r.get("request_uri") or ""):gsub("[^!-~]", function(c)
         return ("%%%02X"):format(c:byte())
     end)
@@ -58,8 +63,9 @@ local function target_of(r)
     return #target <= MAX_TARGET and target:sub(1, 1) == "/" and target or "/"
 end
 
---- The provider's own words are only logged: whoever writes the URL of a callback can choose them.
-local function remark(description)
+--- Sanitize the provider's error description for the log. It is never shown to the user, because anybody can put any text into a
+-- callback URL.
+local function quote_for_log(description)
     if type(description) ~= "string" then
         return ""
     end
@@ -95,16 +101,25 @@ local function update_cookie(conf, r, session)
     return value ~= nil
 end
 
---- @tparam table o client: see client.lua; providers: see provider.lua; now; count_login;
---   count_missing_refresh_token; dict: shared; logout: see logout.lua
--- @treturn table begin(conf, r), recheck(conf, r, session) and finish(confs, r), which answer
-function _M.new(o)
-    local client = o.client
+--- @tparam table deps
+--   client: the OAuth client (client.lua)
+--   providers: looks up identity providers (provider.lua)
+--   logout: ends sessions (logout.lua)
+--   dict: a dict that all workers share
+--   now(): returns monotonic seconds
+--   count_login(conf, result): increments the login metric
+--   count_missing_refresh_token(conf): counts a login that got no refresh token
+-- @treturn table the functions begin, recheck and finish, each of which sends a response
+function _M.new(deps)
+    local client = deps.client
     local self = {}
 
-    --- Send the browser to the provider.
-    -- @tparam table plan target; for a recheck, session; fallback, an index of conf.fallbackScopes
-    local function authorize(conf, r, plan)
+    --- Start an attempt, and redirect the browser to the provider.
+    -- @tparam table options
+    --   target: the path to return to
+    --   session: the session to recheck, or nil for a new login
+    --   fallback: an index into conf.fallbackScopes, or nil for the normal scopes
+    local function redirect_to_provider(conf, r, options)
         local origin = page.origin(r)
         if not origin then
             return r:answer(400, "bad-request")
@@ -114,18 +129,18 @@ function _M.new(o)
             return r:answer(503, "auth-unavailable", RETRY_AFTER)
         end
         local attempt = {
-            id = cookies.next_attempt_id(o.dict, r),
+            id = cookies.next_attempt_id(deps.dict, r),
             browser = seal.random(16), nonce = seal.random(16),
-            verifier = seal.random(32), ends = ngx.time() + ATTEMPT_SECONDS, target = plan.target,
-            recheck = plan.session and plan.session.id, fallback = plan.fallback,
+            verifier = seal.random(32), ends = ngx.time() + ATTEMPT_SECONDS, target = options.target,
+            recheck = options.session and options.session.id, fallback = options.fallback,
         }
         local prompt, login_hint, parameters = nil, nil, conf.parameters
-        if plan.session then
+        if options.session then
             prompt = "none"
-            login_hint = conf.loginHint and claims.text(plan.session.claims[conf.loginHint])
+            login_hint = conf.loginHint and claims.text(options.session.claims[conf.loginHint])
             parameters = conf.recheckParameters
         end
-        cookies.set(cookie_of(attempt), r, attempt.browser, ATTEMPT_SECONDS)
+        cookies.set(attempt_cookie(attempt), r, attempt.browser, ATTEMPT_SECONDS)
         return page.redirect(r, clients.url(provider.authorizationURL, {
             { "response_type", "code" }, { "client_id", conf.clientID },
             { "redirect_uri", origin .. page.CALLBACK },
@@ -139,36 +154,38 @@ function _M.new(o)
 
     --- Begin a login that returns to the URL of the request.
     function self.begin(conf, r)
-        return authorize(conf, r, { target = target_of(r) })
+        return redirect_to_provider(conf, r, { target = return_target(r) })
     end
 
     --- Ask the provider, without showing a page, whether the user of a session is still signed in.
     function self.recheck(conf, r, session)
+        -- Record when the recheck began, so that the session can be suspended if the browser never comes back.
         if not session.asked then
             session.asked = ngx.time()
             update_cookie(conf, r, session)
         end
-        return authorize(conf, r, { target = target_of(r), session = session })
+        return redirect_to_provider(conf, r, { target = return_target(r), session = session })
     end
 
-    --- Show and log why a login has failed. It never redirects, which could go on for ever.
-    local function fail(conf, r, attempt, failure)
+    --- Show and log why a login has failed. This never redirects, to avoid a redirect loop.
+    local function show_failure(conf, r, attempt, failure)
         local why, origin = failure.why, page.origin(r)
         if failure.code then
-            why = why .. "; " .. (ADVICE[failure.code] or REGISTER):gsub("{(%l+)}", {
+            why = why .. "; " .. (ADVICE[failure.code] or DEFAULT_ADVICE):gsub("{(%l+)}", {
                 client = "the client " .. conf.clientID, callback = origin .. page.CALLBACK,
-                scopes = scopes_of(conf, o.providers.get(conf.provider, r) or {}, attempt),
+                scopes = scopes_of(conf, deps.providers.get(conf.provider, r) or {}, attempt),
             })
         end
-        o.count_login(conf, "failed")
+        deps.count_login(conf, "failed")
         ngx.log(failure.status and ngx.INFO or ngx.ERR, "policy ", conf.policy,
-            ": a login has failed: ", why, remark(failure.description))
-        return page.show(r, failure.status or failure.passing and 503 or 502, FAILED,
+            ": a login has failed: ", why, quote_for_log(failure.description))
+        return page.show(r, failure.status or failure.passing and 503 or 502, FAILURE_TITLE,
             why:gsub("^%l", string.upper) .. ".", { "Try again", origin .. attempt.target })
     end
 
-    --- @return the answer of the token endpoint; or nil and a failure
-    local function redeem(conf, provider, r, attempt, args)
+    --- Validate the callback's query arguments, and exchange the authorization code for tokens.
+    -- @return the response of the token endpoint; or nil and a failure
+    local function exchange_code(conf, provider, r, attempt, args)
         if not (provider and provider.token) then
             return nil, { why = "the endpoints of the provider are not known yet", passing = true }
         elseif args.iss and args.iss ~= provider.issuer then -- RFC 9207
@@ -181,32 +198,32 @@ function _M.new(o)
                 status = code == "access_denied" and 403 or nil, passing = OUTAGE_CODES[code],
             }
         end
-        local address = "oidc " .. conf.policy .. " " .. conf.id
+        local rate_key = "oidc " .. conf.policy .. " " .. conf.id
             .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
-        if not rate.take(conf.failures, address, BAD_CODES, o.now()) then
+        if not rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now()) then
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
-        rate.give_back(conf.failures, address, BAD_CODES)
+        rate.give_back(conf.failures, rate_key, BAD_CODE_LIMIT) -- only failed exchanges count, see below
         local tokens, failure = client.redeem(conf, provider, r, {
             { "grant_type", "authorization_code" }, { "code", args.code },
             { "redirect_uri", page.origin(r) .. page.CALLBACK },
             { "code_verifier", attempt.verifier },
         })
         if failure then
-            rate.take(conf.failures, address, BAD_CODES, o.now())
+            rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now())
         end
         return tokens, failure
     end
 
     --- Log a hint for the operator, unless it was logged recently.
     local function warn(conf, topic, ...)
-        if o.dict:add("oidc warned " .. topic .. " " .. conf.id, true, WARN_SECONDS) then
+        if deps.dict:add("oidc warned " .. topic .. " " .. conf.id, true, WARN_SECONDS) then
             ngx.log(ngx.WARN, "policy ", conf.policy, ": ", ...)
         end
     end
 
-    --- Report what a login has revealed about the provider's setup.
-    local function review(conf, r, session)
+    --- Warn the operator about provider settings that this login has shown to be a problem. session.token is the refresh token.
+    local function warn_about_setup(conf, r, session)
         if conf.expectsRefresh and not session.token then
             warn(conf, "refresh", "the provider has issued no refresh token, so the session is ",
                 "checked only at page loads; allow refresh tokens for the client, or set ",
@@ -222,62 +239,63 @@ function _M.new(o)
     end
 
     local function count_success(conf, session)
-        o.count_login(conf, "succeeded")
+        deps.count_login(conf, "succeeded")
         if conf.expectsRefresh and not session.token then
-            o.count_missing_refresh_token(conf)
+            deps.count_missing_refresh_token(conf)
         end
     end
 
-    --- Answer the callback of a recheck that has not confirmed the user. During an outage the
-    -- session goes on. Otherwise it ends, and the provider may show its login page.
+    --- Handle the callback of a recheck that did not confirm the user. If the provider has an outage, the session continues. Otherwise
+    -- the session ends, and a normal login starts.
     -- @tparam table|nil session nil if it has ended in the meantime
     local function recheck_failed(conf, r, attempt, session, failure)
         ngx.log(failure.passing and ngx.WARN or ngx.INFO, "policy ", conf.policy,
-            ": a session is not confirmed: ", failure.why, remark(failure.description))
+            ": a session is not confirmed: ", failure.why, quote_for_log(failure.description))
         if session and failure.passing then
             session.asked = nil
             if update_cookie(conf, r, client.schedule(session, POSTPONE_SECONDS)) then
                 return page.redirect(r, page.origin(r) .. attempt.target)
             end
         elseif session then
-            o.logout.end_session(conf, r, session)
+            deps.logout.end_session(conf, r, session)
         end
-        return authorize(conf, r, { target = attempt.target })
+        return redirect_to_provider(conf, r, { target = attempt.target })
     end
 
     --- @treturn table|nil the session that an attempt rechecks, unless it has ended
     local function rechecked_session(conf, r, attempt)
         local session = attempt.recheck and sessions.read(conf, r)
-        if session and session.id == attempt.recheck and not o.logout.ended(conf, session) then
+        if session and session.id == attempt.recheck and not deps.logout.ended(conf, session) then
             return session
         end
         return nil
     end
 
-    local function complete(conf, r, attempt, args)
+    -- Create the session for a verified callback, and redirect the browser to the page that it first requested.
+    local function complete_attempt(conf, r, attempt, args)
         local rechecked = rechecked_session(conf, r, attempt)
         local fallback = next_fallback(conf, attempt, args)
         if fallback then
-            return authorize(conf, r,
+            return redirect_to_provider(conf, r,
                 { target = attempt.target, session = rechecked, fallback = fallback })
         end
-        local provider = o.providers.get(conf.provider, r)
-        local tokens, failure = redeem(conf, provider, r, attempt, args)
+        local provider = deps.providers.get(conf.provider, r)
+        local tokens, failure = exchange_code(conf, provider, r, attempt, args)
         local session
         if tokens then
-            local before = rechecked or { id = seal.random(12), began = ngx.time() }
+            local previous = rechecked or { id = seal.random(12), began = ngx.time() }
             session, failure = client.session(conf, provider, r, tokens,
-                setmetatable({ nonce = attempt.nonce }, { __index = before }))
+                setmetatable({ nonce = attempt.nonce }, { __index = previous }))
         end
         if not session and attempt.recheck then
             return recheck_failed(conf, r, attempt, rechecked, failure)
         elseif not session then
-            return fail(conf, r, attempt, failure)
+            return show_failure(conf, r, attempt, failure)
         end
-        review(conf, r, session)
+        warn_about_setup(conf, r, session)
         local value, length = sessions.seal_new(conf, r, session)
         if not value then
-            return fail(conf, r, attempt, { why = ("the session takes %d bytes, and the limit is "
+            return show_failure(conf, r, attempt, { why = ("the session takes %d bytes, and the limit is "
                 .. "%d; forward fewer claims or tokens, have the provider send fewer groups, or "
                 .. "raise http.largeHeaderBufferSize"):format(length, conf.capacity) })
         end
@@ -291,37 +309,37 @@ function _M.new(o)
         return page.redirect(r, page.origin(r) .. attempt.target)
     end
 
-    --- Answer the callback of an attempt, if it comes from the browser that began it.
-    local function resume(conf, r, attempt, args)
-        local cookie, same = cookie_of(attempt), false
+    --- Handle the callback of an attempt, after checking that it comes from the browser that started the attempt.
+    local function resume_attempt(conf, r, attempt, args)
+        local cookie, same_browser = attempt_cookie(attempt), false
         for _, value in ipairs(cookies.sent(cookie, r)) do
-            same = same or crypto.equal(value, attempt.browser)
+            same_browser = same_browser or crypto.equal(value, attempt.browser)
         end
-        if same and ngx.time() < attempt.ends then
+        if same_browser and ngx.time() < attempt.ends then
             cookies.set(cookie, r, "", 0)
-            return complete(conf, r, attempt, args)
+            return complete_attempt(conf, r, attempt, args)
         elseif sessions.read(conf, r) then -- the Back button, or a tab that was left open
             return page.redirect(r, page.origin(r) .. attempt.target)
         end
-        return fail(conf, r, attempt, {
+        return show_failure(conf, r, attempt, {
             why = "the login took too long or began in another browser, or cookies are blocked",
             status = 400,
         })
     end
 
-    --- Answer the callback.
-    -- @tparam table confs the logins of the host
+    --- Handle a request for the callback path. The attempt belongs to the configuration whose key decrypts `state`.
+    -- @tparam table confs all OIDC configurations of the hostname
     function self.finish(confs, r)
         local args = ngx.req.get_uri_args()
         if type(args.state) == "string" and page.origin(r) then
             for _, conf in ipairs(confs) do
                 local attempt = seal.open(conf.secret, sessions.bound(conf, r, "state"), args.state)
                 if attempt then
-                    return resume(conf, r, attempt, args)
+                    return resume_attempt(conf, r, attempt, args)
                 end
             end
         end
-        return page.show(r, 400, FAILED, "This login was not begun at this address, or its "
+        return page.show(r, 400, FAILURE_TITLE, "This login was not begun at this address, or its "
             .. "settings have changed since. Open the page that you wanted again.")
     end
 

@@ -1,55 +1,58 @@
---- Ends the sessions of a browser on a host, and then at the provider (OpenID Connect RP-Initiated
--- Logout).
+--- Logs a browser out: first from this hostname, then from the identity provider (OpenID Connect RP-Initiated Logout).
+--
+-- Sessions live only in cookies, so a logout also puts the session ID on a revocation list, conf.logouts. The gateway hosts that form
+-- a high-availability group send each other these entries. `conf` is a policy's OIDC configuration, and `r` is the request.
 local clients = require "headgate.filter.authenticate.oidc.client"
 local page = require "headgate.filter.authenticate.oidc.page"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
 local _M = {}
 
-local DONE = "Logged out"
+local LOGGED_OUT_TITLE = "Logged out"
 local KEY_PREFIX = "oidc ended "
 
---- Is this the key of a logout? Other hosts send logouts along with refreshed sessions.
+--- Report whether a key belongs to the revocation list. Other hosts send logouts and refreshed sessions in the same kind of message.
 function _M.is_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
---- Release 0.3 does not say to which namespace a logout belongs, so its logouts get a share of the
--- store under this name. Keys are unique across namespaces, so every policy finds them there.
+--- The revocation list has a quota for each Kubernetes namespace. Release 0.3 did not record the namespace, so its logouts are stored
+-- under this name. Keys are unique across namespaces, so every policy still finds them.
 _M.UNKNOWN_NAMESPACE = "release-0.3"
 
---- Copy the logouts of release 0.3 from its dict, where the logins of any namespace can evict them.
--- @tparam table stores see shared/store.lua
+--- After an upgrade, copy the logouts of release 0.3 from its shared dict to the revocation list. In that dict, the logins of any
+-- namespace could evict them.
+-- @tparam table stores opens the shared-memory stores (shared/store.lua)
 function _M.inherit(dict, stores)
     for _, key in ipairs(dict:get_keys(0)) do
-        local seconds = _M.is_key(key) and dict:ttl(key)
-        if seconds and seconds > 0 then
-            stores:open("logouts", _M.UNKNOWN_NAMESPACE):add(key, true, seconds)
+        local ttl = _M.is_key(key) and dict:ttl(key)
+        if ttl and ttl > 0 then
+            stores:open("logouts", _M.UNKNOWN_NAMESPACE):add(key, true, ttl)
         end
     end
 end
 
---- Has the user asked for it? Another site, an image or a prefetch must not end a session.
-local function is_wanted(r)
+--- Report whether the user really asked to log out. A cross-site request, an image or a prefetch must not end a session.
+local function is_user_initiated(r)
     local site = r.get("http_sec_fetch_site")
     return (not site or site == "same-origin" or site == "none") and not r.get("http_sec_purpose")
         and (r.get("request_method") == "POST" or r.get("request_method") == "GET"
             and (r.get("http_sec_fetch_dest") or "document") ~= "image")
 end
 
---- Where a browser goes to end its session at the provider.
+--- Return the URL at which the browser ends its session with the provider.
 -- @tparam string|nil id_token
 -- @treturn string|nil nil if the provider has no logout, and the policy has no afterLogout
-local function onward_url(conf, provider, r, id_token)
-    local own = conf.logout -- oidc.Logout: the provider does not follow the standard
-    if own and own.returnParameter then
-        local origin = own.needsReturn and page.origin(r)
-        return clients.url(own.url, {
+local function provider_logout_url(conf, provider, r, id_token)
+    local custom = conf.logout -- set for providers with a non-standard logout
+    if custom and custom.returnParameter then
+        local origin = custom.needsReturn and page.origin(r)
+        return clients.url(custom.url, {
             { "client_id", conf.clientID },
-            { own.returnParameter, conf.afterLogout or origin and origin .. "/" },
+            { custom.returnParameter, conf.afterLogout or origin and origin .. "/" },
         })
-    elseif own then
-        return own.url
+    elseif custom then
+        return custom.url
     end
     return provider.endSessionURL and clients.url(provider.endSessionURL, {
         { "client_id", conf.clientID }, { "id_token_hint", id_token },
@@ -57,20 +60,23 @@ local function onward_url(conf, provider, r, id_token)
     }) or conf.afterLogout
 end
 
---- @tparam table o client: see client.lua; dict: shared; group: pdk.group
+--- @tparam table deps
+--   client: the OAuth client (client.lua)
+--   dict: a dict that all workers share
+--   group: sends entries to the other gateway hosts; nil on a single host
 -- @treturn table ended(conf, session), end_session(conf, r, session) and answer(confs, r)
-function _M.new(o)
+function _M.new(deps)
     local self = {}
 
-    --- Has a session been ended in the group? A response that was still on its way can bring its
-    -- cookie back.
+    --- Report whether a session was logged out on any gateway host. Deleting the cookie is not enough, because a response that was
+    -- still in flight can set it again.
     function self.ended(conf, session)
         local key = KEY_PREFIX .. session.id
         -- Workers of release 0.3 write their logouts into the dict.
-        if conf.logouts:get(key) or o.dict:get(key) then
+        if conf.logouts:get(key) or deps.dict:get(key) then
             return true
         end
-        -- Fail closed: once logouts were dropped, any older session may be one of them.
+        -- Fail closed: if the revocation list was reset, any session that began before the reset may have been on it.
         local reset_at = conf.logouts:reset_at()
         return reset_at ~= nil and session.began <= reset_at
     end
@@ -82,51 +88,53 @@ function _M.new(o)
         if session then
             local key = KEY_PREFIX .. session.id
             conf.logouts:set(key, true, conf.lifetime)
-            o.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
-            if o.group then
-                o.group:copy("LOGIN", key, conf.logouts.namespace, conf.lifetime)
+            deps.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
+            if deps.group then
+                deps.group:copy("LOGIN", key, conf.logouts.namespace, conf.lifetime)
             end
         end
     end
 
-    --- @treturn string|false|nil where the browser goes on; false if the provider is down
-    local function leave(conf, r)
+    --- Log out from one OIDC configuration.
+    -- @treturn string|false|nil the URL to redirect to; false if the provider is down; nil if there is no redirect
+    local function log_out(conf, r)
         local session = sessions.read(conf, r)
-        local hint = sessions.read_hint(conf, r, session)
-        if not session and not hint then
+        local id_token = sessions.read_hint(conf, r, session)
+        if not session and not id_token then
             return nil
         end
         self.end_session(conf, r, session)
-        local provider = o.client.reach(conf, r)
+        local provider = deps.client.reach(conf, r)
         if not provider then
-            return false -- the hint stays for another try
+            return false -- keep the "hint" cookie with the ID token, so the user can retry
         end
         sessions.delete(conf, r, "hint")
         if session and session.token then
-            o.client.revoke(conf, provider, r, session.token)
+            deps.client.revoke(conf, provider, r, session.token)
         end
-        return onward_url(conf, provider, r, hint)
+        return provider_logout_url(conf, provider, r, id_token)
     end
 
-    --- @tparam table confs the logins of the host
+    --- Handle a request for the logout path.
+    -- @tparam table confs all OIDC configurations of the hostname
     function self.answer(confs, r)
-        if not is_wanted(r) then
+        if not is_user_initiated(r) then
             return page.show(r, 403, "Log out?", "You are still logged in.",
                 { "Log out", page.LOGOUT })
         end
-        local url, down
+        local url, provider_down
         for _, conf in ipairs(confs) do
-            local onward = leave(conf, r)
-            url, down = url or onward, down or onward == false
+            local next_url = log_out(conf, r)
+            url, provider_down = url or next_url, provider_down or next_url == false
         end
         -- A script cannot follow a redirect to the provider.
         if url and not page.is_subresource(r) then
             return page.redirect(r, url)
-        elseif down then
-            return page.show(r, 200, DONE, "You are logged out of this site. The provider does not "
+        elseif provider_down then
+            return page.show(r, 200, LOGGED_OUT_TITLE, "You are logged out of this site. The provider does not "
                 .. "answer, so you may still be logged in there.", { "Try again", page.LOGOUT })
         end
-        return page.show(r, 200, DONE, "You are logged out of this site.")
+        return page.show(r, 200, LOGGED_OUT_TITLE, "You are logged out of this site.")
     end
 
     return self

@@ -1,5 +1,8 @@
---- The method oidc: admits browsers that have a session, and sends others to the provider.
--- docs/design/0033-login.md gives the reasons.
+--- The OIDC authentication method. It accepts browsers that have a session cookie, and redirects other browsers to the identity
+-- provider. `conf` is a policy's OIDC configuration, and `r` is the request.
+--
+-- A session is confirmed periodically: with its refresh token, or else by a "recheck", a silent redirect to the provider.
+-- docs/design/0033-login.md explains the design, and docs/internals/pdk.md describes the hooks.
 local base64url = require "headgate.filter.authenticate.base64url"
 local clients = require "headgate.filter.authenticate.oidc.client"
 local cookies = require "headgate.pdk.cookies"
@@ -19,30 +22,31 @@ local max, min = math.max, math.min
 
 local _M = { title = "a login", paths = { page.CALLBACK, page.LOGOUT } }
 
--- How long a worker admits a Cookie header without opening it again. It notices a logout then.
-local REMEMBER_SECONDS = 5
--- A session that is due and was not refreshed is looked at again after this time.
-local DUE_SECONDS = 1
--- The beginning of a sealed text is random, and short enough to be a key.
+-- How long a worker caches a decrypted session. This is also the longest delay before the worker notices a logout.
+local CACHE_TTL = 5
+-- The shorter cache time for a session whose refresh is overdue.
+local OVERDUE_CACHE_TTL = 1
+-- An encrypted cookie begins with a random nonce, so its first characters serve as the cache key.
 local KEY_LENGTH = 16
 
-local function prepare(pdk, conf, entry)
+local function prepare_conf(pdk, conf, entry)
     conf.failures = pdk.store("rates", entry.policy)
     conf.logouts = pdk.store("logouts", entry.policy)
     conf.policy, conf.secret = entry.policy, assert(base64url.decode(conf.key))
     sessions.prepare(conf, pdk.max_header_bytes)
-    conf.scope = conf.key .. conf.id .. conf.policy
-    conf.marker = conf.id:sub(-6) .. "=" -- a shorter text is found sooner, and open() is exact
+    conf.scope = conf.key .. conf.id .. conf.policy -- identifies this configuration in the cache
+    -- The end of the cookie's name. A short string is faster to search for, and open_session checks the full name.
+    conf.marker = conf.id:sub(-6) .. "="
 end
 
---- The key under which a worker remembers a Cookie header, or nil if it has no session of a login.
-local function memory_key(conf, header)
+--- Return the cache key for a Cookie header, or nil if the header has no session cookie for this configuration.
+local function cache_key(conf, header)
     local _, last = header:find(conf.marker, 1, true)
     return last and header:sub(last + 1, last + KEY_LENGTH)
 end
 
---- The claims that requests get. The cookie keeps what the provider has said, so that removing
--- trustEmail from a policy also affects existing sessions.
+--- Return the claims for a request. trustEmail is applied here and is not stored in the cookie, so removing it from a policy also
+-- affects existing sessions.
 local function claims_of(conf, session)
     if conf.trustEmail then
         session.claims.email_verified = true
@@ -57,6 +61,7 @@ local function explain(conf)
         conf.expectsRefresh and "by refresh token" or "by a redirect at page loads")
 end
 
+-- The router's fast path ("early") cannot add request headers, so it is unavailable if tokens are forwarded.
 local function is_early(conf)
     return not conf.forwardTokens
 end
@@ -66,53 +71,54 @@ local function refuse()
 end
 
 function _M.new(pdk)
-    local o = {
+    local deps = {
         providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
         now = pdk.now, group = pdk.group,
         defer = pdk.defer,
         proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)),
     }
-    function o.count_login(conf, result)
+    function deps.count_login(conf, result)
         pdk.counter("logins_total", conf.policy, result)()
     end
-    function o.count_missing_refresh_token(conf)
+    function deps.count_missing_refresh_token(conf)
         pdk.counter("missing_refresh_tokens_total", conf.policy)()
     end
-    o.client = clients.new(o)
-    o.logout = logouts.new(o)
-    local login, logout, refresh = logins.new(o), o.logout, refreshes.new(o)
-    local admitted = memory.new(pdk.now)
-    -- The last request whose Cookie header was found in that memory, and its entry. One more field
-    -- would make the table of each request grow.
-    local last_request, last_known
+    deps.client = clients.new(deps)
+    deps.logout = logouts.new(deps)
+    local login, logout, refresh = logins.new(deps), deps.logout, refreshes.new(deps)
+    local cache = memory.new(pdk.now)
+    -- The last cache hit of withhold_sessions, which identify reuses. It is not stored in the request, because one more field would
+    -- enlarge every request table.
+    local last_request, last_cached
 
-    --- Open the session of a request, check it if it is due, and remember the header.
-    -- @return the claims; true if the request was answered; nil if it has no valid session
-    local function open(conf, r, key)
+    --- Decrypt the request's session, refresh or recheck it if that is due, and cache the result.
+    -- @return the claims; true if a response was sent; nil if the request has no valid session
+    local function open_session(conf, r, key)
         local session = sessions.read(conf, r)
         if not session or logout.ended(conf, session) then
             return nil
         end
-        local verdict = recheck.decide(o.client, conf, r, session)
+        local verdict = recheck.decide(deps.client, conf, r, session)
         if verdict == recheck.REDIRECT then
             return login.recheck(conf, r, session)
         elseif verdict == recheck.REFUSE then
             return nil
         end
-        local current, late = session, session.late
+        local current, old_deadline = session, session.late
         if ngx.now() >= refresh.due(session) then
             current = refresh.renew(conf, r, session)
         end
         if not current or not tokens.offer(conf, current) then
             return nil
-        elseif current.late ~= late then
-            return claims_of(conf, current) -- each such request gets the new cookie
+        elseif current.late ~= old_deadline then
+            -- The session was refreshed. Do not cache it, so that every request with the old cookie gets the new one.
+            return claims_of(conf, current)
         end
         local header, claims = tostring(r.sent_cookies), claims_of(conf, current)
         local now = ngx.now()
-        local seconds = min(REMEMBER_SECONDS, session.began + conf.lifetime - now,
-            refresh.due(session) > now and refresh.due(session) - now or DUE_SECONDS)
-        admitted:set(key, r.stamp, {
+        local seconds = min(CACHE_TTL, session.began + conf.lifetime - now,
+            refresh.due(session) > now and refresh.due(session) - now or OVERDUE_CACHE_TTL)
+        cache:set(key, r.stamp, {
             header = header, rest = cookies.without_sessions(header), claims = claims,
             scope = conf.scope, host = r.get("host"), scheme = r:scheme(),
             recheck_due = recheck.is_due(session),
@@ -120,49 +126,49 @@ function _M.new(pdk)
         return claims
     end
 
-    --- Does a remembered session admit this request? It must have been opened for the same login,
-    -- host and scheme, and a page load must not skip its recheck.
-    local function is_for(known, conf, r)
-        return known.scope == conf.scope and known.host == r.get("host")
-            and known.scheme == r:scheme()
-            and not (known.recheck_due and recheck.is_page_load(r))
+    --- Report whether a cached session is valid for this request. The configuration, host and scheme must be the same, and a page load
+    -- must not skip a recheck that is due.
+    local function cache_entry_applies(cached, conf, r)
+        return cached.scope == conf.scope and cached.host == r.get("host")
+            and cached.scheme == r:scheme()
+            and not (cached.recheck_due and recheck.is_page_load(r))
     end
 
     local function identify(conf, r)
-        if r == last_request and is_for(last_known, conf, r) then
-            return last_known.claims
+        if r == last_request and cache_entry_applies(last_cached, conf, r) then
+            return last_cached.claims
         end
         local header = r.sent_cookies
-        local key = header and memory_key(conf, header)
+        local key = header and cache_key(conf, header)
         if not key then
             return nil
         end
-        local known = admitted:get(key, r.stamp)
-        if known and header == known.header and is_for(known, conf, r) then
-            return known.claims
+        local cached = cache:get(key, r.stamp)
+        if cached and header == cached.header and cache_entry_applies(cached, conf, r) then
+            return cached.claims
         end
-        return open(conf, r, key)
+        return open_session(conf, r, key)
     end
 
-    --- Move the session cookies from the request to r.sent_cookies. A header that this worker has
-    -- admitted before need not be parsed again.
+    --- Remove the session cookies from the request so that the backend does not see them, and save the original header in
+    -- r.sent_cookies. On a cache hit, the header need not be parsed.
     local function withhold_sessions(conf, r)
         local header = credentials.cookie_header(r.find_header)
-        local key = header and memory_key(conf, header)
-        local known = key and admitted:get(key, r.stamp)
-        if known and header == known.header then
-            ngx.req.set_header("Cookie", known.rest)
+        local key = header and cache_key(conf, header)
+        local cached = key and cache:get(key, r.stamp)
+        if cached and header == cached.header then
+            ngx.req.set_header("Cookie", cached.rest)
             r.sent_cookies = header
             last_request = r
-            last_known = known
+            last_cached = cached
         elseif header then
-            -- A request that was routed again has brought its sessions along.
+            -- If a rewrite has routed the request again, the cookies were already removed, so keep the saved header.
             r.sent_cookies = credentials.remove_sessions(r.find_header) or r.sent_cookies
         end
     end
 
     local function build(conf, route, entry)
-        prepare(pdk, conf, entry)
+        prepare_conf(pdk, conf, entry)
         tokens.declare(conf, route)
         route.withhold_sessions = function(r) withhold_sessions(conf, r) end -- for route/entry.lua
     end
@@ -171,12 +177,12 @@ function _M.new(pdk)
         return page.is_navigation(r) and login.begin(conf, r)
     end
 
-    --- Answer a request for one of the paths.
-    -- @tparam table all the logins of each route of the host
-    local function serve(all, r)
-        local confs, known = {}, {}
-        for _, conf in ipairs(all) do
-            confs[#confs + 1], known[conf.scope] = not known[conf.scope] and conf or nil, true
+    --- Handle a request for the callback path or the logout path.
+    -- @tparam table route_confs the OIDC configurations of all routes of the hostname, possibly with duplicates
+    local function serve(route_confs, r)
+        local confs, seen = {}, {}
+        for _, conf in ipairs(route_confs) do
+            confs[#confs + 1], seen[conf.scope] = not seen[conf.scope] and conf or nil, true
         end
         if r.explaining then
             r:note(("the gateway answers this path for the login of policy %s; register %s%s as a "

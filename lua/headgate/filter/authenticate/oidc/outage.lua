@@ -1,50 +1,50 @@
---- Tells an outage of the provider from a refusal. A refusal may end a session, and an outage must
--- not. While a provider is down, a web server in front of it often answers in its place, with a
--- status such as 403 or 404, or with a maintenance page.
+--- Distinguishes an outage of the OIDC provider from a deliberate rejection. A rejection may end a user's session, but an outage must
+-- not. The status alone is not enough: while a provider is down, a web server in front of it often responds with 403, 404 or a
+-- maintenance page.
 --
--- Each function takes the results of a call to an endpoint. It returns a failure (see client.lua)
--- for an outage, and otherwise nil.
+-- Each exported function takes the response and the error of an HTTP call. It returns nil if the provider is up. For an outage it
+-- returns { passing = true, why = message }, where `passing` means temporary.
 local json = require "headgate.filter.authenticate.json"
 
 local _M = {}
 
-local function failure(endpoint, answer, err)
+local function outage_failure(endpoint, response, err)
     local cause = err
-    if answer then
-        cause = answer.status == 200 and "its response is not the expected JSON"
-            or "status " .. answer.status
+    if response then
+        cause = response.status == 200 and "its response is not the expected JSON"
+            or "status " .. response.status
     end
     return {
         passing = true, why = ("the %s of the provider is unavailable: %s"):format(endpoint, cause),
     }
 end
 
---- The key set is public, so a working provider never refuses it.
-function _M.of_key_set(answer, err)
-    if answer and answer.status == 200 and (answer.body or ""):find('"keys"', 1, true) then
+--- The key set (JWKS) is public, so any response without keys is an outage.
+function _M.of_key_set(response, err)
+    if response and response.status == 200 and (response.body or ""):find('"keys"', 1, true) then
         return nil
     end
-    return failure("key set", answer, err)
+    return outage_failure("key set", response, err)
 end
 
---- RFC 6749 section 5.2 refuses with 400 or 401. Some providers, such as Auth0, use 403, which
--- counts only together with an error code.
-function _M.of_token_endpoint(answer, err)
-    local status = answer and answer.status
-    local body = answer and json.object(answer.body or "")
+--- A token endpoint rejects a request with 400 or 401 (RFC 6749 section 5.2). Some providers, such as Auth0, use 403. A 403 counts as a
+-- rejection only if its body has an OAuth error code.
+function _M.of_token_endpoint(response, err)
+    local status = response and response.status
+    local body = response and json.object(response.body or "")
     if status == 400 or status == 401 or status == 200 and body
         or status == 403 and body and type(body.error) == "string" then
         return nil
     end
-    return failure("token endpoint", answer, err)
+    return outage_failure("token endpoint", response, err)
 end
 
---- Some providers always refuse the userinfo of certain access tokens, so 4xx is no outage here.
-function _M.of_userinfo(answer, err)
-    if answer and answer.status < 500 and answer.status ~= 408 and answer.status ~= 429 then
+--- Some providers always reject certain access tokens at the userinfo endpoint, so a 4xx other than 408 and 429 is not an outage.
+function _M.of_userinfo(response, err)
+    if response and response.status < 500 and response.status ~= 408 and response.status ~= 429 then
         return nil
     end
-    return failure("userinfo endpoint", answer, err)
+    return outage_failure("userinfo endpoint", response, err)
 end
 
 return _M

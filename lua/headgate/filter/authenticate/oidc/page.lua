@@ -1,4 +1,4 @@
---- The answers that a browser gets of a login: redirects, and short pages.
+--- Sends the redirects and short HTML pages of the OIDC login, and detects whether a request `r` is a browser's page load.
 local auth_reason = require "headgate.pdk.auth_reason"
 local host_name = require("headgate.pdk.text").host_name
 
@@ -13,7 +13,7 @@ local function escape(text)
     return (text:gsub("[&<>\"']", function(c) return "&#" .. c:byte() .. ";" end))
 end
 
---- @treturn string|nil the scheme and authority of the request; nil if they do not fit into a URL
+--- @treturn string|nil the request's origin, such as "https://app.example.com:8443"; nil if its hostname is invalid
 function _M.origin(r)
     local authority = r:authority()
     local name = host_name(authority)
@@ -24,9 +24,9 @@ local function accepts_html(r)
     return (r.get("http_accept") or ""):find("text/html", 1, true) ~= nil
 end
 
---- Does Sec-Fetch-Mode show that the response goes to a script or an image, and not to a window?
--- A service worker that passes a page load on, as with fetch(event.request), may change its mode
--- to "same-origin". The request keeps Upgrade-Insecure-Requests, which only page loads have.
+--- Report whether Sec-Fetch-Mode marks the request as coming from a script or an image rather than a page load. A service worker that
+-- forwards a page load with fetch(event.request) may change the mode to "same-origin". Such a request is recognized by
+-- Upgrade-Insecure-Requests, which only page loads have.
 function _M.is_subresource(r)
     local mode = r.get("http_sec_fetch_mode") -- browsers send it only over TLS
     if mode == "same-origin" then
@@ -35,8 +35,8 @@ function _M.is_subresource(r)
     return mode ~= nil and mode ~= "navigate"
 end
 
---- Is the browser loading a page? Scripts, images and forms could not follow a redirect to the
--- provider, or would lose their data.
+--- Report whether the browser is loading a page. Only then is a redirect to the provider safe: scripts and images cannot follow it, and
+-- a form would lose its data.
 function _M.is_navigation(r)
     if r.get("request_method") ~= "GET" then
         return false
@@ -46,17 +46,18 @@ function _M.is_navigation(r)
     return accepts_html(r) and not r.get("http_x_requested_with")
 end
 
---- A browser that stored the redirect to the provider would follow it after the login, too.
+--- Send an uncacheable redirect. If a browser cached the redirect to the provider, it would follow it again after the login.
 function _M.redirect(r, url)
     r:after_filters(function() r.response.set("Cache-Control", "no-store") end)
     return r:redirect(url, 303)
 end
 
---- @tparam table|nil link { text, URL }
+--- Respond with a short HTML page.
+-- @tparam table|nil link { text, URL }
 function _M.show(r, status, title, text, link)
     r.response.set("Cache-Control", "no-store")
     r.response.set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
-    r.response.set("Referrer-Policy", "no-referrer") -- the URL may hold a code
+    r.response.set("Referrer-Policy", "no-referrer") -- the URL may contain an authorization code
     local anchor = link and ('<p><a href="%s">%s</a></p>'):format(escape(link[2]), link[1]) or ""
     return r:respond(status, auth_reason(status), PAGE:format(title, title, escape(text), anchor),
         "text/html; charset=utf-8")

@@ -1,6 +1,12 @@
---- Decides when a session without a refresh token is checked at the provider. Only the browser can
--- ask the provider about such a session, and only a page load can follow a redirect. login.lua
--- sends that redirect, and handles the callback.
+--- Decides when an OIDC session without a refresh token needs a "recheck": a silent redirect to the provider that confirms that the
+-- user is still signed in. Only a page load can follow that redirect. login.lua sends it and handles the callback.
+--
+-- The session fields that matter here:
+--   token    the refresh token, or nil
+--   late     when the next recheck is due
+--   asked    when an unfinished recheck began
+--   checked  when the provider last confirmed the user
+--   began    when the user logged in
 local page = require "headgate.filter.authenticate.oidc.page"
 
 local _M = { PASS = 1, REDIRECT = 2, REFUSE = 3 }
@@ -18,7 +24,7 @@ function _M.is_page_load(r)
         and page.is_navigation(r) and not r.get("http_sec_purpose")
 end
 
---- Is the next page load to be redirected?
+--- Report whether the session's next page load must be redirected for a recheck.
 function _M.is_due(session)
     return not session.token and session.late ~= nil and ngx.now() >= session.late
 end
@@ -33,8 +39,8 @@ local function is_suspended(conf, session)
         and ngx.now() >= (session.checked or session.began) + conf.recheckDeadline
 end
 
---- Decide about a request with a session. It yields. While the provider is down, all requests pass.
--- @tparam table client see client.lua
+--- Decide how to handle a request that has a session. This function yields. While the provider is down, all requests pass.
+-- @tparam table client the OAuth client; client.reach returns nil if the provider is down
 -- @return PASS, REDIRECT or REFUSE
 function _M.decide(client, conf, r, session)
     local verdict = _M.PASS

@@ -1,39 +1,46 @@
---- Refreshes sessions. A provider that rotates refresh tokens ends a login whose token it gets
--- twice, and a browser sends many requests with the same cookie. So one request refreshes, and the
--- others take its result from a shared dict. The other hosts of the group get a copy of it.
+--- Renews OIDC sessions with their refresh token (session.token).
+--
+-- A provider that rotates refresh tokens ends the login if a token is used twice, but a browser sends many parallel requests with the
+-- same cookie. So only one request calls the provider. The other requests read its result from a shared dict, and the other gateway
+-- hosts receive a copy.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
 local _M = {}
 
--- What the dict holds for a version of a session, unless it holds the next version.
+-- For each version of a session, the dict holds the encrypted next version or one of these states: a refresh is running, the session
+-- has ended, or the refresh has failed temporarily.
 local BUSY, ENDED, POSTPONED = 1, 2, 3
--- Longer than all calls of one refresh can take.
-local BUSY_SECONDS, POLL_SECONDS = 60, 0.02
--- The response with the new cookie may be slow, or never arrive.
+-- The lock lasts longer than all HTTP calls of one refresh can take.
+local LOCK_SECONDS, POLL_SECONDS = 60, 0.02
+-- How long the result is kept. The response with the new cookie may be slow or lost, so the browser may keep sending the old cookie.
 local RESULT_SECONDS = 120
 local RETRY_SECONDS = 10
--- How many versions a cookie may be behind.
+-- A request with an outdated cookie follows at most this many refreshes to reach the current version.
 local MAX_STEPS = 8
 
---- @tparam table o client: see client.lua; dict: shared; group: pdk.group; proxy: its own name;
---   defer: pdk.defer
+--- @tparam table deps
+--   client: the OAuth client (client.lua)
+--   dict: a dict that all workers share
+--   group: sends entries to the other gateway hosts; nil on a single host
+--   proxy: the name of this proxy
+--   defer(cleanup): returns a function that runs cleanup, which also runs if the request is aborted
 -- @treturn table due(session) and renew(conf, r, session)
-function _M.new(o)
-    local client, dict = o.client, o.dict
+function _M.new(deps)
+    local client, dict = deps.client, deps.dict
     local self = {}
 
-    --- When this proxy refreshes a session. Proxies share no lock, so the one that has made the
-    -- session comes first.
+    --- Return the time at which this proxy refreshes a session. There is no lock between hosts, so the proxy that created the session
+    -- goes first (session.due), and all others wait longer (session.late).
     function self.due(session)
         if not session.token then
             return math.huge
         end
-        return session.proxy == o.proxy and session.due or session.late
+        return session.proxy == deps.proxy and session.due or session.late
     end
 
     --- @return the next version of the session, ENDED or POSTPONED
-    local function ask(conf, provider, r, session)
+    local function refresh_at_provider(conf, provider, r, session)
         local tokens, failure = client.redeem(conf, provider, r,
             { { "grant_type", "refresh_token" }, { "refresh_token", session.token } })
         local renewed
@@ -46,55 +53,55 @@ function _M.new(o)
         ngx.log(failure.code == "invalid_grant" and ngx.INFO or ngx.ERR, "policy ", conf.policy,
             ": a session is not refreshed: ", failure.why)
         if tokens and failure.passing and type(tokens.refresh_token) == "string" then
-            session.token = tokens.refresh_token -- the old one is spent
+            session.token = tokens.refresh_token -- the old token is no longer valid
             return client.schedule(session, RETRY_SECONDS)
         end
         return failure.passing and POSTPONED or ENDED
     end
 
-    --- @return as ask, from whichever request asks first
-    local function successor(conf, r, session)
-        -- The dict holds no credential: the result opens only for who has the old token.
-        local bound = sessions.bound(conf, r, "after " .. session.token, session.domain)
+    --- Refresh a session, or use the result of another request that has started first.
+    -- @return the next version of the session, ENDED or POSTPONED
+    local function next_version(conf, r, session)
+        -- The result can only be decrypted with the old refresh token, so the dict exposes no credentials.
+        local associated_data = sessions.bound(conf, r, "after " .. session.token, session.domain)
         local key = "oidc next " .. session.id .. " " .. session.late
-        local known = dict:get(key)
-        local provider = not known and client.reach(conf, r)
-        if provider and dict:add(key, BUSY, BUSY_SECONDS) then
-            local unlock = o.defer(function()
+        local stored = dict:get(key)
+        local provider = not stored and client.reach(conf, r)
+        if provider and dict:add(key, BUSY, LOCK_SECONDS) then
+            local unlock = deps.defer(function()
                 if dict:get(key) == BUSY then -- the request has ended without a result
                     dict:delete(key)
                 end
             end)
-            local result = ask(conf, provider, r, session)
-            local sealed = type(result) == "table" and seal.close(conf.secret, bound, result)
+            local result = refresh_at_provider(conf, provider, r, session)
+            local sealed = type(result) == "table" and seal.close(conf.secret, associated_data, result)
             dict:set(key, sealed or result, result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS)
             unlock()
-            if sealed and o.group then
-                o.group:copy("LOGIN", key, sealed, RESULT_SECONDS)
+            if sealed and deps.group then
+                deps.group:copy("LOGIN", key, sealed, RESULT_SECONDS)
             end
             return result
         end
-        known = dict:get(key)
-        while known == BUSY do
+        stored = dict:get(key)
+        while stored == BUSY do
             if ngx.now() < session.late then
-                return POSTPONED -- this version is still good, so nobody waits
+                return POSTPONED -- the current version is still valid, so do not wait
             end
             ngx.sleep(POLL_SECONDS)
-            known = dict:get(key)
+            stored = dict:get(key)
         end
-        if type(known) == "string" then
-            return seal.open(conf.secret, bound, known) or ENDED
+        if type(stored) == "string" then
+            return seal.open(conf.secret, associated_data, stored) or ENDED
         end
-        return known or POSTPONED
+        return stored or POSTPONED
     end
 
-    --- Refresh a session that is due, and give the browser the new cookie. It yields.
-    -- @treturn table|nil the session to go on with: the same while the provider is down, and nil if
-    --   the provider has ended it
+    --- Refresh a session that is due, and send the new cookie to the browser. This function yields.
+    -- @treturn table|nil the refreshed session; the old session while the provider is down; nil if the provider has ended it
     function self.renew(conf, r, session)
         local changed = false
         for _ = 1, MAX_STEPS do
-            local result = successor(conf, r, session)
+            local result = next_version(conf, r, session)
             if result == ENDED then
                 return nil
             elseif result == POSTPONED then

@@ -1,5 +1,5 @@
---- Seals tables with AES-256-GCM, so that a browser can carry them and neither read nor change
--- them. A sealed text is the base64url of a random nonce, the encrypted JSON and the tag.
+--- Seals (encrypts and authenticates) tables with AES-256-GCM, so that a browser can store them but can neither read nor change them. A
+-- sealed value is the base64url encoding of a random nonce, the encrypted JSON and the authentication tag.
 local base64url = require "headgate.filter.authenticate.base64url"
 local new_array = require "headgate.pdk.array"
 local cjson = require "cjson.safe"
@@ -21,68 +21,71 @@ int RAND_bytes(void *out, int length);
 void ERR_clear_error(void);
 ]])
 
-local KEY, NONCE, TAG = 32, 12, 16
-local GET_TAG, SET_TAG = 0x10, 0x11
+local KEY_BYTES, NONCE_BYTES, TAG_BYTES = 32, 12, 16
+local GET_TAG, SET_TAG = 0x10, 0x11 -- OpenSSL's commands for EVP_CIPHER_CTX_ctrl
 local DECRYPT, ENCRYPT = 0, 1
 local MAX_SEALED = 16384
 
-local written, tag = ffi.new("int[1]"), new_array("char[?]", TAG)
-local context -- of this worker; nothing yields while it is in use
+local written, tag = ffi.new("int[1]"), new_array("char[?]", TAG_BYTES)
+local context -- one for each worker, which is safe because no function here yields
 
---- nginx would take an error that stays in OpenSSL's queue for one of a TLS connection.
-local function must(ok)
+--- Raise an error if an OpenSSL call has failed. Clear OpenSSL's error queue first, or nginx would attribute the error to a TLS connection.
+local function assert_openssl(ok)
     if not ok then
         C.ERR_clear_error()
         error("OpenSSL cannot seal or open a cookie", 0)
     end
 end
 
-local function random(n)
+local function random_bytes(n)
     local out = new_array("char[?]", n)
-    must(C.RAND_bytes(out, n) == 1)
+    assert_openssl(C.RAND_bytes(out, n) == 1)
     return (ffi.string(out, n))
 end
 
---- @treturn cdata the result, which is as long as the text. It is not authenticated yet
-local function run(direction, key, nonce, bound, text)
+--- Encrypt or decrypt a text. `aad` is GCM's additional authenticated data. The caller must still get or verify the tag.
+-- @treturn cdata the output, which is as long as the text
+local function run_cipher(direction, key, nonce, aad, text)
     if not context then
-        local made = C.EVP_CIPHER_CTX_new()
-        must(made ~= nil
-            and C.EVP_CipherInit_ex(made, C.EVP_aes_256_gcm(), nil, nil, nil, ENCRYPT) == 1)
-        context = made
+        local new_context = C.EVP_CIPHER_CTX_new()
+        assert_openssl(new_context ~= nil
+            and C.EVP_CipherInit_ex(new_context, C.EVP_aes_256_gcm(), nil, nil, nil, ENCRYPT) == 1)
+        context = new_context
     end
     local out = new_array("char[?]", #text)
-    must(#key == KEY and C.EVP_CipherInit_ex(context, nil, nil, key, nonce, direction) == 1
-        and C.EVP_CipherUpdate(context, nil, written, bound, #bound) == 1
+    assert_openssl(#key == KEY_BYTES and C.EVP_CipherInit_ex(context, nil, nil, key, nonce, direction) == 1
+        and C.EVP_CipherUpdate(context, nil, written, aad, #aad) == 1
         and C.EVP_CipherUpdate(context, out, written, text, #text) == 1)
     return out
 end
 
 --- @treturn string n random bytes as base64url
 function _M.random(n)
-    return base64url.encode(random(n))
+    return base64url.encode(random_bytes(n))
 end
 
---- @tparam string key 32 bytes
--- @tparam string bound says what the text is for; it opens only with the same
-function _M.close(key, bound, value)
-    local nonce, text = random(NONCE), assert(cjson.encode(value))
-    local out = run(ENCRYPT, key, nonce, bound, text)
-    must(C.EVP_CipherFinal_ex(context, out, written) == 1
-        and C.EVP_CIPHER_CTX_ctrl(context, GET_TAG, TAG, tag) == 1)
-    return base64url.encode(nonce .. ffi.string(out, #text) .. ffi.string(tag, TAG))
+--- Encrypt a table.
+-- @tparam string key 32 bytes
+-- @tparam string aad describes the purpose of the value; _M.open needs the same string
+function _M.close(key, aad, value)
+    local nonce, text = random_bytes(NONCE_BYTES), assert(cjson.encode(value))
+    local out = run_cipher(ENCRYPT, key, nonce, aad, text)
+    assert_openssl(C.EVP_CipherFinal_ex(context, out, written) == 1
+        and C.EVP_CIPHER_CTX_ctrl(context, GET_TAG, TAG_BYTES, tag) == 1)
+    return base64url.encode(nonce .. ffi.string(out, #text) .. ffi.string(tag, TAG_BYTES))
 end
 
---- @treturn table|nil nil unless close() has made the text with this key and bound
-function _M.open(key, bound, sealed)
+--- Decrypt a value from _M.close.
+-- @treturn table|nil nil if the value was changed, or was sealed with another key or aad
+function _M.open(key, aad, sealed)
     local bytes = #sealed <= MAX_SEALED and base64url.decode(sealed)
-    if not bytes or #bytes <= NONCE + TAG then
+    if not bytes or #bytes <= NONCE_BYTES + TAG_BYTES then
         return nil
     end
-    local text = bytes:sub(NONCE + 1, -TAG - 1)
-    local out = run(DECRYPT, key, bytes:sub(1, NONCE), bound, text)
-    ffi.copy(tag, bytes:sub(-TAG), TAG)
-    must(C.EVP_CIPHER_CTX_ctrl(context, SET_TAG, TAG, tag) == 1)
+    local text = bytes:sub(NONCE_BYTES + 1, -TAG_BYTES - 1)
+    local out = run_cipher(DECRYPT, key, bytes:sub(1, NONCE_BYTES), aad, text)
+    ffi.copy(tag, bytes:sub(-TAG_BYTES), TAG_BYTES)
+    assert_openssl(C.EVP_CIPHER_CTX_ctrl(context, SET_TAG, TAG_BYTES, tag) == 1)
     if C.EVP_CipherFinal_ex(context, out, written) ~= 1 then
         C.ERR_clear_error()
         return nil

@@ -1,46 +1,50 @@
---- The session of a user, which lives only in a sealed cookie. Its fields:
---   id       random; it stays the same over all refreshes
---   began    when the user logged in, in seconds of the wall clock
---   claims   what the provider says of the user
---   checked  when the provider last confirmed the user; release 0.3 does not write it
---   asked    when the browser was sent to the provider for a recheck that has not returned yet
---   info     the set of the claims that did not come from the ID token, but usually from userinfo
---   doubted  since when the userinfo endpoint has refused to give those claims again
+--- Stores a user's OIDC session in a sealed (encrypted and authenticated) cookie. There is no server-side copy. `conf` is a policy's
+-- OIDC configuration, and `r` is the request.
+--
+-- A session has these fields. All times are Unix seconds.
+--   id       a random ID that stays the same across refreshes
+--   began    when the user logged in
+--   claims   the user's claims from the provider
+--   checked  when the provider last confirmed the user; missing in sessions of release 0.3
+--   asked    when an unfinished recheck (a silent redirect to the provider) began
+--   info     the set of claim names that did not come from the ID token, usually from userinfo
+--   doubted  the time since which the userinfo endpoint has been rejecting the calls
 --   token    the refresh token, if there is one
---   proxy    the proxy that has made this version, and refreshes it from the time due on
---   late     the time from which any other proxy does. Without a refresh token, it is the time
---            from which a page load is redirected to the provider (recheck.lua)
---   domain   the cookieDomain, if the session is valid on all its hosts
---   tokens   those that the backend gets: see tokens.lua
+--   proxy    the name of the proxy that created this version of the session
+--   due      when that proxy refreshes the session
+--   late     when any other proxy refreshes it; without a refresh token, when a recheck is due
+--   domain   the policy's cookieDomain, if the session is valid on all hosts of that domain
+--   tokens   the tokens that are forwarded to the backend (tokens.lua)
 local claims = require "headgate.pdk.claims"
 local cookies = require "headgate.filter.authenticate.oidc.cookies"
 local page = require "headgate.filter.authenticate.oidc.page"
 local seal = require "headgate.filter.authenticate.oidc.seal"
-local SESSION = require("headgate.pdk.cookies").SESSION
+local SESSION_PREFIX = require("headgate.pdk.cookies").SESSION
 
 local _M = {}
 
--- A larger session keeps only the claims that policies name: it is sent with every request.
-local SMALL = 2048
--- cjson writes 14 digits of a number.
-local ROUNDED = 1e14
--- The hint is sent only to the logout's path, so it may take some of the room for other cookies.
+-- The cookie is sent with every request, so a session above this size keeps only the claims that policies use.
+local TRIM_ABOVE_BYTES = 2048
+-- cjson writes only 14 digits, so it would round numbers of this size or more.
+local PRECISION_LIMIT = 1e14
+-- The "hint" cookie holds the ID token for id_token_hint. It is sent only to the logout path, so it may use this much of the header
+-- space that is reserved for the application's cookies.
 local HINT_EXTRA_BYTES = 1024
 local NONE = {}
 
---- Add the kinds of cookies (cookies.lua) to the settings of a login. A "jar" holds those of one
--- session: the session itself, and the hint, which is the ID token for the logout.
--- @tparam number max_header_bytes pdk.max_header_bytes
+--- Add the cookie names and attributes to conf. A "jar" describes the two cookies of one session: the session itself and the logout
+-- hint. There is one jar for a single host, and one for cookieDomain.
+-- @tparam number max_header_bytes the longest header line that nginx accepts
 function _M.prepare(conf, max_header_bytes)
     conf.capacity = cookies.capacity(max_header_bytes)
     conf.host_jar = {
-        session = { name = SESSION .. conf.id, path = "/" },
+        session = { name = SESSION_PREFIX .. conf.id, path = "/" },
         hint = { name = "headgate-logout-" .. conf.id, path = page.LOGOUT },
     }
     local domain = conf.cookieDomain
     if domain then
-        -- Both names begin with SESSION, so both cookies are removed on hosts without the login.
-        local prefix = SESSION .. domain .. "-"
+        -- Both names begin with SESSION_PREFIX, so the proxy also hides both cookies from backends on hosts without this login.
+        local prefix = SESSION_PREFIX .. domain .. "-"
         conf.domain_jar = {
             domain = domain,
             session = { name = prefix .. conf.id, path = "/", domain = domain },
@@ -49,9 +53,8 @@ function _M.prepare(conf, max_header_bytes)
     end
 end
 
---- The jars that count on the host of a request, the preferred one first. A host outside of
--- cookieDomain has only its own.
-local function jars_of(conf, r)
+--- Return the jars that are valid on the request's host, in order of preference.
+local function jars_for_host(conf, r)
     local domain = conf.cookieDomain
     if domain and ("." .. (r.get("host") or "")):sub(-#domain - 1) == "." .. domain then
         return { conf.domain_jar, conf.host_jar }
@@ -59,24 +62,24 @@ local function jars_of(conf, r)
     return { conf.host_jar }
 end
 
-local function jar_of(conf, session)
+local function jar_for_session(conf, session)
     return session.domain and conf.domain_jar or conf.host_jar
 end
 
---- What a sealed text is bound to: it opens for no other use, policy, provider, client or host.
--- @tparam string|nil domain if the text is to open on all hosts of that domain
-function _M.bound(conf, r, use, domain)
-    local place = domain and "domain " .. domain or r.get("host") or ""
-    return table.concat({ use, conf.policy, conf.id, r:scheme(), place }, "\n")
+--- Return the associated data for the encryption. It binds a sealed value to one purpose, policy, provider, OAuth client, scheme and host.
+-- @tparam string|nil domain bind the value to this domain instead of the request's host
+function _M.bound(conf, r, purpose, domain)
+    local scope = domain and "domain " .. domain or r.get("host") or ""
+    return table.concat({ purpose, conf.policy, conf.id, r:scheme(), scope }, "\n")
 end
 
---- Open the first cookie of a request that is valid.
--- @tparam string use "session" or "hint"
--- @tparam function is_current takes the opened value and conf
-local function open_first(conf, r, use, is_current)
-    for _, jar in ipairs(jars_of(conf, r)) do
-        for _, value in ipairs(cookies.sent(jar[use], r)) do
-            local opened = seal.open(conf.secret, _M.bound(conf, r, use, jar.domain), value)
+--- Decrypt and return the request's first valid cookie for a purpose.
+-- @tparam string purpose "session" or "hint"
+-- @tparam function is_current takes the decrypted value and conf, and reports whether the value is unexpired
+local function open_first(conf, r, purpose, is_current)
+    for _, jar in ipairs(jars_for_host(conf, r)) do
+        for _, value in ipairs(cookies.sent(jar[purpose], r)) do
+            local opened = seal.open(conf.secret, _M.bound(conf, r, purpose, jar.domain), value)
             if opened and is_current(opened, conf) then
                 return opened
             end
@@ -94,52 +97,52 @@ function _M.read(conf, r)
     return open_first(conf, r, "session", is_within_lifetime)
 end
 
---- The claims that the policies name, as claims.named gives them for one route. All routes of the
--- host that have the login share its cookie.
+--- Return the claims that policies use, merged over all routes of the host that share this session. The result maps a claim name to
+-- true if the whole claim is needed, or else to the set of needed values.
 function _M.named(conf, r)
-    local all = {}
+    local used = {}
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
         for name, values in pairs(route.claims_from[conf.policy] and claims.named(route) or NONE) do
-            if values == true or all[name] == true then
-                all[name] = true
+            if values == true or used[name] == true then
+                used[name] = true
             else
-                all[name] = all[name] or {}
+                used[name] = used[name] or {}
                 for value in pairs(values) do
-                    all[name][value] = true
+                    used[name][value] = true
                 end
             end
         end
     end
-    return all
+    return used
 end
 
---- Replace long numbers by their texts. A rounded one may be that of another user.
-local function spell_out(object)
+--- Replace large numbers by strings. A rounded user ID could be the ID of another user.
+local function stringify_large_numbers(object)
     for key, value in pairs(object) do
         if type(value) == "table" then
-            spell_out(value)
-        elseif type(value) == "number" and math.abs(value) >= ROUNDED then
+            stringify_large_numbers(value)
+        elseif type(value) == "number" and math.abs(value) >= PRECISION_LIMIT then
             object[key] = claims.text(value) or value
         end
     end
 end
 
---- Seal a session. A large one loses the claims that no policy of the host names. A session for a
--- whole domain keeps all, because the policies of its other hosts may name others.
+--- Encrypt a session. A large session first drops the claims that no policy of the host uses. A session for a whole domain keeps all
+-- claims, because policies on other hosts may need them.
 -- @treturn[1] string the value of the cookie
 -- @treturn[2] nil
 -- @treturn[2] number its length, which is more than conf.capacity
 function _M.seal(conf, r, session)
-    local bound = _M.bound(conf, r, "session", session.domain)
-    spell_out(session.claims)
-    local value = seal.close(conf.secret, bound, session)
-    if #value > SMALL and not session.domain then
+    local associated_data = _M.bound(conf, r, "session", session.domain)
+    stringify_large_numbers(session.claims)
+    local value = seal.close(conf.secret, associated_data, session)
+    if #value > TRIM_ABOVE_BYTES and not session.domain then
         local kept, info = claims.keep(session.claims, _M.named(conf, r)), {}
-        for name in pairs(kept) do -- "a.b" was taken out of the object a
+        for name in pairs(kept) do -- a nested claim "a.b" has the same origin as its object "a"
             info[name] = session.info[claims.outermost(session.claims, name)]
         end
         session.claims, session.info = kept, info
-        value = seal.close(conf.secret, bound, session)
+        value = seal.close(conf.secret, associated_data, session)
     end
     if #value > conf.capacity then
         return nil, #value
@@ -151,7 +154,7 @@ end
 -- all its claims. The user then gets a session for each host, as without cookieDomain.
 -- @return as seal()
 function _M.seal_new(conf, r, session)
-    session.domain = jars_of(conf, r)[1].domain
+    session.domain = jars_for_host(conf, r)[1].domain
     local value, length = _M.seal(conf, r, session)
     if value or not session.domain then
         return value, length
@@ -164,19 +167,19 @@ function _M.seal_new(conf, r, session)
 end
 
 --- Delete a cookie from the jars in which the browser has it.
--- @tparam string use "session" or "hint"
+-- @tparam string purpose "session" or "hint"
 -- @tparam table|nil kept a jar to leave alone
-function _M.delete(conf, r, use, kept)
-    for _, jar in ipairs(jars_of(conf, r)) do
-        if jar ~= kept and cookies.sent(jar[use], r)[1] then
-            cookies.set(jar[use], r, "", 0)
+function _M.delete(conf, r, purpose, kept)
+    for _, jar in ipairs(jars_for_host(conf, r)) do
+        if jar ~= kept and cookies.sent(jar[purpose], r)[1] then
+            cookies.set(jar[purpose], r, "", 0)
         end
     end
 end
 
 --- Give the browser a sealed session.
 function _M.send(conf, r, session, value)
-    local jar = jar_of(conf, session)
+    local jar = jar_for_session(conf, session)
     cookies.set(jar.session, r, value, math.max(0, session.began + conf.lifetime - ngx.now()))
     _M.delete(conf, r, "session", jar)
 end
@@ -184,13 +187,13 @@ end
 --- Give the browser the ID token for its logout, if that fits beside the session.
 -- @tparam string value the sealed session
 function _M.send_hint(conf, r, session, value, id_token)
-    local kind = jar_of(conf, session).hint
+    local cookie = jar_for_session(conf, session).hint
     local hint = seal.close(conf.secret, _M.bound(conf, r, "hint", session.domain), { id_token })
     local in_session = (session.tokens or NONE).idToken
     if in_session or #hint > math.min(conf.capacity, conf.capacity + HINT_EXTRA_BYTES - #value) then
-        return cookies.set(kind, r, "", 0) -- that of an earlier login
+        return cookies.set(cookie, r, "", 0) -- delete any hint from an earlier login
     end
-    cookies.set(kind, r, hint, conf.lifetime)
+    cookies.set(cookie, r, hint, conf.lifetime)
 end
 
 --- @tparam table|nil session

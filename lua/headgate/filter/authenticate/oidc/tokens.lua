@@ -1,19 +1,19 @@
---- Gives the access token and the ID token to the backend (oidc.TokenHeaders). A session holds only
--- the tokens that conf.forwardTokens names, in its field "tokens", under the same keys.
+--- Forwards the OIDC access token and ID token to the backend in request headers. conf.forwardTokens maps "accessToken" and "idToken"
+-- to header names (oidc.TokenHeaders in Go). session.tokens stores only those tokens, under the same keys.
 local credentials = require "headgate.pdk.credentials"
 local parse = require("headgate.filter.authenticate.token").parse
 
 local _M = {}
 
 local NONE = {}
--- A session is refreshed after these parts of the lifetime of its tokens: first by the proxy that
--- has made it, and then by any other. The rest is for the way to the backend.
-local DUE, LATE = 0.75, 0.9
+-- A session is refreshed after these fractions of its tokens' lifetime. The proxy that created the session refreshes first
+-- (session.due), and other proxies later (session.late). The remaining 10% lets a request reach the backend before its token expires.
+local DUE_FRACTION, LATE_FRACTION = 0.75, 0.9
 
--- The headers for the backend, by the claims of a session. A request holds only those claims.
+-- Maps a session's claims table to the headers for the backend. The claims are the key because a request keeps only them, not the session.
 local headers_by_claims = setmetatable({}, { __mode = "k" })
 
---- @treturn number|nil seconds; the clock of the provider does not matter
+--- @treturn number|nil seconds. Both times come from the token, so clock skew does not matter.
 local function lifetime_of_id_token(text)
     local claims = (parse(text) or NONE).claims or NONE
     if type(claims.exp) == "number" and type(claims.iat) == "number" then
@@ -23,38 +23,36 @@ end
 
 local function refresh_within(session, seconds)
     if seconds and seconds >= 1 then
-        session.due = math.min(session.due or math.huge, ngx.now() + seconds * DUE)
-        session.late = math.min(session.late or math.huge, ngx.now() + seconds * LATE)
+        session.due = math.min(session.due or math.huge, ngx.now() + seconds * DUE_FRACTION)
+        session.late = math.min(session.late or math.huge, ngx.now() + seconds * LATE_FRACTION)
     end
 end
 
 --- Store the tokens that the backend needs in a session, and have it refreshed before they expire.
--- @tparam table response of the token endpoint
--- @tparam table before the previous version of the session. Its ID token stays if a refresh has
---   brought none
+-- @tparam table response the response of the token endpoint
+-- @tparam table previous the previous version of the session, whose ID token is kept if the response has none
 -- @treturn table the session
-function _M.keep(conf, session, response, before)
-    local wanted = conf.forwardTokens
-    if not wanted then
+function _M.keep(conf, session, response, previous)
+    local forwarded = conf.forwardTokens
+    if not forwarded then
         return session
     end
     session.tokens = {}
-    if wanted.accessToken then
+    if forwarded.accessToken then
         session.tokens.accessToken = response.access_token
         refresh_within(session, tonumber(response.expires_in))
     end
-    if wanted.idToken and type(response.id_token) == "string" then
+    if forwarded.idToken and type(response.id_token) == "string" then
         session.tokens.idToken = response.id_token
         refresh_within(session, lifetime_of_id_token(response.id_token))
-    elseif wanted.idToken then
-        session.tokens.idToken = (before.tokens or NONE).idToken
+    elseif forwarded.idToken then
+        session.tokens.idToken = (previous.tokens or NONE).idToken
     end
     return session
 end
 
---- Prepare the headers for the requests that a session admits.
--- @treturn boolean false if the session lacks a token, because it began before the policy asked for
---   that. The user must then log in again
+--- Prepare the backend headers for the requests of a session.
+-- @treturn boolean false if the session lacks a token because it began before forwardTokens was set. The user must then log in again.
 function _M.offer(conf, session)
     if not conf.forwardTokens then
         return true
@@ -73,8 +71,9 @@ function _M.offer(conf, session)
     return true
 end
 
---- Declare the headers of a login on a route. A client's Authorization header is only replaced if a
--- session admits the request, because another method of the policy, or the backend, may need it.
+--- Register the token headers on a route. declare_identity removes any value that the client sent, and declare_handover sets the
+-- headers after all checks. A client's Authorization header is replaced only if a session has authenticated the request, because
+-- another method of the policy, or the backend, may need it.
 function _M.declare(conf, route)
     if not conf.forwardTokens then
         return
