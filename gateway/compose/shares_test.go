@@ -17,7 +17,11 @@ import (
 	"headgate/internal/sorted"
 )
 
-// onHost gives an Ingress other paths, all on one host.
+// These tests check that the proxy's limited resources are shared fairly between namespaces. The namespace n asks for too much, and
+// the namespace m must not suffer. annotatedIngress takes a namespace, a name, the year of creation, and pairs of annotation names and
+// values.
+//
+// withHostAndPaths replaces the hostname and the paths of an Ingress.
 func onHost(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingress {
 	template := in.Spec.Rules[0].HTTP.Paths[0]
 	in.Spec.Rules[0].Host = host
@@ -29,7 +33,7 @@ func onHost(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingres
 	return in
 }
 
-// longPaths are so many paths of a length.
+// longPaths returns count distinct paths of the given length.
 func longPaths(prefix string, count, length int) []string {
 	var paths []string
 	for i := range count {
@@ -38,7 +42,7 @@ func longPaths(prefix string, count, length int) []string {
 	return paths
 }
 
-// hostRecord is the body that the proxy gets for a host.
+// checkHostRecord returns the encoded record that the proxy gets for a host. It fails the test if the record is missing or too large.
 func hostRecord(t *testing.T, r *Result, name string) string {
 	t.Helper()
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
@@ -63,7 +67,8 @@ func toldOf(r *Result, reason problem.Reason) string {
 	return strings.Join(names, " ")
 }
 
-// opened says what a request reaches that was meant for a path of namespace n: "" when that is the path itself, or 503.
+// misroutedTo returns the Ingress that wrongly gets the requests for a path, or "nothing" if no route matches. It returns "" if the
+// requests reach the path's own route or get 503.
 func opened(h *model.Host, path string) string {
 	route := served(h, path)
 	switch {
@@ -85,8 +90,8 @@ func countServed(h *model.Host, namespace string) int {
 	return count
 }
 
-// TestAHostNeverGrowsTooLarge: whatever one namespace adds to a shared host, its record fits, and others are served as before. Of the
-// greedy, the oldest paths are served, and requests for the rest reach nothing. A path that its owner closes is closed.
+// However much one namespace adds to a shared host, the host's record must fit into the proxy, and other namespaces must be served as
+// before. The greedy namespace keeps its oldest paths, and requests for its other paths must not reach another route.
 func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	const host = "shared.example"
 	shop := onHost(tuned("m", "shop", 2026), host, "/shop", "/admin")
@@ -94,7 +99,7 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	for name, c := range map[string]struct {
 		others []*snapshot.Ingress
 		paths  []string
-		least  int // of the greedy that are served
+		least  int // how many paths of the greedy namespace must be served
 	}{
 		"long paths": {
 			[]*snapshot.Ingress{onHost(tuned("n", "old", 2020), host, "/old"), onHost(tuned("n", "young", 2021), host, longPaths("/a", 900, 1400)...)},
@@ -145,6 +150,7 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 			if told := toldOf(r, problem.TooManyPaths); !strings.HasPrefix(told, "n/") || strings.Contains(told, "m/") {
 				t.Errorf("told %q", told)
 			}
+			// Changes must still take effect on the full host: a missing authentication Service makes /admin fail closed.
 			_, h = build(onHost(tuned("m", "shop", 2026, "auth-url", "http://missing.a.svc/"), host, "/shop", "/admin"))
 			if route := served(h, "/admin/x"); route == nil || route.Unavailable == "" {
 				t.Errorf("its owner closed /admin, and it is served: %+v", route)
@@ -153,12 +159,12 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	}
 }
 
-// buildAccepted builds a world of which the proxy accepts every regular expression.
+// buildAcceptingRegexes builds a snapshot, and treats every regex as valid.
 func buildAccepted(b *Builder, s *snapshot.Snapshot) *Result {
 	return buildJudged(b, s, func(string) string { return "" })
 }
 
-// buildJudged builds again with the proxy's verdicts, if there are regular expressions to check.
+// buildValidatingRegexes builds a snapshot. validate stands in for the proxy, and returns the error for a regex, or "".
 func buildJudged(b *Builder, s *snapshot.Snapshot, verdict func(pattern string) string) *Result {
 	r := b.Build(s, testNow)
 	if len(r.UnknownRegexes) == 0 {
@@ -172,7 +178,7 @@ func buildJudged(b *Builder, s *snapshot.Snapshot, verdict func(pattern string) 
 	return b.Build(s, testNow)
 }
 
-// TestPropertyWhatIsDroppedOpensNothing: however little room a host has, a request reaches what it reaches with enough of it, or 503.
+// When a size limit forces paths to be dropped, each request must either reach the same route as without the limit, or fail.
 func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
 	plain := []string{"/a", "/b", "/ab", "/secret", "/aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"}
 	element := rapid.SampledFrom(plain)
@@ -218,7 +224,8 @@ func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
 	})
 }
 
-// TestSlowRegexesAreFew: those that the proxy must run one by one for a request are shared out; the others are not limited.
+// The proxy combines most regexes into one, but must run some separately, such as those with backreferences. Only these slow regexes
+// are limited, and each namespace gets a share.
 func TestSlowRegexesAreFew(t *testing.T) {
 	var greedy, quick []string
 	for i := range 1000 {
@@ -243,7 +250,7 @@ func TestSlowRegexesAreFew(t *testing.T) {
 	}
 }
 
-// TestOneNamespaceAloneGetsNearlyAll: a large installation of one namespace loses nothing, on many hosts or on one.
+// A large installation in a single namespace is served completely: 10,000 hosts with five paths, and one host with 15,000.
 func TestOneNamespaceAloneGetsNearlyAll(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 10_000 {
@@ -262,7 +269,7 @@ func TestOneNamespaceAloneGetsNearlyAll(t *testing.T) {
 	hostRecord(t, r, "large.example")
 }
 
-// TestTheStateIsShared: a namespace that asks for more memory than there is has its youngest Ingresses closed, and nobody else's.
+// If a namespace needs more memory than the proxy has, only its own youngest Ingresses are rejected.
 func TestTheStateIsShared(t *testing.T) {
 	all := []*snapshot.Ingress{tuned("m", "shop", 2026)}
 	for i := range 40 {
@@ -283,8 +290,8 @@ func TestTheStateIsShared(t *testing.T) {
 	}
 }
 
-// TestPeersAreShared: an upstream more for each balancing multiplies endpoints. There is a bound on all of them, each upstream keeps some,
-// and one of too many endpoints fits into its record.
+// Each distinct balancing setting creates another upstream with a copy of the Service's endpoints. The total number of endpoints is
+// limited, but every upstream keeps some.
 func TestPeersAreShared(t *testing.T) {
 	world := func(endpoints int, hashes ...string) *snapshot.Snapshot {
 		all := []*snapshot.Ingress{tuned("m", "shop", 2026)}
@@ -323,6 +330,7 @@ func TestPeersAreShared(t *testing.T) {
 	if r = builder.Build(world(50, "$host", "$request_uri"), testNow); peers(r) != "3 50 50" || toldOf(r, problem.TooManyEndpoints) != "" {
 		t.Errorf("there is room again: peers %s, told %q", peers(r), toldOf(r, problem.TooManyEndpoints))
 	}
+	// A single huge upstream is truncated so that it fits into one record, but still fills most of it.
 	builder = New(Options{Sources: ourIngresses()})
 	r = builder.Build(world(40_000, "$host"), testNow)
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {

@@ -14,7 +14,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// routeSource is a second source. Its objects are claims that the test sets; nil deletes one.
+// routeSource is a fake source for the made-up kind "Route". A source translates objects into claims, which list the hosts and paths
+// that an object asks for. The map holds the changes for the next build; a nil value deletes the object.
 type routeSource map[snapshot.Key]*claim.Claim
 
 func (routeSource) Kind() string { return "Route" }
@@ -52,11 +53,12 @@ func routeClaim(key snapshot.Key, paths ...string) *claim.Claim {
 	return &claim.Claim{Kind: "Route", Meta: &snapshot.Meta{Key: key, Created: testNow}, Object: routeObject{}, Hosts: []claim.Host{host}}
 }
 
-// Objects of two kinds share a name and a host. Each has its own paths, problems and last good version.
+// An Ingress and a Route have the same name and hostname. Each must keep its own paths, problems and last good version.
 func TestObjectsOfTwoKindsShareAName(t *testing.T) {
 	web := anIngress("a/web", 1, networkingv1.PathTypePrefix, "/both")
 	routes := routeSource{web.Key: routeClaim(web.Key, "/own", "/both")}
 	b := New(Options{Sources: append(ourIngresses(), routes)})
+	// want lists the served Ingresses, the served Routes, and then each path with the kind of object that serves it.
 	expect := func(r *Result, want string) {
 		t.Helper()
 		got := fmt.Sprint(r.Served["Ingress"], r.Served["Route"])

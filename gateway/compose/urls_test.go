@@ -10,10 +10,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A URL follows its name and the deny-list, while the object stays the same.
+// The endpoints of an auth-url must follow changes of DNS and of the deny-list, even though the Ingress does not change.
 func TestURLFollowsItsName(t *testing.T) {
 	b := New(Options{Sources: ourIngresses(), Deny: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}})
 	buildIngresses(b, anIngress("a/admin", 1, prefixPath, "/", "auth-url", "https://auth.example/"))
+	// expectTarget makes auth.example resolve to the addresses, if any are given, and checks where authentication requests go: to "peers"
+	// followed by the endpoints, or to "this gateway". "503" means that the route fails closed.
 	check := func(want string, addresses ...netip.Addr) {
 		t.Helper()
 		s := *b.state.Inputs.Last
@@ -36,9 +38,9 @@ func TestURLFollowsItsName(t *testing.T) {
 		}
 	}
 	good, denied := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("198.51.100.1")
-	check("peers")
+	check("peers") // The name is not resolved yet.
 	check("503", denied)
 	check("peers 192.0.2.1:443", good, denied)
-	b.RefuseAddresses([]netip.Addr{good}, nil, nil)
+	b.RefuseAddresses([]netip.Addr{good}, nil, nil) // The address now belongs to the edge host itself.
 	check("this gateway")
 }

@@ -1,7 +1,7 @@
-// Package composetest runs the golden cases of gateway/compose. A case is a txtar file: its comment says what
-// it shows, in.yaml holds the objects, every other file holds what must come out. gateway/compose's own
-// tests compare the model and the problems; test/check/golden compares what other packages make of the same
-// model. Only tests import it.
+// Package composetest has test helpers for gateway/compose, and runs its golden cases. A case is a txtar archive. Its comment
+// describes the scenario, in.yaml holds the Kubernetes objects, options.yaml holds optional settings, and the other files hold the
+// expected output. The tests of gateway/compose compare the model and the problems; test/check/golden compares the output that other
+// packages generate from the same model.
 package composetest
 
 import (
@@ -31,9 +31,9 @@ func Now() time.Time { return time.Date(2026, time.July, 1, 12, 0, 0, 0, time.UT
 type Case struct {
 	Name    string
 	Options compose.Options
-	// Verdicts are the answers of a proxy to regexes; one that is missing is accepted.
+	// RegexErrors maps a regex to the compile error that the simulated proxy reports. All other regexes are valid.
 	Verdicts map[string]string
-	// Hold leaves regexes without an answer.
+	// SkipRegexValidation simulates a proxy that has not validated the regexes yet.
 	Hold  bool
 	Steps []Step
 
@@ -99,7 +99,7 @@ func Load(files fs.FS, name string) (*Case, error) {
 	return c, nil
 }
 
-// Defaults are the Options of a case that says nothing else: those of an empty headgate.yaml.
+// Defaults returns the options of a case without options.yaml. They match an empty headgate.yaml.
 func Defaults() compose.Options {
 	var s settings
 	return s.options()
@@ -138,8 +138,8 @@ func (s *settings) options() compose.Options {
 	}
 }
 
-// Run builds the steps one after the other with one Builder and gives their results. With a source of
-// chance the objects come in another order.
+// Run builds the steps in order with one Builder, and returns their results. If shuffle is not nil, it randomizes the order of the
+// objects.
 func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 	b := compose.New(c.Options)
 	var results []*compose.Result
@@ -159,7 +159,7 @@ func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 	return results
 }
 
-// Snapshot reads objects from YAML, as in.yaml holds them.
+// Snapshot parses objects from YAML in the format of in.yaml.
 func Snapshot(text []byte) (*snapshot.Snapshot, error) {
 	o, err := read(text)
 	if err != nil {
@@ -168,7 +168,7 @@ func Snapshot(text []byte) (*snapshot.Snapshot, error) {
 	return o.snapshot(nil), nil
 }
 
-// File gives a file of the case, or nil.
+// File returns the contents of a file in the archive, or nil.
 func (c *Case) File(name string) []byte {
 	for _, f := range c.archive.Files {
 		if f.Name == name {
@@ -186,7 +186,7 @@ func (c *Case) SetFile(name string, data []byte) {
 			return
 		}
 	}
-	// A step's files stand together.
+	// Insert the new file after the other files of the same step.
 	dir := name[:strings.LastIndex(name, "/")+1]
 	at := len(c.archive.Files)
 	for i, f := range slices.Backward(c.archive.Files) {
@@ -198,7 +198,7 @@ func (c *Case) SetFile(name string, data []byte) {
 	c.archive.Files = slices.Insert(c.archive.Files, at, txtar.File{Name: name, Data: data})
 }
 
-// Bytes gives the whole case as it stands on disk.
+// Bytes returns the case as a txtar archive.
 func (c *Case) Bytes() []byte { return txtar.Format(c.archive) }
 
 // Names lists the files of the case, sorted.

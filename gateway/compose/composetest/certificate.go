@@ -15,25 +15,26 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// CertificateSpec describes a TLS Secret that is made when the test runs, so that no key is committed.
-// Equal specs give equal bytes: the keys are Ed25519, from the name.
+// CertificateSpec describes a TLS Secret that is generated when the test runs, so that no private key is committed. The result is
+// deterministic, because the Ed25519 keys are derived from the Secret's name.
 type CertificateSpec struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
 	DNSNames          []string `json:"dnsNames"`
 	CommonName        string   `json:"commonName"`
-	// NotBefore and NotAfter are RFC 3339; without them the certificate is in its time at Now.
+	// NotBefore and NotAfter are RFC 3339 times. By default, the certificate is valid at Now().
 	NotBefore string `json:"notBefore"`
 	NotAfter  string `json:"notAfter"`
 	// Edition distinguishes a renewed certificate from the one before.
 	Edition string `json:"edition"`
 	// Fault breaks the Secret: "type", "no-key", "other-key", "garbage", "encrypted", "leaf-last", "too-long".
 	Fault string `json:"fault"`
-	// CA adds the authority as ca.crt ("too"), leaves nothing else ("only"), or writes garbage there ("garbage").
+	// CA selects the contents of ca.crt. "too" adds the CA certificate to the Secret, "only" makes it the only entry, and "garbage" adds
+	// an invalid certificate.
 	CA string `json:"ca"`
 }
 
-// Certificate makes the Secret. It panics on a spec that cannot be: specs come from tests only.
+// Certificate generates the Secret. It panics if the spec is invalid, which is a bug in the test.
 func Certificate(spec CertificateSpec) *snapshot.Secret {
 	seed := spec.Namespace + "/" + spec.Name + "/" + spec.Edition
 	caKey := keyFrom("ca " + seed)

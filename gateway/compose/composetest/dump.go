@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// Dump writes a result as text, for people and goldens. What every route has by default is left out.
+// Dump formats the result of a build as text, for golden files and failure messages. Settings with their default value are omitted.
 func Dump(r *compose.Result) []byte {
 	var w bytes.Buffer
 	for _, h := range r.Model.Hosts {
@@ -75,7 +75,7 @@ func Dump(r *compose.Result) []byte {
 	return w.Bytes()
 }
 
-// Problems writes problems as text, one a line.
+// Problems formats the problems of a build, one per line.
 func Problems(r *compose.Result) []byte {
 	var w bytes.Buffer
 	for _, p := range r.Problems {
@@ -102,7 +102,7 @@ func dumpHost(w io.Writer, h *model.Host) {
 	for _, r := range h.Routes {
 		dumpRoute(w, r)
 	}
-	if h.Rest != nil {
+	if h.Rest != nil { // the route for requests that match no path
 		rest := *h.Rest
 		rest.Match.Path.Type = "rest"
 		dumpRoute(w, &rest)
@@ -132,7 +132,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	for _, f := range r.Inline {
 		fmt.Fprintf(w, " %s", inline(f))
 	}
-	if r.MaxBodyBytes != 1<<20 {
+	if r.MaxBodyBytes != 1<<20 { // 1 MiB is the default.
 		fmt.Fprintf(w, " body=%d", r.MaxBodyBytes)
 	}
 	if r.Profile.BodyClass != model.Body1M {
@@ -152,7 +152,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	}
 }
 
-// dumpTuning writes what a route and its profile say besides the defaults.
+// dumpProxySettings writes the proxy settings of a route that differ from the defaults.
 func dumpTuning(w io.Writer, r *model.Route) {
 	if t := r.Timeouts; t != (model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}) {
 		fmt.Fprintf(w, " timeouts=%s,%s,%s", t.Connect, t.Send, t.Read)
@@ -175,6 +175,7 @@ func dumpTuning(w io.Writer, r *model.Route) {
 	if r.Clients != "" {
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
+	// Omit the fields that other parts of the dump already show.
 	p := r.Profile
 	p.BodyClass = ""
 	p.Steps = false
@@ -198,7 +199,7 @@ func writeSet(w io.Writer, before string, v any) {
 func dumpUpstream(w io.Writer, u *model.Upstream) {
 	fmt.Fprintf(w, "upstream %s", u.ID)
 	policy := *u
-	policy.ID, policy.Peers, policy.Check = "", nil, nil // checks have lines of their own
+	policy.ID, policy.Peers, policy.Check = "", nil, nil // These are printed separately.
 	if policy.Algorithm == model.RoundRobin {
 		policy.Algorithm = ""
 	}
@@ -222,7 +223,7 @@ func dumpUpstream(w io.Writer, u *model.Upstream) {
 	}
 }
 
-// dumpIdentity writes no key: that there is one must be enough.
+// dumpIdentity writes the TLS settings for a backend. It shows whether there is a private key, but never the key itself.
 func dumpIdentity(w io.Writer, i *model.Identity) {
 	shown := *i
 	fmt.Fprintf(w, "identity %s certificates=%d key=%v ca=%d", i.ID,
@@ -235,6 +236,7 @@ func dumpIdentity(w io.Writer, i *model.Identity) {
 	fmt.Fprintln(w)
 }
 
+// formatInlineFilter formats an HTTPS redirect or a path rewrite, for example as "https(308)".
 func inline(f model.Inline) string {
 	switch f := f.(type) {
 	case model.RedirectHTTPS:

@@ -17,11 +17,11 @@ import (
 	"headgate/internal/sorted"
 )
 
-// objects is a parsed in.yaml.
+// objects holds the parsed input file (in.yaml) of a golden test.
 type objects struct{ snapshot.Snapshot }
 
-// read parses the documents of an in.yaml. Besides Kubernetes objects it knows the kinds
-// TestCertificate (a TLS Secret, see CertificateSpec), Resolution and Fault.
+// parseObjects parses YAML documents. Besides Kubernetes objects, it accepts three kinds that exist only in tests: TestCertificate (a
+// generated TLS Secret, see CertificateSpec), Resolution (a DNS result) and Fault (an input that could not be read).
 func read(text []byte) (*objects, error) {
 	o := &objects{}
 	for i, document := range bytes.Split(text, []byte("\n---\n")) {
@@ -88,7 +88,7 @@ func decode[T any](document []byte, add func(*T)) error {
 	return nil
 }
 
-// snapshot makes the lists of a Snapshot: sorted, or in a random order when shuffle is set.
+// snapshot returns the objects as a Snapshot. Its lists are sorted, or in random order if shuffle is not nil.
 func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 	return &snapshot.Snapshot{
 		Ingresses:      arranged(o.Ingresses, shuffle, func(v *snapshot.Ingress) string { return v.String() }),
@@ -102,7 +102,7 @@ func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 	}
 }
 
-// shuffledSlices also changes the order of the endpoints.
+// shuffledSlices returns the EndpointSlices. If shuffle is not nil, the endpoints in each are in random order.
 func (o *objects) shuffledSlices(shuffle *rand.Rand) []*snapshot.EndpointSlice {
 	if shuffle == nil {
 		return o.EndpointSlices.Slice()
@@ -123,7 +123,7 @@ func arranged[T any](in []*T, shuffle *rand.Rand, key func(*T) string) []*T {
 		shuffle.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 		return out
 	}
-	// "/" sorts below every byte of a name but "-" and "."; a NUL keeps namespaces together.
+	// Sort by namespace first. "-" and "." sort before "/", so "a-b/x" would precede "a/x" unless "/" is replaced by NUL.
 	order := func(v *T) string { return strings.Replace(key(v), "/", "\x00", 1) }
 	slices.SortFunc(out, func(a, b *T) int { return strings.Compare(order(a), order(b)) })
 	return out

@@ -18,21 +18,21 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// World is a set of objects of any kind that a test edits one by one, and a Builder that follows them. It begins with the
-// GatewayClass "us". Objects are named "Kind namespace/name"; one that cannot be read is a bug of the test, and panics.
+// World is a fake cluster for tests: a set of objects that the test edits, and a Builder that builds them. It starts with the
+// GatewayClass "us". Methods identify an object as "Kind namespace/name", and panic on invalid YAML.
 type World struct {
 	Options  compose.Options
 	Snapshot *snapshot.Snapshot
-	// Origin makes new objects look like manifests.
+	// Origin, if set, marks new objects as coming from a manifest file, for example "site.yaml:1".
 	Origin string
-	// Later is added to Now for the time of a build.
+	// ClockOffset is added to Now() to get the time of a build.
 	Later time.Duration
 
 	builder *compose.Builder
 	edits   int64
 }
 
-// NewWorld serves Ingresses on port 80, and gives Gateways addresses from 192.0.2.10 on.
+// NewWorld returns a World that serves Ingresses on port 80, and assigns addresses to Gateways starting at 192.0.2.10.
 func NewWorld() *World {
 	w := &World{Options: Defaults(), Snapshot: &snapshot.Snapshot{}}
 	w.Options.Sources = append(w.Options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}})
@@ -42,7 +42,7 @@ func NewWorld() *World {
 	return w
 }
 
-// UseACME must come before the first Build.
+// UseACME configures automatic certificates. Call it before the first Build.
 func (w *World) UseACME(a claim.ACME) {
 	ingresses := w.Options.Sources[0].(ingress.Source)
 	gateways := w.Options.Sources[1].(gatewayapi.Source)
@@ -79,7 +79,7 @@ func (w *World) Apply(name, text string) snapshot.Object {
 	return o
 }
 
-// Put stores an object, or deletes it with nil. Each version has a higher generation, and a new object is the youngest.
+// Put stores an object, or deletes it if o is nil. Each call increases the generation, and a new object gets the latest creation time.
 func (w *World) Put(name string, o snapshot.Object) {
 	list, key := splitName(name)
 	if w.edits++; o != nil {
@@ -100,15 +100,15 @@ func (w *World) Build() *compose.Result {
 	return w.buildWith(w.builder)
 }
 
-// ReportTakenUDP plays other programs of the host, after a Build.
+// ReportTakenUDP simulates other programs that use UDP ports of the host. Call it only after a Build.
 func (w *World) ReportTakenUDP(taken map[netip.AddrPort]compose.TakenPort) {
 	w.builder.ReportTakenUDP(taken)
 }
 
-// FromScratch builds again with nothing but the memory of the last Build.
+// FromScratch does a full build without caches, for comparison with the last Build. It keeps state such as last good versions.
 func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
 
-// Restart replaces the Builder by one that knows only what a daemon stores, and returns that.
+// Restart simulates a restart of the daemon: a new Builder gets only the state that is stored on disk. It returns that state.
 func (w *World) Restart() (kept compose.Kept) {
 	text, err := json.Marshal(w.builder.LastGood())
 	if err == nil {
@@ -122,7 +122,7 @@ func (w *World) Restart() (kept compose.Kept) {
 	return kept
 }
 
-// buildWith plays a proxy that rejects the regular expressions with the word "broken".
+// buildWith builds the snapshot, and simulates a proxy that rejects every regex that contains the word "broken".
 func (w *World) buildWith(b *compose.Builder) *compose.Result {
 	r := b.Build(w.Snapshot, Now().Add(w.Later))
 	if len(r.UnknownRegexes) == 0 {

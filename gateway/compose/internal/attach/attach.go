@@ -19,28 +19,32 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// attacher gives the paths and streams of one version their policies (docs/design/0030-policies.md).
+// attacher applies EdgePolicies to the paths and TCP or UDP streams of one version of an object, such as an Ingress or HTTPRoute. If a
+// policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/0030-policies.md.
 type attacher struct {
 	*Stage
 	v *versions.Version
-	// defaults are those of the configuration.
+	// defaults are the policies that the host's configuration applies to the object.
 	defaults []claim.PolicyRef
-	// ofBackends are those that the configuration attaches to Services.
+	// backendPolicies are the policies that the host's configuration attaches to Services.
 	ofBackends map[snapshot.Key][]claim.PolicyRef
-	// What is shared before stays shared. Lists are known by their first elements.
+	// These caches save memory: hosts that shared a list of paths or filters also share its copy. A list is identified by the address of
+	// its first element.
 	lists   map[[2]any][]claim.Path
 	filters map[[2]any]*claim.Filters
 
 	keys     []snapshot.Key
 	problems []problem.Problem
-	// guards and closed are those of any path that has some.
+	// guards describes the access checks of the first path that has any. closedReason is set by the first path that is closed.
 	guards, closed string
-	// These are for the version.
+	// delegatingPolicies are the policies that restrict the hostnames of an Ingress. noSolvers lists the hosts on which the object's
+	// namespace may not respond to ACME challenges. Both are copied into the new version.
 	confiners []*edgepolicy.Policy
 	noSolvers []model.HostKey
 }
 
-// Attach replaces the served version of an entry, and the newest one, by copies whose paths have their policies.
+// Attach replaces the served version and the newest version of an object by copies that have their policies applied. The two versions
+// differ while the newest one is invalid.
 func (st *Stage) Attach(e *core.Entry) (problems []problem.Problem) {
 	var keys []snapshot.Key
 	same := e.Served == e.Newest
@@ -48,7 +52,7 @@ func (st *Stage) Attach(e *core.Entry) (problems []problem.Problem) {
 		e.Served = served.v
 		keys = served.keys
 		problems = served.problems
-		if !e.Served.Derived { // all paths of an Ingress have the same policies
+		if !e.Served.Derived { // An Ingress is closed as a whole, because all its paths have the same policies.
 			e.Closed = cmp.Or(e.Closed, served.closed)
 		}
 	}
@@ -64,7 +68,8 @@ func (st *Stage) Attach(e *core.Entry) (problems []problem.Problem) {
 	return problems
 }
 
-// attach returns nil for a version without policies.
+// attachToVersion applies policies to a copy of the version, and returns the attacher that holds the copy. It returns nil if no policy
+// applies.
 func (st *Stage) attach(written *versions.Version) *attacher {
 	v := st.withTargetingPolicies(written)
 	var defaults []claim.PolicyRef
@@ -98,7 +103,7 @@ func (st *Stage) attach(written *versions.Version) *attacher {
 	for i := range c.Streams {
 		a.stream(&c.Streams[i])
 	}
-	if len(v.Hosts)+len(v.Streams) == 0 { // a Gateway gets the problems of its own references
+	if len(v.Hosts)+len(v.Streams) == 0 { // A Gateway has no paths, but its own broken references must be reported.
 		a.combine(v.Policies)
 	}
 	a.v = &versions.Version{
@@ -110,7 +115,7 @@ func (st *Stage) attach(written *versions.Version) *attacher {
 	return a
 }
 
-// firstOf identifies a list among those of a claim.
+// sliceIdentity returns the address of the first element, which identifies the slice in a cache key.
 func firstOf[T any](list []T) *T {
 	if len(list) == 0 {
 		return nil
@@ -135,6 +140,7 @@ func (a *attacher) paths(written []claim.Path, ofGateway []claim.PolicyRef) []cl
 	return paths
 }
 
+// withPolicies returns a path's filters with the policies of the configuration, the Gateway, the object and the rule added.
 func (a *attacher) withPolicies(written *claim.Filters, ofGateway []claim.PolicyRef) *claim.Filters {
 	key := [2]any{written, firstOf(ofGateway)}
 	if a.filters[key] != nil {
@@ -152,7 +158,8 @@ func (a *attacher) withPolicies(written *claim.Filters, ofGateway []claim.Policy
 	return f
 }
 
-// combine looks up policies, the outermost first. The checks of one that is named twice run once.
+// combinePolicies looks up the policies and merges their blocks. refs is ordered from least to most specific. If a policy is
+// referenced twice, its access checks run only once.
 func (a *attacher) combine(refs []claim.PolicyRef) *claim.Attached {
 	out := &claim.Attached{}
 	var blocks edgepolicy.Combination
@@ -184,7 +191,7 @@ func (a *attacher) combine(refs []claim.PolicyRef) *claim.Attached {
 	return out
 }
 
-// lookUp returns a policy that can be served, or reports why there is none.
+// lookUpPolicy returns the referenced policy. If the policy cannot be applied, it records a problem and returns nil and the reason.
 func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 	if ref.Invalid != "" {
 		a.report(ref, problem.InvalidPolicy, ref.Invalid)
@@ -195,7 +202,7 @@ func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 	}
 	if mismatch := a.mismatch(ref); mismatch != "" {
 		unconfirmed := a.v.Problem(a.v.Object.RulesField(), problem.MappingNotConfirmed, mismatch).Until(a.outcome())
-		if ref.By.Kind != "" { // the original of a copy is missing
+		if ref.By.Kind != "" { // The object was converted from another gateway's object, which is missing.
 			unconfirmed = unconfirmed.WaitsFor(ref.By.Kind, ref.By.Key)
 		}
 		a.problems = append(a.problems, unconfirmed)
@@ -230,7 +237,8 @@ func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 	return nil, why
 }
 
-// report says who has named a policy, if that is not the object itself.
+// reportProblem records a problem with a policy reference. If the reference is inherited, for example from the Gateway, the message
+// says where it comes from.
 func (a *attacher) report(ref claim.PolicyRef, reason problem.Reason, message string) {
 	field := ref.Field
 	switch {
@@ -266,7 +274,8 @@ func (a *attacher) outcome() problem.Outcome {
 	return problem.PathsClosed
 }
 
-// stream refuses the connections of a TCPRoute, UDPRoute or TLSRoute under a policy with checks, which need to see requests.
+// attachToStream makes a TCPRoute, UDPRoute or TLSRoute refuse connections if one of its policies has access checks or cannot be
+// applied. The checks need HTTP requests, so they cannot be enforced on a stream.
 func (a *attacher) stream(s *claim.Stream) {
 	why := a.confineStream(s)
 	for _, ref := range slices.Concat(a.defaults, s.Policies, a.v.Policies, a.policiesOfStream(s)) {
@@ -288,7 +297,8 @@ func (a *attacher) stream(s *claim.Stream) {
 	}
 }
 
-// warnOfCheckedChallenge tells why a certificate is not being issued. Only its own except lifts a policy.
+// warnOfCheckedChallenge warns if a policy restricts access to an ACME challenge, because that can block the certificate. Challenges
+// are not exempt automatically; the policy must list the path in its "except" field.
 func (a *attacher) warnOfCheckedChallenge(path *claim.Path) {
 	for _, key := range path.Filters.OfPolicies().Policies {
 		if p := a.policies.byKey[key]; p != nil && p.status.Served != nil && p.status.Served.Checks() && !p.status.Served.Exempts(path.Value) {

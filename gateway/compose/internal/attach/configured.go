@@ -11,10 +11,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The configuration can attach a policy to objects that do not name it, in place of another product's access control. The sources do
-// that for Ingresses, routes and Gateways. This file does it for Services, and checks the fingerprints of all replaced objects.
+// During a migration from another gateway, the host's configuration can attach an EdgePolicy in place of that gateway's own
+// ("foreign") access-control objects. The administrator confirms each replacement with a fingerprint of the foreign objects. If they
+// change later, the fingerprint no longer matches, and the affected routes fail closed.
+//
+// This file verifies the fingerprints, and attaches such policies to Services. For Ingresses, routes and Gateways, the packages that
+// translate those objects attach them.
 
-// takeForeignObjects has all objects settled again if a fingerprint has begun or ceased to match. That is rare.
+// updateForeignObjects reads the foreign objects of a snapshot. In the rare case that a fingerprint starts or stops matching, it marks
+// all objects for re-evaluation.
 func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
 	objects, changed := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
@@ -25,7 +30,7 @@ func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
 		return
 	}
 	for _, service := range s.Services {
-		if len(service.Foreign) > 0 { // its annotations may refer to the objects
+		if len(service.Foreign) > 0 { // The Service's annotations may reference the foreign objects.
 			st.Inputs.DirtyServices[service.Key] = struct{}{}
 		}
 	}
@@ -38,7 +43,8 @@ func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
 	}
 }
 
-// followEdits looks for edits of the old gateway's objects that must close copies or adopted Ingresses.
+// followEdits detects edits to the old gateway's objects. Some edits make the routes converted from those objects, or the Ingresses
+// taken over from that gateway, fail closed.
 func (st *Stage) followEdits(s *snapshot.Snapshot) {
 	edits := foreign.Follow(s, st.Inputs.Foreign, st.Options.Mappings.Entries)
 	if !edits.ClosesTheSame(st.edits) {
@@ -54,7 +60,7 @@ func (st *Stage) unsettleAll() {
 	}
 }
 
-// mismatch says why the foreign objects that a policy replaces are not what was confirmed, or returns "".
+// fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
 func (st *Stage) mismatch(ref claim.PolicyRef) string {
 	if ref.Replaces == "" {
 		return ref.Unfollowed
@@ -67,7 +73,8 @@ func (st *Stage) mismatch(ref claim.PolicyRef) string {
 	return why
 }
 
-// needsNoPolicy reports whether a reference only confirms that foreign objects can be left out, and they are still what was confirmed.
+// needsNoPolicy reports whether a reference names no policy and only confirms that some foreign objects can be ignored. It returns
+// false if those objects have changed since.
 func (st *Stage) needsNoPolicy(ref claim.PolicyRef) bool {
 	return ref.Key == snapshot.Key{} && ref.Invalid == "" && st.mismatch(ref) == ""
 }

@@ -17,7 +17,11 @@ import (
 	"headgate/gateway/problem"
 )
 
-// delegators lists the policies that confine the namespace of the object. One that cannot be served closes its paths anyway.
+// With delegation, an EdgePolicy says which namespaces may serve which paths of a hostname, for example "/blog belongs to the
+// namespace blog". This file enforces that for routes, Ingresses and TLS streams.
+//
+// findDelegatingPolicies returns the policies whose delegation restricts the object. A policy does not restrict its own namespace.
+// Unusable policies are skipped, because they already make all paths fail closed.
 func (a *attacher) delegators(ofGateway []claim.PolicyRef) (policies []*edgepolicy.Policy) {
 	for _, ref := range slices.Concat(a.defaults, ofGateway, a.v.Policies) {
 		if p := a.policies.byKey[ref.Key]; p != nil && p.status.Served != nil && len(p.status.Served.Delegate) > 0 &&
@@ -28,11 +32,13 @@ func (a *attacher) delegators(ofGateway []claim.PolicyRef) (policies []*edgepoli
 	return policies
 }
 
-// confineRules closes the matches of a route that leave its paths. Like any match that cannot be read, they then take no requests from
-// other namespaces, and still keep those that they protect from the more open rules of their own.
+// restrictRules disables the matches of a route that lie outside the paths delegated to its namespace. They are treated like invalid
+// matches: they take no requests from other namespaces, but the requests that they protect do not fall through to less protected rules
+// of their own namespace.
 func (a *attacher) confineRules(host *claim.Host) {
 	all := protection.DelegationsOn(a.delegators(host.Policies), host.Name)
 	namespace := a.v.Meta.Namespace
+	// The namespace may respond to ACME challenges only if the challenge path is known to be delegated to it.
 	_, challenges := protection.Withheld(all, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
 	if challenges != "" || slices.ContainsFunc(slices.Concat(a.defaults, host.Policies), a.isUnknown) {
 		a.noSolvers = append(a.noSolvers, host.HostKey)
@@ -40,6 +46,7 @@ func (a *attacher) confineRules(host *claim.Host) {
 	if all == nil {
 		return
 	}
+	// Hosts with the same paths and the same delegations share the result.
 	var entries strings.Builder
 	for _, d := range all {
 		entries.WriteString(d.Policy.String() + " " + d.Host + " ")
@@ -59,11 +66,11 @@ func (a *attacher) confineRules(host *claim.Host) {
 	host.Paths = a.lists[key]
 }
 
-// maxYieldsBytes keeps a rule with its model.Route.Yields within one record of the proxy.
+// maxYieldsBytes limits the excluded prefixes of a rule (model.Route.Yields), so that the rule fits into one record of the proxy's state.
 const maxYieldsBytes = 128 << 10
 
-// yieldInnerPaths notes the paths of other namespaces that a prefix encloses. Gateway API ranks host names above paths, so without
-// this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
+// excludeDelegatedSubpaths records which paths below a prefix belong to other namespaces. Gateway API ranks hostnames above paths, so
+// without this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
 func (a *attacher) yieldInnerPaths(p *claim.Path, all []protection.Delegated) {
 	if p.Exact || p.Regex {
 		return
@@ -84,12 +91,13 @@ func (a *attacher) yieldInnerPaths(p *claim.Path, all []protection.Delegated) {
 	}
 }
 
-// isUnknown reports whether nobody can say what a policy delegates.
+// hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
 func (a *attacher) isUnknown(ref claim.PolicyRef) bool {
 	p := a.policies.byKey[ref.Key]
 	return !a.needsNoPolicy(ref) && (p == nil || p.status.Served == nil && p.newest.Invalid)
 }
 
+// refuseMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
 func (a *attacher) refuseMatch(p *claim.Path, by protection.Delegated, path string, host model.HostName) {
 	why := by.Refusal(a.v.Meta.Namespace, path)
 	advice := ""
@@ -110,8 +118,8 @@ func (a *attacher) refuseMatch(p *claim.Path, by protection.Delegated, path stri
 		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
 }
 
-// confineIngress takes from an Ingress the host names and aliases of which its namespace may not serve every path. An Ingress takes a
-// whole host from routes, and changes the paths of the other Ingresses there.
+// restrictIngress removes a hostname or alias from an Ingress unless all its paths are delegated to the Ingress's namespace. An
+// Ingress cannot be limited to some paths: it takes the whole hostname from Gateway API routes, and affects the other Ingresses there.
 func (a *attacher) confineIngress(hosts []claim.Host) []claim.Host {
 	a.confiners = a.delegators(nil)
 	if a.confiners == nil {
@@ -130,15 +138,16 @@ func (a *attacher) confineIngress(hosts []claim.Host) []claim.Host {
 	return slices.DeleteFunc(hosts, func(host claim.Host) bool { return refused(host.Name) })
 }
 
-// NeedsWholeHost is the problem of an Ingress whose namespace may not serve every path of a host.
+// NeedsWholeHost returns the problem for an Ingress whose namespace may not serve every path of a host.
 func NeedsWholeHost(ingress *versions.Version, why string, name model.HostName) problem.Problem {
 	return ingress.Problem(ingress.Object.RulesField(), problem.PathNotDelegated, fmt.Sprintf(
 		"%s, and an Ingress needs the whole host; write an HTTPRoute for the delegated paths; until then the Ingress is not served on %s",
 		why, name))
 }
 
-// WithheldFrom says why an Ingress, which may be nil, loses a host to a route whatever its age, or returns "". Only the Gateways of
-// headgate's own namespace count, or anybody could take any host. The last valid version of a policy holds while it is being corrected.
+// WithheldFrom explains why delegation makes an Ingress lose a hostname to a route even if the Ingress is older, or returns "".
+// ingress may be nil. Only policies of Gateways in headgate's own namespace count, because otherwise any tenant could take any
+// hostname. While a policy is invalid, its last good version applies.
 func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostKey) string {
 	if ingress == nil {
 		return ""
@@ -158,7 +167,8 @@ func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostK
 	return protection.HostWithheld(policies, ingress.Meta.Namespace, host.Name)
 }
 
-// confineStream says why the connections of a TLSRoute are refused, or returns "". The gateway sees none of their paths.
+// restrictStream returns the reason for refusing the connections of a TLSRoute, or "". The gateway cannot see paths in a TLS stream,
+// so the route's namespace needs the delegation of the whole hostname.
 func (a *attacher) confineStream(s *claim.Stream) string {
 	policies := a.delegators(s.Policies)
 	for _, name := range s.ServerNames {

@@ -16,8 +16,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// setLoginDomains notes the values of cookieDomain in a policy, which is nil if it was deleted. They count even while the policy is
-// invalid or unused, because browsers keep sending its cookies, and a stolen cookie would work again once the policy is fixed.
+// setLoginDomains records the domains of a policy's OIDC session cookies (cookieDomain). p is nil if the policy was deleted. The
+// domains count even while the policy is invalid or unused, because browsers keep sending its cookies, and a stolen cookie would work
+// again once the policy is fixed.
 func (st *Stage) setLoginDomains(key snapshot.Key, p *resolvedPolicy) {
 	delete(st.loginDomains, key)
 	if p == nil {
@@ -32,7 +33,7 @@ func (st *Stage) setLoginDomains(key snapshot.Key, p *resolvedPolicy) {
 	}
 }
 
-// LoginDomains gives model.Model.LoginDomains.
+// LoginDomains returns the cookie domains of all policies, sorted and without duplicates.
 func (st *Stage) LoginDomains() []model.HostName {
 	if len(st.loginDomains) == 0 {
 		return nil
@@ -42,7 +43,7 @@ func (st *Stage) LoginDomains() []model.HostName {
 	return slices.Compact(all)
 }
 
-// warnOfLoginLoop reports a path that serves the login page of a provider, and has a policy that sends users to that same page.
+// warnOfLoginLoop warns if a path serves the login page of an identity provider, but itself requires a login at that provider.
 func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 	for i := range host.Paths {
 		path := &host.Paths[i]
@@ -67,7 +68,8 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 	}
 }
 
-// loginPageOf returns the authorization endpoint. A provider behind its own login cannot be discovered, so its issuer stands in then.
+// loginPageOf returns the provider's authorization endpoint, if the provider is used for browser logins. OIDC discovery fails when a
+// provider is behind its own login, so the issuer URL is the fallback.
 func loginPageOf(p provider.Provider) (_ provider.URL, isLogin bool) {
 	if !p.Fetch.Login {
 		return provider.URL{}, false
@@ -76,7 +78,7 @@ func loginPageOf(p provider.Provider) (_ provider.URL, isLogin bool) {
 	return page, err == nil
 }
 
-// bestMatch returns the longest of the paths that covers a target, or nil. It takes a regular expression for plain text.
+// bestMatch returns the longest path that matches the request path target, or nil. It treats regexes as literal text.
 func bestMatch(paths []claim.Path, target string) (best *claim.Path) {
 	for i := range paths {
 		path := &paths[i]

@@ -12,12 +12,14 @@ import (
 	"headgate/internal/units"
 )
 
-// RangeBytes is an upper bound of one range in a list of clients.
+// RangeBytes is an upper bound on the encoded size of one IP range in an allow-list.
 const RangeBytes = 96
 
-// sharePolicies closes the youngest policies of a namespace whose values do not fit. A value that several have counts once.
+// enforceMemoryQuota limits the proxy memory that the policies of a namespace use for keys, error pages and IP lists. Policies are
+// admitted oldest first, and those above the quota fail closed. A value that several policies share counts once.
 func (st *Stage) sharePolicies(namespace string) {
 	list := st.Inputs.Last.EdgePolicies
+	// The list is sorted by namespace. Appending NUL gives the first key after this namespace.
 	first, _ := slices.BinarySearchFunc(list, snapshot.Key{Namespace: namespace}, (*snapshot.EdgePolicy).Compare)
 	end, _ := slices.BinarySearchFunc(list, snapshot.Key{Namespace: namespace + "\x00"}, (*snapshot.EdgePolicy).Compare)
 	list = slices.Clone(list[first:end])
@@ -53,6 +55,7 @@ func (st *Stage) sharePolicies(namespace string) {
 		}
 		if p.noRoom != noRoom {
 			p.noRoom = noRoom
+			// The outcome has changed, so re-evaluate the objects that use the policy, and update its status.
 			maps.Copy(st.Inputs.Unsettled, st.policies.users[object.Key])
 			collection.Store(&st.policies.stale, object.Key, struct{}{})
 		}
