@@ -1,10 +1,12 @@
---- Shares the ejected peers among the workers. Each has a key in a shared dict, which holds the end
--- of its ejection. Events are numbered keys, and the last number is in shared memory. A worker
--- reads that number at each pick (1 ns) and the keys only after a change, so the next request
--- already knows of another worker's ejection.
+--- Shares passive health checking between the nginx workers. A peer (endpoint) that keeps failing is "ejected": it gets no
+-- requests for a while. Each ejected peer has a key in a shared dict, which holds the time at which the ejection ends.
 --
--- Failures in a row are counted in the dict, too, and a success in any worker must reset them. To
--- keep successes cheap, workers report them only for peers that an event has asked them to watch.
+-- A worker announces a change by publishing an event. Events are numbered keys in the dict, and the latest number is also in
+-- shared memory. Workers read that number whenever they pick a peer (1 ns), and read the events only if it has changed.
+-- So the very next request already knows about another worker's ejection.
+--
+-- Consecutive failures are also counted in the dict, and a success in any worker must reset the count. To keep successes cheap,
+-- workers report them only for peers that an event has asked them to "watch".
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local tally = require "headgate.shared.tally"
 
@@ -19,10 +21,10 @@ local EVENT_SECONDS = 60
 -- After a failure, workers watch the peer for this long, and then until their next success.
 local WATCH_SECONDS = 5
 local MAX_EVENTS = 256
--- A back-off grows by up to this share, so that peers that fell together do not return together.
+-- A back-off is randomly extended by up to this fraction, so that peers that were ejected together do not return together.
 local JITTER = 0.2
 local MAX_DOUBLINGS = 20
--- How long it is remembered that a peer has been silent.
+-- How long to remember that a peer has been "silent", which means that it did not respond to probes.
 local SILENCE_SECONDS = 600
 
 --- The two stages of a peer that does not respond to probes (hang_detector.lua). A paused peer
@@ -30,15 +32,19 @@ local SILENCE_SECONDS = 600
 _M.PAUSED = 1
 _M.HUNG = 2
 
---- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
---   seconds; random: as math.random
-function _M.new(o)
+--- Create a worker's view of the shared ejections.
+-- @tparam table deps
+--   dict      the shared dict for the state of peers
+--   counters  see shared/counters.lua
+--   now       function() returns monotonic seconds
+--   random    math.random
+function _M.new(deps)
     return setmetatable({
-        dict = o.dict, counters = o.counters, now = o.now, random = o.random, seen = 0,
+        dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, seen = 0,
     }, mt)
 end
 
---- Tell all workers that something about a key has changed. They learn it from news().
+--- Tell all workers that something about a key has changed. They learn it from the numbered events.
 function _M:publish(key)
     local n = tally(self.dict, "events")
     if n then
@@ -54,7 +60,7 @@ function _M:watch(key)
     end
 end
 
---- @treturn number|nil until when a peer is watched, or was last
+--- @treturn number|nil the time at which the peer's latest watch ends, which may be in the past
 function _M:watched_until(key)
     return (self.dict:get("watch/" .. key))
 end
@@ -70,18 +76,19 @@ function _M:responded_since(key, time)
     return (self.dict:get("responded/" .. key) or -math.huge) >= time - clock_skew
 end
 
---- Failures in a row of a peer, and whether they are too old to count.
+--- Return the number of a peer's consecutive failures, and whether they are too old to count.
+-- The time of the first failure is stored in the entry's flags.
 local function failures_of(self, key)
-    local n, begun = self.dict:get("failures/" .. key)
-    return n or 0, n and self.now() - (begun or 0) >= FAILURE_SECONDS
+    local n, first_failure_at = self.dict:get("failures/" .. key)
+    return n or 0, n and self.now() - (first_failure_at or 0) >= FAILURE_SECONDS
 end
 
 --- Count a failure.
 -- @tparam string key of the peer
 -- @treturn number failures in a row, of all workers; 1 when they cannot be counted
 function _M:failure(key)
-    local dict, name, _, old = self.dict, "failures/" .. key, failures_of(self, key)
-    if old then
+    local dict, name, _, expired = self.dict, "failures/" .. key, failures_of(self, key)
+    if expired then
         dict:delete(name)
     end
     -- Renew the watch a second early, so that no worker stops watching just before this failure.
@@ -96,48 +103,48 @@ function _M:success(key)
     self.dict:delete("failures/" .. key)
 end
 
---- How long a peer stays out.
--- @tparam number times it was ejected, with this one
--- @tparam table policy base, max: seconds
--- @treturn number seconds, up to max and its jitter
-function _M:back_off(times, policy)
-    local doublings = math.min(times - 1, MAX_DOUBLINGS)
+--- Return the duration of an ejection, which doubles with each recent ejection.
+-- @tparam number ejection_count how often the peer was ejected recently, including this time
+-- @tparam table policy base and max, in seconds
+-- @treturn number seconds; at most max plus the jitter
+function _M:back_off(ejection_count, policy)
+    local doublings = math.min(ejection_count - 1, MAX_DOUBLINGS)
     return math.min(policy.base * 2 ^ doublings, policy.max) * (1 + JITTER * self.random())
 end
 
 --- How often a peer was ejected recently. The count ends after a long healthy time.
-local function times_of(self, key)
-    local times, ends = self.dict:get("times/" .. key)
-    return times and self.now() < (ends or 0) and times or 0
+local function recent_ejections(self, key)
+    local ejection_count, ends = self.dict:get("times/" .. key)
+    return ejection_count and self.now() < (ends or 0) and ejection_count or 0
 end
 
 --- Eject a peer.
 -- @tparam string key
 -- @tparam table policy base, max: seconds
 -- @tparam number now
--- @treturn number until when
--- @treturn number|nil how often it was ejected recently; nil when another worker did it
+-- @treturn number the time at which the ejection ends
+-- @treturn number|nil how often it was ejected recently; nil when another worker has already ejected it
 function _M:eject(key, policy, now)
     local dict, name = self.dict, "ejected/" .. key
-    local times = times_of(self, key) + 1
-    local seconds = self:back_off(times, policy)
-    local until_when = now + seconds
-    local ok, err = dict:safe_add(name, until_when, seconds + CLOCK_JUMP)
+    local ejection_count = recent_ejections(self, key) + 1
+    local seconds = self:back_off(ejection_count, policy)
+    local ends_at = now + seconds
+    local ok, err = dict:safe_add(name, ends_at, seconds + CLOCK_JUMP)
     if not ok and err == "exists" then
-        local others = self:ejected(key)
-        if others then
-            return others, nil
+        local existing_end = self:ejected(key)
+        if existing_end then
+            return existing_end, nil
         end
-        ok = dict:safe_set(name, until_when, seconds + CLOCK_JUMP) -- that one is over
+        ok = dict:safe_set(name, ends_at, seconds + CLOCK_JUMP) -- the stored ejection has already ended
     end
-    -- Where the dict is full, this worker ejects it for itself.
+    -- If the dict is full, the ejection is not published and applies only in this worker.
     local remembered = seconds + policy.max
-    dict:safe_set("times/" .. key, times, remembered + CLOCK_JUMP, ceil(now + remembered))
+    dict:safe_set("times/" .. key, ejection_count, remembered + CLOCK_JUMP, ceil(now + remembered))
     dict:delete("failures/" .. key)
     if ok then
         self:publish(key)
     end
-    return until_when, times
+    return ends_at, ejection_count
 end
 
 --- Note that a peer has stopped responding to probes. This does not raise its back-off.
@@ -153,9 +160,9 @@ end
 
 --- Set when the ejection of a silent peer ends. The current time ends it at once.
 -- @tparam number stage PAUSED or HUNG
-function _M:set_silence(key, until_when, stage)
-    local lifetime = math.max(0, until_when - self.now()) + CLOCK_JUMP
-    if self.dict:safe_set("ejected/" .. key, until_when, lifetime, stage) then
+function _M:set_silence(key, ends_at, stage)
+    local lifetime = math.max(0, ends_at - self.now()) + CLOCK_JUMP
+    if self.dict:safe_set("ejected/" .. key, ends_at, lifetime, stage) then
         self:publish(key)
     end
 end
@@ -163,37 +170,36 @@ end
 --- @treturn number|nil the end of the peer's latest ejection, which may be in the past
 -- @treturn number|nil its stage, if the peer was silent
 function _M:latest(key)
-    local until_when, stage = self.dict:get("ejected/" .. key)
-    return until_when, stage ~= 0 and stage or nil
+    local ends_at, stage = self.dict:get("ejected/" .. key)
+    return ends_at, stage ~= 0 and stage or nil
 end
 
---- Until when a peer is out, if it is.
--- @treturn number|nil seconds
+--- Return the time at which a peer's ejection ends, or nil if the peer is not ejected now.
 function _M:ejected(key)
-    local until_when = self.dict:get("ejected/" .. key)
-    return until_when and until_when > self.now() and until_when or nil
+    local ends_at = self.dict:get("ejected/" .. key)
+    return ends_at and ends_at > self.now() and ends_at or nil
 end
 
---- An ejection has ended, and only one worker should report that.
--- @treturn boolean it is this one
-function _M:returned(key, until_when)
-    local name = ("returned/%s/%d"):format(key, until_when * 1000)
+--- Elect one worker to report that an ejection has ended.
+-- @treturn boolean true only for the first worker that calls this
+function _M:returned(key, ends_at)
+    local name = ("returned/%s/%d"):format(key, ends_at * 1000)
     return self.dict:safe_add(name, true, EVENT_SECONDS) == true
 end
 
---- What is known of a peer, for people.
--- @treturn number ejections recently
--- @treturn number failures in a row
+--- Return a peer's history for status output.
+-- @treturn number the number of recent ejections
+-- @treturn number the number of consecutive failures
 function _M:history(key)
-    local failures, old = failures_of(self, key)
+    local failures, expired = failures_of(self, key)
     local silences = self.dict:get("silences/" .. key) or 0
-    return times_of(self, key) + silences, old and 0 or failures
+    return recent_ejections(self, key) + silences, expired and 0 or failures
 end
 
---- Read what happened since the last call.
--- @tparam function each function(key), called for each key that was published
--- @treturn boolean false when events are missing: look at every peer
-function _M:news(each)
+--- Read the events that were published since the last call.
+-- @tparam function on_event function(key), called for each published key
+-- @treturn boolean false if events were missed. The caller must then read the state of every peer again.
+function _M:news(on_event)
     local last = self.dict:get("events") or 0
     local from = self.seen + 1
     self.seen = last
@@ -208,18 +214,19 @@ function _M:news(each)
         if not key then
             return false
         end
-        each(key)
+        on_event(key)
     end
     return true
 end
 
---- The key of a peer.
+--- Return the key of a peer, such as "shop/web/80|10.0.0.1:8080".
 function _M.key(id, address)
     return id .. "|" .. address
 end
 
---- @treturn string id
--- @treturn string address
+--- Split the key of a peer.
+-- @treturn string the upstream's ID
+-- @treturn string the peer's address
 function _M.split(key)
     return match(key, "^(.*)|([^|]*)$")
 end

@@ -1,4 +1,4 @@
---- Ejects peers that accept connections but no longer respond (docs/design/0050-balancing.md).
+--- Ejects peers (endpoints) that accept connections but no longer respond (docs/design/0050-balancing.md).
 --
 -- A request without a response proves nothing: it may be a long poll, or its client may have left
 -- on purpose. So it only makes its peer a suspect, and the suspect gets a probe (probe.lua). The
@@ -34,17 +34,25 @@ local VERDICT_SECONDS = 5
 -- Checks that run at the same time in one worker. Each takes a timer and a few connections.
 local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
 
---- @tparam table o peers: see peers.lua; ngx; semaphore: ngx.semaphore; send: function(address,
---   target), see probe.lua; later: see shared/timers.lua
-function _M.new(o)
+--- Create the hang detector of a worker.
+-- @tparam table deps
+--   peers      the state of all upstreams; see peers.lua
+--   ngx        the ngx API
+--   semaphore  ngx.semaphore
+--   send       function(address, target) sends a probe; see probe.lua
+--   later      starts a timer; see shared/timers.lua
+function _M.new(deps)
     return setmetatable({
-        peers = o.peers, ngx = o.ngx, semaphore = o.semaphore, send = o.send, later = o.later,
+        peers = deps.peers, ngx = deps.ngx, semaphore = deps.semaphore, send = deps.send, later = deps.later,
         upstreams = {}, running = 0,
     }, mt)
 end
 
---- The pending work for one upstream: the target of each suspect's probe, and the suspects in the
--- order in which they were reported.
+--- Return the pending work for one upstream:
+--   order    the suspects that await a check, oldest first
+--   targets  for each of them, the protocol and Host of its probe (probe.target)
+--   hung     the same for the peers that were found to hang, which are checked again and again
+--   running  the number of timers that are checking this upstream
 local function work_of(self, runtime)
     local work = self.upstreams[runtime]
     if not work then
@@ -78,8 +86,8 @@ function _M:suspect(runtime, peer, get)
     end
 end
 
---- For the circuit breaker, when a client has left before the response: is the peer of that
--- request known to hang? The question makes the peer a suspect, even if it cannot be ejected.
+--- Report whether the peer of the current request is known to hang. The circuit breaker calls this when a client has left before
+-- the response. The call also makes the peer a suspect, even if the peer cannot be ejected.
 -- @tparam string id of the upstream
 -- @treturn boolean
 function _M:is_hung(id, get)
@@ -134,30 +142,30 @@ local function probe_others(self, runtime, suspect, target)
     return outcome
 end
 
---- @treturn string "responded", "timeout" if the peer hangs, or "failed" or "skipped" if the probe
---   has not reached it
--- @treturn boolean|nil another peer has responded to the same probe
-local function examine(self, runtime, peer, target)
-    local cleared = self.semaphore.new(0)
+--- Run the three stages of a check.
+-- @treturn string "responded"; "timeout" if the peer hangs; "failed" or "skipped" if the probe did not reach the peer
+-- @treturn boolean|nil whether another peer has responded to the same probe
+local function probe_suspect(self, runtime, peer, target)
+    local probe_done = self.semaphore.new(0)
     local result
     self.ngx.thread.spawn(function()
         result = send_within_limits(self, runtime, peer, target)
         if result ~= "timeout" then
-            cleared:post(1)
+            probe_done:post(1)
         end
     end)
-    if cleared:wait(ALONE_SECONDS) then
+    if probe_done:wait(ALONE_SECONDS) then
         return result
     end
     local ejections = self.peers.ejections
     local watched_since = self.peers.now()
     ejections:watch(key_of(runtime, peer))
     local others = may_eject(runtime) and probe_others(self, runtime, peer, target)
-    if cleared:wait(COMPARE_SECONDS) then
+    if probe_done:wait(COMPARE_SECONDS) then
         return result
     end
     local other_responded = others and others.responded
-    if cleared:wait(EXTRA_SECONDS) then
+    if probe_done:wait(EXTRA_SECONDS) then
         return result
     end
     local served_a_client = ejections:responded_since(key_of(runtime, peer), watched_since)
@@ -165,7 +173,7 @@ local function examine(self, runtime, peer, target)
 end
 
 --- Eject a peer that has failed a check, or keep it out for longer.
-local function keep_out(peers, runtime, peer)
+local function eject_or_extend(peers, runtime, peer)
     local key = key_of(runtime, peer)
     local until_when = peers.now() + EJECT_SECONDS
     if peer.until_when then
@@ -181,7 +189,9 @@ local function keep_out(peers, runtime, peer)
         "while other endpoints do: it gets only the requests of its sticky sessions")
 end
 
-local function check(self, runtime, work, peer, target)
+-- Check a suspect, unless another worker has done so in this period, and eject or restore it according to the result.
+-- peer.until_when is the end of the peer's ejection, if any. peer.silence is PAUSED or HUNG if this module has ejected it.
+local function check_suspect(self, runtime, work, peer, target)
     local peers = self.peers
     local key = key_of(runtime, peer)
     local period = math.floor(peers.now() / INTERVAL_SECONDS)
@@ -191,12 +201,12 @@ local function check(self, runtime, work, peer, target)
         or not peers.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS) then
         return
     end
-    local result, other_responded = examine(self, runtime, peer, target)
+    local result, other_responded = probe_suspect(self, runtime, peer, target)
     runtime:look()
     if result == "timeout" then
         peers.dict:safe_set("hung/" .. key, peers.now(), VERDICT_SECONDS)
         if other_responded and not peer.gone then
-            keep_out(peers, runtime, peer)
+            eject_or_extend(peers, runtime, peer)
         end
     else
         peers.dict:delete("hung/" .. key)
@@ -215,7 +225,7 @@ local function run_checks(_, self, runtime, work)
     local deadline = self.peers.now() + 1
     while work.order[1] and self.peers.now() < deadline and not self.ngx.worker.exiting() do
         local peer = table.remove(work.order, 1)
-        local ok, err = pcall(check, self, runtime, work, peer, work.targets[peer])
+        local ok, err = pcall(check_suspect, self, runtime, work, peer, work.targets[peer])
         work.targets[peer] = nil
         if not ok then
             self.ngx.log(self.ngx.ERR, "failed to run the probe of ", peer.address, ": ", err)

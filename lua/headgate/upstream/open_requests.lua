@@ -1,9 +1,9 @@
---- Once a second, looks at the requests that this worker has open at peers. This does what would
--- otherwise need a timer or a header filter in every request, at no cost for the short ones:
+--- Once a second, scans the requests that this worker has in flight to peers (endpoints). The scan replaces a timer or a header
+-- filter in every request, and so costs short requests nothing. It has three jobs:
 --
--- * A request that has no response yet makes its peer a suspect for hang_detector.lua.
--- * A response of an HTTPRoute that has no Content-Length, such as a watch, gets a longer timeout.
--- * A response that has begun ends when its client leaves, also on an upstream with limits.
+-- * If a request has no response yet, report its peer to hang_detector.lua.
+-- * If the response of an HTTPRoute is a stream, such as a watch without a Content-Length, extend its read timeout.
+-- * If the client has left during the response, abort the response. nginx does not do that for upstreams with concurrency limits.
 local download = require "headgate.ffi.download"
 local known_of = require("headgate.upstream.runtime").known_of
 local proxied = require "headgate.ffi.proxied_requests"
@@ -12,12 +12,13 @@ local timer_scan = require "headgate.upstream.timer_scan"
 local _M = {}
 
 local SUSPECT_AFTER_MS = 1000
--- As long as a WebSocket may be silent (balancer.lua).
+-- The idle timeout of a stream. It equals the idle timeout of a WebSocket (balancer.lua).
 local STREAM_TIMEOUT_MS = 3600 * 1000
 -- On a route with a cache, nginx may keep reading after the client has left.
 local ABANDONED_TIMEOUT_MS = 60 * 1000
 
---- @tparam string kind see allow_long_stream in route/handover.lua
+--- Report whether a response is a stream. Server-sent events always are.
+-- @tparam string kind "unsized" if every response without a Content-Length also counts, or else "events"
 local function is_stream(request, kind)
     if kind == "unsized" and not proxied.variable(request, "upstream_http_content_length") then
         return true
@@ -26,54 +27,60 @@ local function is_stream(request, kind)
     return content_type:lower():match("^[^;%s]*") == "text/event-stream"
 end
 
---- @tparam table o handover; peers; hang_detector; sleep: ngx.sleep; limited: whether some
---   locations ignore a client that leaves (route/limited.lua)
+--- Create the scanner of a worker.
+-- @tparam table deps
+--   handover       holds the upstream of each request; see route/handover.lua
+--   peers          the state of all upstreams; see peers.lua
+--   hang_detector  see hang_detector.lua
+--   sleep          ngx.sleep
+--   limited        whether some nginx locations ignore a client that disconnects; see route/limited.lua
 -- @treturn table with tick() and drain()
-function _M.new(o)
-    local upstreams = o.handover.upstreams
-    -- By request: its kind until the response is known; then, for a stream, its read deadline.
-    local streams = o.handover.long_streams
+function _M.new(deps)
+    local upstreams = deps.handover.upstreams
+    -- For each request that may be a stream, this holds the `kind` for is_stream() until the response begins.
+    -- If the response is a stream, it then holds the read deadline that extend_stream() has last set.
+    local streams = deps.handover.long_streams
     local self = {}
 
     local function report_silence(request, id)
-        local runtime = o.peers.runtimes[id]
+        local runtime = deps.peers.runtimes[id]
         local peer = runtime and known_of(runtime)[proxied.peer_address(request)]
         if peer then
-            o.hang_detector:suspect(runtime, peer, function(name)
+            deps.hang_detector:suspect(runtime, peer, function(name)
                 return proxied.variable(request, name)
             end)
         end
     end
 
-    --- nginx sets the route's own timeout again whenever data arrives, so this is repeated.
-    local function extend_stream(request, place)
-        if type(streams[place]) == "string" and not is_stream(request, streams[place]) then
-            streams[place] = nil
+    --- Extend a stream's read timeout. This is repeated, because nginx restores the route's timeout whenever data arrives.
+    local function extend_stream(request, request_key)
+        if type(streams[request_key]) == "string" and not is_stream(request, streams[request_key]) then
+            streams[request_key] = nil
         elseif proxied.client_has_left(request.connection) then
             proxied.shorten_read_timeout(request, ABANDONED_TIMEOUT_MS)
-            streams[place] = nil
-        elseif streams[place] ~= proxied.read_deadline(request) then
+            streams[request_key] = nil
+        elseif streams[request_key] ~= proxied.read_deadline(request) then
             proxied.extend_read_timeout(request, STREAM_TIMEOUT_MS)
-            streams[place] = proxied.read_deadline(request)
+            streams[request_key] = proxied.read_deadline(request)
         end
     end
 
-    --- @treturn boolean some request is a stream, or may still become one
-    local function inspect(places)
+    --- @treturn boolean whether any request is a stream, or may still become one
+    local function inspect(request_keys)
         local any_stream = false
-        for _, place in ipairs(places) do
-            local request = proxied.at(place)
+        for _, request_key in ipairs(request_keys) do
+            local request = proxied.at(request_key)
             if proxied.has_response(request) then
-                if o.limited and proxied.is_abandoned(request) then
+                if deps.limited and proxied.is_abandoned(request) then
                     download.of(request):abort()
                 end
-                if streams[place] then
-                    extend_stream(request, place)
+                if streams[request_key] then
+                    extend_stream(request, request_key)
                 end
             elseif proxied.age_ms(request) >= SUSPECT_AFTER_MS then
-                report_silence(request, upstreams[place])
+                report_silence(request, upstreams[request_key])
             end
-            any_stream = any_stream or streams[place] ~= nil
+            any_stream = any_stream or streams[request_key] ~= nil
         end
         return any_stream
     end
@@ -83,13 +90,13 @@ function _M.new(o)
     end
 
     --- Look at all open requests. It may yield.
-    self.tick = timer_scan.new(list, inspect, o.sleep)
+    self.tick = timer_scan.new(list, inspect, deps.sleep)
 
     --- After a reload, nginx runs no more periodic timers in the old worker. This keeps ticking
     -- until that worker's last stream has ended.
     function self.drain()
         while inspect(list()) do
-            o.sleep(1)
+            deps.sleep(1)
         end
     end
 

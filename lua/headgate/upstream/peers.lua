@@ -1,5 +1,5 @@
---- Holds the runtime state of all upstreams of this worker (runtime.lua), the ejections and
--- counters that the workers share, and their periodic upkeep.
+--- A worker's registry of upstreams and their peers (endpoints). It holds the "runtime" of each upstream, which tracks the health
+-- and load of its peers (runtime.lua). It also applies the ejections that other workers publish, and does the periodic maintenance.
 local BUDGET = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"
@@ -20,43 +20,52 @@ local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
 
 -- Counters must be renewed at least every ten minutes (shared/counters.lua).
 local RENEW_SECONDS = 60
--- A worker may have 10,000 upstreams, each of which takes locks of dicts: others run in between.
+-- A worker may have 10,000 upstreams, and each one takes locks of shared dicts. So long loops yield regularly to let requests run.
 local RENEWED_PER_YIELD = 100
 local LISTED_PER_YIELD = 500
 
-local function nothing() end
-local function one() return 1 end
+local function noop() end
+local function single_worker() return 1 end
 local function run_only_when_called(cleanup) return cleanup end
 
---- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
---   seconds; random: as math.random; log: function(...); semaphore: ngx.semaphore. Optional are
---   workers: ngx.worker.count; get: reads variables of nginx; client_closed: function() reports
---   whether the current client has left; lacks_ports: see source_ports.lua; on_abandoned:
---   function(runtime, peer, get), called when a client has left before the peer's response;
---   defer: see shared/cleanups.lua
+--- Create the registry.
+-- @tparam table deps
+--   dict           the shared dict for the state of peers
+--   counters       see shared/counters.lua
+--   now            function() returns monotonic seconds
+--   random         math.random
+--   log            function(...) writes to the error log
+--   semaphore      ngx.semaphore
+-- These dependencies are optional:
+--   workers        ngx.worker.count
+--   get            reads an nginx variable
+--   client_closed  function() reports whether the current client has disconnected
+--   lacks_ports    detects that the source ports are exhausted; see source_ports.lua
+--   on_abandoned   function(runtime, peer, get), called when a client has left before the peer's response
+--   defer          see shared/cleanups.lua
 -- @treturn table
-function _M.new(o)
+function _M.new(deps)
     local self = {
-        dict = o.dict, counters = o.counters, now = o.now, random = o.random, log = o.log,
-        semaphore = o.semaphore, any_counted = false, runtimes = {}, renewed = o.now(),
+        dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random, log = deps.log,
+        semaphore = deps.semaphore, any_counted = false, runtimes = {}, renewed = deps.now(),
         reported = {},
-        workers = o.workers or one,
-        get = o.get or nothing,
-        client_closed = o.client_closed or nothing,
-        defer = o.defer or run_only_when_called,
-        lacks_ports = o.lacks_ports or nothing,
-        on_abandoned = o.on_abandoned or nothing,
+        workers = deps.workers or single_worker,
+        get = deps.get or noop,
+        client_closed = deps.client_closed or noop,
+        defer = deps.defer or run_only_when_called,
+        lacks_ports = deps.lacks_ports or noop,
+        on_abandoned = deps.on_abandoned or noop,
         ejections = ejections.new({
-            dict = o.dict, counters = o.counters, now = o.now, random = o.random,
+            dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random,
         }),
     }
-    -- The registry is stored once in the class, not in each upstream.
+    -- To save memory, the reference to the registry is stored once in the runtimes' metatable, and not in each runtime.
     local class = { registry = self }
     for name, value in pairs(base.class) do
         class[name] = value
     end
     self.class = { __index = class }
-    --- The requests in flight to a peer, over all workers if they are counted.
+    --- Return the number of requests in flight to a peer: for all workers if it has a shared counter, or else for this worker.
     function self.load(peer)
         local counter = peer.counter
         return counter and self.counters:sum(counter) or peer.mine
@@ -65,50 +74,50 @@ function _M.new(o)
 end
 
 local function new_runtime(self, id)
-    -- The four fields that every upstream needs: a fifth would double the table.
+    -- Set only these four fields, because a fifth would double the table's size.
     return setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.class)
 end
 
---- Get the runtime state of an upstream, and apply what was pushed.
+--- Get or create the runtime of an upstream, and apply its configuration.
 -- @tparam string id
--- @tparam table decoded the pushed upstream
--- @treturn table with ready, draining: new lists of the tables of its peers
-function _M:runtime(id, decoded)
-    local own = self.runtimes[id]
-    if not own then
-        own = new_runtime(self, id)
-        self.runtimes[id] = own
+-- @tparam table config the upstream as the daemon pushed it
+-- @treturn table the runtime. Its fields ready and draining are new lists of its peers.
+function _M:runtime(id, config)
+    local runtime = self.runtimes[id]
+    if not runtime then
+        runtime = new_runtime(self, id)
+        self.runtimes[id] = runtime
     end
-    own:update(decoded)
-    return own
+    runtime:update(config)
+    return runtime
 end
 
 --- Do what runtime:describe() does, for an upstream that has no runtime state in this worker.
 -- @tparam string id
--- @tparam table decoded the pushed upstream
+-- @tparam table config the pushed upstream
 -- @tparam boolean|nil has_ejection one of its peers is ejected; see used()
 -- @treturn table|nil nil if the pushed upstream is invalid
-function _M:describe_unloaded(id, decoded, has_ejection)
-    if has_ejection or decoded.down or members.tracks_requests(decoded) then
+function _M:describe_unloaded(id, config, has_ejection)
+    if has_ejection or config.down or members.tracks_requests(config) then
         local temporary = new_runtime(self, id)
-        return pcall(temporary.update, temporary, decoded) and temporary:describe() or nil
+        return pcall(temporary.update, temporary, config) and temporary:describe() or nil
     end
     return {
-        upstream = id, peers = #(decoded.peers or NONE) + #(decoded.draining or NONE),
+        upstream = id, peers = #(config.peers or NONE) + #(config.draining or NONE),
         down = 0, ejected = 0, panic = false, queued = 0,
     }
 end
 
 --- Read the shared state of every peer again, because this worker has missed events.
 function _M:look_at_all()
-    for _, own in pairs(self.runtimes) do
-        for _, peers in ipairs({ own.ready, own.draining }) do
-            for _, p in ipairs(peers) do
-                own:refresh_peer(p)
+    for _, runtime in pairs(self.runtimes) do
+        for _, peers in ipairs({ runtime.ready, runtime.draining }) do
+            for _, peer in ipairs(peers) do
+                runtime:refresh_peer(peer)
             end
         end
-        own:join_budget()
-        own:settle()
+        runtime:join_budget()
+        runtime:settle()
     end
 end
 
@@ -116,14 +125,14 @@ end
 function _M:read_news()
     local complete = self.ejections:news(function(key)
         local id, address = ejections.split(key)
-        local own = self.runtimes[id]
-        if own and address == BUDGET then
-            own:join_budget()
+        local runtime = self.runtimes[id]
+        if runtime and address == BUDGET then
+            runtime:join_budget()
             return
         end
-        local p = own and known_of(own)[address]
-        if p and not p.gone and own:refresh_peer(p) then
-            own:settle()
+        local peer = runtime and known_of(runtime)[address]
+        if peer and not peer.gone and runtime:refresh_peer(peer) then
+            runtime:settle()
         end
     end)
     if not complete then
@@ -131,34 +140,36 @@ function _M:read_news()
     end
 end
 
---- A request ended (log phase).
--- @tparam string id what stood in $headgate_upstream
+--- Record the end of a request. The log phase calls this.
+-- @tparam string id the ID of the request's upstream
 -- @tparam number status
--- @tparam function get reads variables of nginx
+-- @tparam function get reads an nginx variable
 function _M:finished(id, status, get)
     -- Another worker may have seen the peer fail while this request was in flight.
     if self.counters:events() ~= self.ejections.seen then
         self:read_news()
     end
-    local own = self.runtimes[id]
-    if own and (own.attentive or status >= own.alarm or status == NO_HTTP) then
-        requests.finish(own, status, get)
+    local runtime = self.runtimes[id]
+    -- Most requests need no work here. `attentive` means that the runtime must see every request, and `alarm` is the lowest
+    -- status that may indicate a failure.
+    if runtime and (runtime.attentive or status >= runtime.alarm or status == NO_HTTP) then
+        requests.finish(runtime, status, get)
     end
 end
 
 --- Has the upstream had requests since this worker last reported it as used?
-local function used(self, own)
-    return own.requests ~= (self.reported[own.id] or 0)
+local function used(self, runtime)
+    return runtime.requests ~= (self.reported[runtime.id] or 0)
 end
 
 local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
-        local own = self.runtimes[id]
-        if own then
-            members.find_counters(own)
+        local runtime = self.runtimes[id]
+        if runtime then
+            members.find_counters(runtime)
         end
-        if own and used(self, own) then
-            self.reported[id] = own.requests
+        if runtime and used(self, runtime) then
+            self.reported[id] = runtime.requests
             self.dict:safe_set("used/" .. id, true, 2 * RENEW_SECONDS)
         end
         if i % RENEWED_PER_YIELD == 0 then
@@ -167,9 +178,9 @@ local function renew(self, ids, yield)
     end
 end
 
---- Update all upstreams, used or not. Runs in a timer.
--- @tparam function exists function(id) reports whether the upstream is still pushed; nil: unchanged
--- @tparam function yield lets others run
+--- Apply expired ejections, forget deleted upstreams, and renew the shared counters. Runs in a timer.
+-- @tparam function|nil exists function(id) reports whether an upstream still exists. Pass nil if nothing was deleted.
+-- @tparam function yield lets requests run
 function _M:sweep(exists, yield)
     self.counters:ensure_slot()
     if self.counters:events() ~= self.ejections.seen then
@@ -178,9 +189,9 @@ function _M:sweep(exists, yield)
     local now = self.now()
     local renewing = now - self.renewed >= RENEW_SECONDS
     local ids = (exists or renewing) and {}
-    for id, own in pairs(self.runtimes) do
-        if own.busy then
-            own:tend()
+    for id, runtime in pairs(self.runtimes) do
+        if runtime.busy then
+            runtime:tend()
         end
         if ids then
             ids[#ids + 1] = id
@@ -188,8 +199,8 @@ function _M:sweep(exists, yield)
     end
     if exists then
         for i, id in ipairs(ids) do
-            local own = self.runtimes[id]
-            if own and not exists(id) and own:idle() then
+            local runtime = self.runtimes[id]
+            if runtime and not exists(id) and runtime:idle() then
                 self.runtimes[id], self.reported[id] = nil, nil
             end
             if i % 1000 == 0 then
@@ -208,10 +219,10 @@ end
 -- @treturn table list of their IDs. It is not sorted, because a sort cannot yield.
 -- @treturn table set of the IDs that have an ejected peer
 function _M:used(yield)
-    yield = yield or nothing
+    yield = yield or noop
     local ids, list, with_ejection = {}, {}, {}
-    for id, own in pairs(self.runtimes) do
-        if used(self, own) then
+    for id, runtime in pairs(self.runtimes) do
+        if used(self, runtime) then
             ids[id] = true
         end
     end
@@ -236,16 +247,20 @@ function _M:used(yield)
     return list, with_ejection
 end
 
---- Report and reset what this worker has counted.
--- @tparam function each function(id, counts), with retries, refused (retries that the budget did
---   not allow), ejections, returns, broken (503 of the circuit breaker), overflowed (503 of the
---   queue); all of them of this worker
-function _M:take_counts(each)
-    for id, own in pairs(self.runtimes) do
-        local counts = own.counts
+--- Report and reset this worker's statistics.
+-- @tparam function report function(id, counts) is called for each upstream with statistics. counts may have these fields:
+--   retries     retries that were made
+--   refused     retries that the budget did not allow
+--   ejections   peers that were ejected
+--   returns     peers that came back after an ejection
+--   broken      requests that the circuit breaker rejected with 503
+--   overflowed  requests that the queue rejected with 503
+function _M:take_counts(report)
+    for id, runtime in pairs(self.runtimes) do
+        local counts = runtime.counts
         if counts then
-            each(id, counts)
-            own.counts = nil
+            report(id, counts)
+            runtime.counts = nil
         end
     end
 end

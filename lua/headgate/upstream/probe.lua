@@ -1,15 +1,15 @@
---- Sends the probe with which hang_detector.lua checks whether a peer still responds. The content
+--- Sends the probe with which hang_detector.lua checks whether a peer (endpoint) still responds. The content
 -- of the response does not matter: a 404, a TLS alert or a closed connection all show that the
 -- application is running. Accepting the connection does not, because the kernel does that.
 local _M = {}
 
--- Longer than the detector waits for the result.
+-- This is longer than the time for which the detector waits for the result.
 local TIMEOUT_MS = 3000
 -- The connection preface and an empty SETTINGS frame (RFC 9113 section 3.4).
 local HTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" .. "\0\0\0\4\0\0\0\0\0"
 -- An FCGI_GET_VALUES record that asks for one value. It runs no script.
 local FASTCGI = "\1\9\0\0\0\17\0\0" .. "\15\0FCGI_MPXS_CONNS"
--- Not "OPTIONS *", which many servers handle without calling the application.
+-- The probe avoids "OPTIONS *", because many servers handle that without calling the application.
 local HTTP1 = "OPTIONS / HTTP/1.1\r\nHost: %s\r\nUser-Agent: headgate-probe\r\n"
     .. "Connection: close\r\n\r\n"
 
@@ -28,7 +28,7 @@ function _M.target(get)
     }
 end
 
-local function message(target)
+local function probe_message(target)
     if target.protocol == "fastcgi" then
         return FASTCGI
     elseif target.protocol == "grpc" or target.protocol == "grpcs" then
@@ -46,7 +46,7 @@ local function exchange(socket, target)
             return err
         end
     end
-    local sent, err = socket:send(message(target))
+    local sent, err = socket:send(probe_message(target))
     if not sent then
         return err
     end
@@ -56,7 +56,7 @@ end
 --- Probe a peer over a new connection. It yields.
 -- @tparam function tcp ngx.socket.tcp
 -- @tparam string address such as "10.0.0.1:80"
--- @tparam table target of target()
+-- @tparam table target the result of target()
 -- @treturn string "responded", "timeout", or "failed" if no connection could be made
 function _M.send(tcp, address, target)
     local ip, port = address:match("^(.*):(%d+)$")

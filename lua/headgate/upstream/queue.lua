@@ -16,14 +16,18 @@ local TICKETS = 2 ^ 30
 -- A request that does not use its turn for this long is skipped: its worker is probably stuck.
 local STALL_SECONDS = 0.5
 
---- @tparam string id of the upstream
--- @tparam table o counters; dict: shared; now: function() monotonic seconds; semaphore:
---   ngx.semaphore
--- @treturn table with length and oldest, each {value, counter}; runtime/members.lua assigns their
---   shared counters
-function _M.new(id, o)
+--- Create this worker's part of the queue.
+-- @tparam string id the upstream's ID
+-- @tparam table deps
+--   counters   see shared/counters.lua
+--   dict       the shared dict from which tickets are drawn
+--   now        function() returns monotonic seconds
+--   semaphore  ngx.semaphore
+-- @treturn table Its fields length and oldest each hold this worker's `value`, and the shared `counter` in which the value
+--   is published. runtime/members.lua assigns these counters.
+function _M.new(id, deps)
     return setmetatable({
-        shared = o,
+        shared = deps,
         ticket_key = "ticket/" .. id,
         length = { value = 0 },
         oldest = { value = 0 },
@@ -128,8 +132,8 @@ function _M:ahead()
     return min(requests, widest_gap), oldest
 end
 
---- Note that capacity is being left unused for a ticket of another worker, or (nil) that none is.
--- If it remains the same ticket for too long, ahead() stops counting that worker.
+--- Record that this worker leaves free capacity to an older ticket of another worker. Pass nil if it does not.
+-- If the same ticket stays unused for STALL_SECONDS, ahead() stops counting that worker's requests.
 function _M:yield_to(ticket)
     local now = self.shared.now()
     if ticket ~= self.yielding_to then

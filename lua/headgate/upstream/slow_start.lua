@@ -1,11 +1,11 @@
---- Records when each peer was added to an upstream with slow start. The worker that receives the
--- push does this for all others: they decode an upstream only when they need it, and could not
--- tell its new peers from the old ones then.
+--- Records when each peer (endpoint) was added to an upstream with slow start, which ramps up a new peer's traffic gradually.
+-- The worker that receives the configuration push records the time for all workers. The other workers decode an upstream only
+-- on demand, and by then could not tell the new peers from the old ones.
 local key = require("headgate.upstream.ejections").key
 
 local _M = {}
 
-local function name_of(id, address)
+local function added_key(id, address)
     return "new/" .. key(id, address)
 end
 
@@ -13,7 +13,7 @@ end
 -- @tparam table dict shared
 -- @tparam string id of the upstream
 -- @tparam table before the decoded upstream that is replaced
--- @tparam table after the one that replaces it, with slowStartMs
+-- @tparam table after the new version of the upstream, which has slowStartMs
 -- @tparam number now monotonic seconds
 function _M.record(dict, id, before, after, now)
     local known = {}
@@ -24,27 +24,32 @@ function _M.record(dict, id, before, after, now)
     end
     for _, address in ipairs(after.peers or {}) do
         if not known[address] then
-            dict:safe_set(name_of(id, address), now, after.slowStartMs / 1000)
+            dict:safe_set(added_key(id, address), now, after.slowStartMs / 1000)
         end
     end
 end
 
 --- @treturn number|nil when a peer was added; nil if its slow start is over
 function _M.added_at(dict, id, address)
-    return (dict:get(name_of(id, address)))
+    return (dict:get(added_key(id, address)))
 end
 
---- Make the function that control/apply.lua calls before it replaces a pushed object.
--- @tparam table o state: the dict of pushed objects; dict: that of the peers; decode; now
--- @treturn function function(pointer, old_hash, new_hash)
-function _M.push_observer(o)
+--- Create the callback that control/apply.lua calls before it replaces a pushed object.
+-- @tparam table deps
+--   state   the shared dict of pushed objects
+--   dict    the shared dict for the state of peers
+--   decode  decodes JSON
+--   now     function() returns monotonic seconds
+-- @treturn function function(pointer, old_hash, new_hash). pointer is the object's key, such as "upstream/shop/web/80",
+--   and the hashes identify its old and new JSON bodies.
+function _M.push_observer(deps)
     return function(pointer, old_hash, new_hash)
         local id = pointer:match("^upstream/(.+)$")
-        local body = id and o.state:get("body/" .. new_hash)
+        local body = id and deps.state:get("body/" .. new_hash)
         if body and body:find('"slowStartMs"', 1, true) then
-            local before = o.decode(o.state:get("body/" .. old_hash) or "")
+            local before = deps.decode(deps.state:get("body/" .. old_hash) or "")
             -- A malformed upstream must not fail the push. The workers report it when they use it.
-            pcall(_M.record, o.dict, id, before, o.decode(body), o.now())
+            pcall(_M.record, deps.dict, id, before, deps.decode(body), deps.now())
         end
     end
 end

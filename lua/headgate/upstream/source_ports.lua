@@ -1,4 +1,4 @@
---- Detects that a connection failed because this host has no source port left for the peer. nginx
+--- Detects that a connection failed because this host has no source port left for the peer (endpoint). nginx
 -- reports that like a refused connection, but the peer is not at fault and must not be ejected.
 local ffi = require "ffi"
 
@@ -44,25 +44,28 @@ local function connect_error(address, socket_type)
     return errno
 end
 
---- A host without any source address for the peer gets the same error, but for UDP as well.
+--- A host that has no source address for the peer also gets EADDRNOTAVAIL. A UDP socket tells the cases apart:
+-- it fails without a source address, but works if only the TCP ports are exhausted.
 local function has_no_port(address)
     return connect_error(address, SOCK_STREAM) == EADDRNOTAVAIL
         and connect_error(address, SOCK_DGRAM) ~= EADDRNOTAVAIL
 end
 
---- @tparam table o now: function() monotonic seconds; report: function(id of the upstream), called
---   for each connection that lacked a port
+--- Create the check.
+-- @tparam table deps
+--   now     function() returns monotonic seconds
+--   report  function(upstream ID), called for each connection that lacked a port
 -- @treturn function function(id, peer), to be called after a connection to the peer could not be
 --   opened. It returns true if the source ports are exhausted.
-function _M.new(o)
+function _M.new(deps)
     return function(id, peer)
-        if o.now() >= (peer.no_ports_until or 0) then
+        if deps.now() >= (peer.no_ports_until or 0) then
             if not has_no_port(peer.address) then
                 return false
             end
-            peer.no_ports_until = o.now() + REMEMBER_SECONDS
+            peer.no_ports_until = deps.now() + REMEMBER_SECONDS
         end
-        o.report(id)
+        deps.report(id)
         return true
     end
 end

@@ -1,84 +1,92 @@
---- A peer may close a keepalive connection just as a request is sent over it. nginx then grants one
--- extra try, but some OpenResty builds take it back. This module detects which kind of build runs:
--- the server at retry.sock closes reused connections, so a request to it either gets a second try
--- or ends with 502.
+--- Detects whether this nginx build retries a request by itself after a keepalive connection was dropped.
+--
+-- A backend may close a keepalive connection just as a request is sent over it. nginx normally grants one extra try for that, but
+-- some OpenResty builds cancel that try, and balancer.lua must then ask for it. The test uses the internal server at retry.sock,
+-- which closes every reused connection. A request that is proxied to it either gets a second try or ends with 502.
 local find, sub = string.find, string.sub
 
 local _M = {}
 
 -- The test is repeated after this many seconds, because old workers of another nginx binary may
 -- have answered during an upgrade.
-local AGAIN = 60
-local TIMEOUT = 5000
+local RETEST_SECONDS = 60
+local TIMEOUT_MS = 5000
 local REQUEST = "GET /ask HTTP/1.1\r\nHost: retry\r\n\r\n"
 
---- Send one request.
--- @treturn boolean|nil whether there was a second try; nil: none was needed
--- @treturn boolean there was an answer
-local function try(socket)
+--- Send one request. The response header Tries lists nginx's tries, separated by commas.
+-- @treturn boolean|nil whether there was a second try; nil if none was needed
+-- @treturn boolean whether a response arrived
+local function send_request(socket)
     local line = socket:send(REQUEST) and socket:receive()
     if not line then
         return nil, false
     end
-    local given
+    local granted
     if sub(line, 10, 12) == "502" then
-        given = false
+        granted = false
     end
     while line and line ~= "" do
         if find(line, "^Tries: .*,") then
-            given = true
+            granted = true
         end
         line = socket:receive()
     end
-    return given, true
+    return granted, true
 end
 
---- Ask over one connection, and so one worker. The first request mostly leaves it the connection
--- that fails the next one; other workers may ask it meanwhile.
--- @treturn boolean|nil whether nginx grants the try, nil: not seen
-local function ask(tcp, path)
+--- Send up to two requests over one connection, so that the same worker handles both. Usually the first request leaves a keepalive
+-- connection in that worker's pool, and the second fails on it. The test of another worker may use that connection first.
+-- @treturn boolean|nil whether nginx grants the extra try; nil if the test was inconclusive
+local function run_test(tcp, path)
     local socket = tcp()
-    socket:settimeout(TIMEOUT)
-    local given, answered
+    socket:settimeout(TIMEOUT_MS)
+    local granted, responded
     if socket:connect(path) then
-        given, answered = try(socket)
-        if given == nil and answered then
-            given = try(socket)
+        granted, responded = send_request(socket)
+        if granted == nil and responded then
+            granted = send_request(socket)
         end
     end
     socket:close()
-    return given
+    return granted
 end
 
---- Make the detector, which balancer.lua reads.
--- @tparam table o path: of retry.sock, with "unix:"; api: ngx.balancer; tcp: ngx.socket.tcp;
---   now: monotonic seconds; exiting: ngx.worker.exiting; log: function(message)
--- @treturn table given: whether nginx grants the try; tick(): to be called each second where a
---   request may wait; balance(): the balancer phase of the pool that leads to retry.sock
-function _M.new(o)
-    local own = { given = true }
-    local due = 0
+--- Create the detector.
+-- @tparam table deps
+--   path     the path of retry.sock, with the prefix "unix:"
+--   api      ngx.balancer
+--   tcp      ngx.socket.tcp
+--   now      function() returns monotonic seconds
+--   exiting  ngx.worker.exiting
+--   log      function(message)
+-- @treturn table
+--   given      whether nginx grants the extra try
+--   tick()     runs the test if it is due. Call it once a second from code that may yield.
+--   balance()  the balancer phase of the nginx upstream that connects to retry.sock
+function _M.new(deps)
+    local self = { given = true }
+    local next_test_at = 0
 
-    function own.tick()
+    function self.tick()
         -- A master that stops removes the socket, and nginx would log that as critical.
-        if o.exiting() or o.now() < due then
+        if deps.exiting() or deps.now() < next_test_at then
             return
         end
-        local given = ask(o.tcp, o.path)
-        if given == nil then
+        local granted = run_test(deps.tcp, deps.path)
+        if granted == nil then
             return
         end
-        if own.given and not given then
-            o.log("nginx takes back the retry after a closed connection: headgate grants it")
+        if self.given and not granted then
+            deps.log("nginx takes back the retry after a closed connection: headgate grants it")
         end
-        own.given, due = given, o.now() + AGAIN
+        self.given, next_test_at = granted, deps.now() + RETEST_SECONDS
     end
 
-    function own.balance()
-        o.api.set_current_peer(o.path)
+    function self.balance()
+        deps.api.set_current_peer(deps.path)
     end
 
-    return own
+    return self
 end
 
 return _M

@@ -1,6 +1,6 @@
---- Goes through a list of ffi/proxied_requests.lua in batches, and lets requests run in between.
--- Those lists come from nginx's timers, and every connection has one, even an idle one. Looking at
--- 10,000 in one go would stall the worker for tens of milliseconds.
+--- Scans a worker's requests or idle connections in batches, and lets requests run between the batches.
+-- ffi/proxied_requests.lua finds these items by walking nginx's timers, and every connection has a timer, even an idle one.
+-- Walking 10,000 timers at once would stall the worker for tens of milliseconds.
 local _M = {}
 
 local TIMERS_PER_BATCH = 500
@@ -8,7 +8,7 @@ local TIMERS_PER_BATCH = 500
 local MAX_BATCHES = 400
 local PAUSE_SECONDS = 0.001
 
---- @tparam function list function(from, limit) returns a batch, and the next `from` if there is one
+--- @tparam function list function(from, limit) returns a batch, and the cursor `from` of the next batch, if any
 -- @tparam function visit function(batch), which must not yield
 -- @tparam function sleep ngx.sleep
 -- @treturn function runs one scan, unless the previous one is still running

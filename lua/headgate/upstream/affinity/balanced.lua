@@ -1,6 +1,6 @@
---- Sticky cookie, mode "balanced": the cookie holds a random key, and a consistent hash of it picks
--- the peer. A new peer takes its share of the sessions, and those of a removed peer spread over all
--- others. All edge hosts agree without storing sessions.
+--- Session affinity by a sticky cookie, in the mode "balanced". The cookie holds a random key, and a consistent hash of the key picks
+-- the peer (endpoint). A new peer takes over its share of the sessions, and a removed peer's sessions spread over all other peers.
+-- All edge hosts choose the same peer without storing any sessions.
 local hashed = require "headgate.upstream.affinity.hashed"
 local resumable = require "headgate.upstream.affinity.resumable"
 local ring = require "headgate.upstream.affinity.ring"
@@ -11,27 +11,35 @@ local _M = {}
 local mt = { __index = _M }
 
 -- How many random keys are tried to find one whose peer is available.
-local KEYS = 20
-local WORD = 4294967296
+local MAX_KEY_ATTEMPTS = 20
+local UINT32_RANGE = 4294967296
 local NONE = {}
 
---- @tparam table o kind, ready, draining, previous, jar: see upstream/affinity/cookie.lua, cookie,
---   key, random, crc32
+--- Create the affinity of an upstream.
+-- @tparam table options
+--   kind             this module
+--   ready, draining  the upstream's peers
+--   previous         the affinity that this one replaces, or nil
+--   jar              reads and sets the cookie; see cookie.lua
+--   cookie           the cookie's settings. With changeOnFailure, a session whose peer has failed gets a new key.
+--   key              the request's hash key for the fallback in hashed.lua, or nil
+--   random           math.random
+--   crc32            the hash function
 -- @treturn table with pick(upstream, ctx, pick)
-function _M.new(o)
-    local previous = o.previous
+function _M.new(options)
+    local previous = options.previous
     return setmetatable({
-        kind = o.kind, jar = o.jar, key = o.key, random = o.random,
-        change = o.cookie.changeOnFailure,
-        ring = ring.new(o.ready, o.draining, previous and previous.ring, o.crc32),
-        crc32 = o.crc32, serving = #o.ready > 0 and o.ready or o.draining,
+        kind = options.kind, jar = options.jar, key = options.key, random = options.random,
+        change = options.cookie.changeOnFailure,
+        ring = ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
+        crc32 = options.crc32, serving = #options.ready > 0 and options.ready or options.draining,
         ketama_before = previous and (previous.ketama or previous.ketama_before),
     }, mt)
 end
 
---- The ring for keys in the format of ingress-nginx, which knows no draining peers. It has twenty
--- times the points, so it is built at its first use.
-local function ketama(self)
+--- Return the ring for cookies in the format of ingress-nginx. Like ingress-nginx, it has no separate draining peers.
+-- It has twenty times as many points as the normal ring, so it is only built on first use.
+local function ketama_ring(self)
     if not self.ketama then
         self.ketama = ring.new(self.serving, NONE, self.ketama_before, self.crc32, true)
         self.ketama_before = nil
@@ -39,17 +47,18 @@ local function ketama(self)
     return self.ketama
 end
 
---- Has the peer of a session failed? One that is only full has not.
-local function failed(sessions, key, ctx)
-    local own = sessions:owner(key)
-    return not resumable(own, ctx.tried) and not own.full
+--- Report whether the peer of a session has failed. A peer that is merely at its concurrency limit has not failed.
+local function owner_has_failed(session_ring, key, ctx)
+    local owner = session_ring:owner(key)
+    return not resumable(owner, ctx.tried) and not owner.full
 end
 
+-- Find a random key that hashes to an available peer, set it as the cookie, and return that peer. Returns nil if no key is found.
 local function new_session(self, ctx)
-    local random, sessions = self.random, self.jar.compatible and ketama(self) or self.ring
-    for _ = 1, KEYS do
-        local key = format("%08x%08x", random() * WORD, random() * WORD)
-        local peer = sessions:home(key, ctx)
+    local random, session_ring = self.random, self.jar.compatible and ketama_ring(self) or self.ring
+    for _ = 1, MAX_KEY_ATTEMPTS do
+        local key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE)
+        local peer = session_ring:home(key, ctx)
         if peer then
             self.jar:send(key)
             return peer
@@ -57,14 +66,14 @@ local function new_session(self, ctx)
     end
 end
 
---- Pick the peer of the session, or begin one.
+--- Pick the peer of the request's session, or start a new session. `pick` is the fallback to the load-balancing algorithm.
 function _M:pick(upstream, ctx, pick)
-    ctx.any = false
+    ctx.any = false -- do not pick blocked peers
     local key, compatible = self.jar:read()
-    local sessions = compatible and ketama(self) or self.ring
+    local session_ring = compatible and ketama_ring(self) or self.ring
     local peer
-    if key and not (self.change and failed(sessions, key, ctx)) then
-        peer = sessions:keep(key, ctx)
+    if key and not (self.change and owner_has_failed(session_ring, key, ctx)) then
+        peer = session_ring:keep(key, ctx)
     else
         peer = new_session(self, ctx)
     end

@@ -1,7 +1,8 @@
---- Binds a client's address to a peer until it was idle for some time (a Service's sessionAffinity:
--- ClientIP). A consistent hash picks the peer of a new client. A shared dict then remembers the
--- binding, so that new peers take no known client. When the dict evicts a binding, the client falls
--- back to the hash, and mostly gets the same peer. The other hosts of the group get copies.
+--- Session affinity by client IP (a Service's `sessionAffinity: ClientIP`). A client stays bound to one peer (endpoint) until
+-- the client has been idle for a timeout.
+--
+-- A consistent hash picks the peer of a new client. The binding is then stored in a shared dict, so that adding a peer does not move
+-- existing clients, and is replicated to the other edge hosts. If the dict evicts a binding, the hash usually picks the same peer again.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local hashed = require "headgate.upstream.affinity.hashed"
 local resumable = require "headgate.upstream.affinity.resumable"
@@ -13,24 +14,35 @@ local floor, format, max = math.floor, string.format, math.max
 local _M = {}
 local mt = { __index = _M }
 
--- A binding is written again after this part of its time, not with each request.
-local REFRESH_PART = 16
+-- A binding is not rewritten for every request, but only after 1/16 of its timeout.
+local REFRESHES_PER_TIMEOUT = 16
 
---- @tparam table o kind, id, ready, draining, previous, key, timeout: seconds; get; now; crc32;
---   dict: shared dict that may evict; group: see group/sender.lua, or nil; ring: places new clients
---   instead of the hash ring of all peers, or nil
+--- Create the affinity of an upstream.
+-- @tparam table options
+--   kind             this module
+--   id               the upstream's ID
+--   ready, draining  the upstream's peers
+--   previous         the affinity that this one replaces, or nil
+--   key              the request's hash key for the fallback in hashed.lua, or nil
+--   timeout          the idle timeout of a binding, in seconds
+--   get              reads an nginx variable
+--   now              function() returns seconds
+--   crc32            the hash function
+--   dict             the shared dict for the bindings. It may evict entries.
+--   group            optional; replicates bindings to the other hosts; see group/sender.lua
+--   ring             optional; assigns new clients instead of the hash ring of all peers
 -- @treturn table with pick(upstream, ctx, pick)
-function _M.new(o)
-    local previous = o.previous
+function _M.new(options)
+    local previous = options.previous
     local self = {
-        kind = o.kind, key = o.key, get = o.get, now = o.now, dict = o.dict, peers = {},
-        group = o.group, prefix = format("%08x", o.crc32(o.id)),
-        refresh = max(1, floor(o.timeout / REFRESH_PART)),
-        ring = o.ring or ring.new(o.ready, o.draining, previous and previous.ring, o.crc32),
+        kind = options.kind, key = options.key, get = options.get, now = options.now, dict = options.dict, peers = {},
+        group = options.group, prefix = format("%08x", options.crc32(options.id)),
+        refresh = max(1, floor(options.timeout / REFRESHES_PER_TIMEOUT)),
+        ring = options.ring or ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
     }
-    -- A binding that was not written again must not end early.
-    self.ttl = o.timeout + self.refresh
-    for _, list in ipairs({ o.ready, o.draining }) do
+    -- The client's last request may be up to one refresh interval later than the last write, so add that interval.
+    self.ttl = options.timeout + self.refresh
+    for _, list in ipairs({ options.ready, options.draining }) do
         for _, peer in ipairs(list) do
             self.peers[peer.address] = peer
         end
@@ -38,7 +50,8 @@ function _M.new(o)
     return setmetatable(self, mt)
 end
 
---- Store a binding, of this host or of another.
+--- Store a binding that this host or another host has made. The entry's flags hold the time of the write, from which
+-- readers compute the real expiry. The TTL is longer, so that it survives a jump of the wall clock.
 function _M.bind(dict, key, address, seconds, now)
     dict:set(key, address, seconds + CLOCK_JUMP, floor(now))
 end
@@ -51,32 +64,32 @@ local function bind(self, key, peer, now)
 end
 
 --- The peer that a client is bound to, and when the binding was written.
-local function binding(self, key, now)
-    local address, written = self.dict:get(key)
-    if address and now - (written or 0) < self.ttl then
-        return self.peers[address], written
+local function find_binding(self, key, now)
+    local address, written_at = self.dict:get(key)
+    if address and now - (written_at or 0) < self.ttl then
+        return self.peers[address], written_at
     end
 end
 
---- Pick the peer of the client.
+--- Pick the client's peer. While that peer is unavailable, another peer serves the client, but the binding stays.
 function _M:pick(upstream, ctx, pick)
-    ctx.any = false
+    ctx.any = false -- do not pick blocked peers
     local address, now = unmapped(self.get("binary_remote_addr") or ""), floor(self.now())
     local key = self.prefix .. address
-    local own, written = binding(self, key, now)
-    if own then
-        if now - written >= self.refresh then
-            bind(self, key, own, now)
+    local bound_peer, written_at = find_binding(self, key, now)
+    if bound_peer then
+        if now - written_at >= self.refresh then
+            bind(self, key, bound_peer, now)
         end
-        if resumable(own, ctx.tried) then
-            return own
+        if resumable(bound_peer, ctx.tried) then
+            return bound_peer
         end
     end
     local peer = self.ring:settle(address, ctx)
     if not peer then
         return hashed.pick(self, upstream, ctx, pick)
     end
-    if not own then
+    if not bound_peer then
         bind(self, key, peer, now)
     end
     return peer
