@@ -1,4 +1,5 @@
---- Gives the phases access to the connections of their worker, for overload protection.
+--- Lets request handlers count and classify the connections of their nginx worker, for overload protection. It also starts
+-- the reclaimer (reclaim.lua), which closes idle and slow connections when the worker is nearly full.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 
@@ -23,11 +24,11 @@ local DESCRIPTOR_SHARE = 15 / 16
 --- Lower the worker's capacity to what its limit of open files allows, so that all thresholds apply
 -- before the descriptors run out. If the daemon knows that limit, nginx.conf already respects it.
 local function fit_capacity_to_descriptors()
-    local open, most_files = descriptors.count()
-    if open then
-        local whole = open_table(layout.table_shape, "")
-        local usable = whole.busy() + math.floor((most_files - open) * DESCRIPTOR_SHARE)
-        layout.table_shape.capacity = math.min(usable, whole.slots)
+    local open_count, file_limit = descriptors.count()
+    if open_count then
+        local full_table = open_table(layout.table_shape, "")
+        local usable = full_table.busy() + math.floor((file_limit - open_count) * DESCRIPTOR_SHARE)
+        layout.table_shape.capacity = math.min(usable, full_table.slots)
     end
 end
 
@@ -44,7 +45,8 @@ function _M.open(trusted)
     local reclaimer = load_reclaim()
     local reclaim_above = reclaimer.install(layout.table_shape, trusted)
 
-    --- Assign the current request and its connections to an account, a number from 1 up.
+    --- Count the current request and its connections towards an account, which is a number from 1 up that stands for a Service.
+    -- The negated number is stored in nginx's log structure, which the request's backend connections share.
     function connections.assign(account)
         local c = cast(REQUEST, get_request()).connection
         c.log.account = -account

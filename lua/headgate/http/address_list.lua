@@ -1,19 +1,19 @@
---- Checks a client against a list of address ranges. An address that cannot be read is refused.
+--- Checks a client IP against an allow-list of address ranges. A malformed address is never allowed.
 local byte, char, gsub, sub = string.byte, string.char, string.gsub, string.sub
 local floor, tonumber = math.floor, tonumber
 
 local _M = {}
 
 local IPV4_BYTES, IPV6_BYTES = 4, 16
--- ::ffff:0:0/96: an address of IPv4, as a socket for both families has it.
-local MAPPED = ("\0"):rep(10) .. "\255\255"
+-- The prefix ::ffff:0:0/96, with which a dual-stack socket reports an IPv4 client.
+local IPV4_MAPPED_PREFIX = ("\0"):rep(10) .. "\255\255"
 
 local function from_hex(digits)
     return char(tonumber(digits, 16))
 end
 
---- Make what admits reads from a decoded list (luastate, clientsObject). The build function of
--- state:kind("setting").
+--- Convert a list, as decoded from the daemon's JSON, into the form that admits() takes. Both families are sorted lists of range
+-- bounds. IPv4 bounds are numbers. IPv6 bounds arrive as hexadecimal digits and become 16-byte strings.
 function _M.build(decoded)
     local ipv6 = {}
     for i, digits in ipairs(decoded.ipv6) do
@@ -22,9 +22,9 @@ function _M.build(decoded)
     return { ipv4 = decoded.ipv4, ipv6 = ipv6 }
 end
 
---- The bounds alternate between the first address of a range and the first one after it. An address
--- is in a range if an odd number of bounds is not above it.
-local function within(bounds, address)
+--- The bounds alternate between the first address of a range and the first address after it. For example, {10, 20} means 10 to 19.
+-- So an address is in a range if an odd number of bounds is less than or equal to it. A binary search finds that number.
+local function in_ranges(bounds, address)
     local low, high = 0, #bounds
     while low < high do
         local middle = floor((low + high + 1) / 2)
@@ -37,16 +37,17 @@ local function within(bounds, address)
     return low % 2 == 1
 end
 
---- Write an address of IPv4 in its own four bytes.
+--- Convert an IPv4-mapped IPv6 address to its four IPv4 bytes. Other addresses are returned unchanged.
 local function unmapped(address)
-    if #address == IPV6_BYTES and sub(address, 1, #MAPPED) == MAPPED then
-        return (sub(address, #MAPPED + 1))
+    if #address == IPV6_BYTES and sub(address, 1, #IPV4_MAPPED_PREFIX) == IPV4_MAPPED_PREFIX then
+        return (sub(address, #IPV4_MAPPED_PREFIX + 1))
     end
     return address
 end
 _M.unmapped = unmapped
 
---- @tparam table list of build()
+--- Report whether the list contains an address.
+-- @tparam table list a result of build()
 -- @tparam string|nil address $binary_remote_addr
 -- @treturn boolean
 function _M.admits(list, address)
@@ -54,9 +55,9 @@ function _M.admits(list, address)
     local length = #address
     if length == IPV4_BYTES then
         local a, b, c, d = byte(address, 1, IPV4_BYTES)
-        return within(list.ipv4, ((a * 256 + b) * 256 + c) * 256 + d)
+        return in_ranges(list.ipv4, ((a * 256 + b) * 256 + c) * 256 + d)
     end
-    return length == IPV6_BYTES and within(list.ipv6, address)
+    return length == IPV6_BYTES and in_ranges(list.ipv6, address)
 end
 
 return _M

@@ -1,6 +1,8 @@
---- Finds the country of an address in the table that the daemon makes of the GeoIP database
--- (sync/source/geoip, which describes the format). The file is mapped, so all workers share its
--- memory. The daemon replaces it by renaming, and a worker that uses it looks once a second.
+--- Looks up the country of a client IP in a table file that the daemon generates from the GeoIP database.
+-- The file is memory-mapped, so all workers share it. The daemon replaces it by renaming, and workers check for that once a second.
+--
+-- The file has a header, the sorted start addresses of the IPv4 and then the IPv6 ranges, and a two-letter country code for each
+-- range. An IPv6 address is stored as four 32-bit words. The Go package geoip describes the format in full.
 local ffi = require "ffi"
 
 local unmapped = require("headgate.http.address_list").unmapped
@@ -11,7 +13,7 @@ local _M = {}
 
 local MAGIC, HEADER_BYTES, CODE_BYTES = "HGC1", 32, 2
 local PROT_READ, MAP_SHARED = 1, 1
-local SECONDS = 1
+local REFRESH_SECONDS = 1
 
 pcall(ffi.cdef, [[
 void *headgate_map(void *, size_t, int, int, int, long) asm("mmap");
@@ -21,15 +23,16 @@ int headgate_descriptor(void *) asm("fileno");
 
 local NUMBERS, BYTES = ffi.typeof("const uint32_t *"), ffi.typeof("const uint8_t *")
 
---- @treturn table|nil nil if the file is not a table
-local function map(file, header)
+--- Map the file into memory.
+-- @treturn table|nil has the ranges of each family under its address length, 4 or 16; nil if the file is invalid
+local function map_table(file, header)
     local size = file:seek("end")
     if #header < HEADER_BYTES or header:sub(1, #MAGIC) ~= MAGIC then
         return nil
     end
     local numbers = ffi.cast(NUMBERS, header)
-    local n4, n6 = numbers[1], numbers[2]
-    if n4 == 0 or n6 == 0 or size ~= HEADER_BYTES + 4 * n4 + 16 * n6 + CODE_BYTES * (n4 + n6) then
+    local ipv4_count, ipv6_count = numbers[1], numbers[2]
+    if ipv4_count == 0 or ipv6_count == 0 or size ~= HEADER_BYTES + 4 * ipv4_count + 16 * ipv6_count + CODE_BYTES * (ipv4_count + ipv6_count) then
         return nil
     end
     local memory = C.headgate_map(nil, size, PROT_READ, MAP_SHARED, C.headgate_descriptor(file), 0)
@@ -37,34 +40,34 @@ local function map(file, header)
         return nil
     end
     local starts = ffi.cast(NUMBERS, memory) + HEADER_BYTES / 4
-    local codes = ffi.cast(BYTES, starts + n4 + 4 * n6)
+    local codes = ffi.cast(BYTES, starts + ipv4_count + 4 * ipv6_count)
     return {
         header = header, memory = memory, size = size,
-        [4] = { count = n4, words = 1, starts = starts, codes = codes },
-        [16] = { count = n6, words = 4, starts = starts + n4, codes = codes + CODE_BYTES * n4 },
+        [4] = { count = ipv4_count, words = 1, starts = starts, codes = codes },
+        [16] = { count = ipv6_count, words = 4, starts = starts + ipv4_count, codes = codes + CODE_BYTES * ipv4_count },
     }
 end
 
-local function word(address, i)
+local function word_at(address, i)
     local a, b, c, d = byte(address, 4 * i + 1, 4 * i + 4)
     return ((a * 256 + b) * 256 + c) * 256 + d
 end
 
---- Does a range begin behind an address? Mostly the first of its words decides.
-local function behind(family, range, first, address)
-    local at, i, own = range * family.words, 0, first
-    while family.starts[at + i] == own and i < family.words - 1 do
+--- Report whether a range starts after the address. Usually the first 32-bit word decides.
+local function starts_after(family, range, first_word, address)
+    local at, i, address_word = range * family.words, 0, first_word
+    while family.starts[at + i] == address_word and i < family.words - 1 do
         i = i + 1
-        own = word(address, i)
+        address_word = word_at(address, i)
     end
-    return family.starts[at + i] > own
+    return family.starts[at + i] > address_word
 end
 
 local function search(family, address)
-    local low, high, first = 0, family.count - 1, word(address, 0)
+    local low, high, first_word = 0, family.count - 1, word_at(address, 0)
     while low < high do
         local middle = floor((low + high + 1) / 2)
-        if behind(family, middle, first, address) then
+        if starts_after(family, middle, first_word, address) then
             high = middle - 1
         else
             low = middle
@@ -74,21 +77,22 @@ local function search(family, address)
     return code[0] ~= 0 and ffi.string(code, CODE_BYTES)
 end
 
---- @tparam string|nil path of the table
--- @tparam function now monotonic seconds
--- @treturn function function(address), which takes $binary_remote_addr and gives the code of its
---   country, false if it has none, or nil if there is no table
+--- Create a lookup function.
+-- @tparam string|nil path the path of the table file
+-- @tparam function now returns monotonic time in seconds
+-- @treturn function takes $binary_remote_addr and returns a country code such as "DE". It returns false if the address
+--   has no country, and nil if no table is loaded.
 function _M.finder(path, now)
-    local mapped, due = nil, -math.huge
+    local mapped, next_refresh = nil, -math.huge
 
-    -- A file that cannot be read changes nothing: the worker may only be out of descriptors.
+    -- If the file cannot be read, keep the old table, because the worker may just have run out of file descriptors.
     local function refresh()
         local file = path and io.open(path, "rb")
         if not file then
             return
         end
         local header = file:read(HEADER_BYTES) or ""
-        local new = not (mapped and mapped.header == header) and map(file, header)
+        local new = not (mapped and mapped.header == header) and map_table(file, header)
         file:close()
         if new and mapped then
             C.headgate_unmap(mapped.memory, mapped.size)
@@ -98,8 +102,8 @@ function _M.finder(path, now)
 
     return function(address)
         local time = now()
-        if time >= due or not mapped then
-            due = time + SECONDS
+        if time >= next_refresh or not mapped then
+            next_refresh = time + REFRESH_SECONDS
             refresh()
         end
         if not mapped then

@@ -1,12 +1,15 @@
---- Keeps a check and the backend behind it on the host that the request was routed by. A trusted
--- proxy may name another one in X-Forwarded-Host, but many proxies pass on what the client wrote.
+--- Stops clients from using X-Forwarded-Host to bypass access control. Many trusted proxies forward the client's value of that
+-- header. A client could thus pass the checks of public.example, while the backend believes that the request is for admin.example.
+--
+-- In all functions, `get` reads an nginx variable and `var` is ngx.var. $headgate_host is the host by which the request was routed,
+-- and $headgate_best_host is the host that the backend will be told.
 local host_name = require("headgate.http.redirect").name
 local server_name = require("headgate.http.text").server_name
 
 local _M = {}
 
---- The other headers by which proxies say what was asked for, in lower case. An authentication
--- server would believe them, so it gets them from nobody but the gateway and the route's author.
+--- Other headers that proxies use to describe the original request, in lower case. An authentication server would trust them,
+-- so it receives them only from the gateway or from the route's configuration, never from the client.
 _M.DESCRIBING = {
     "forwarded", "x-forwarded", "x-forwarded-server", "x-forwarded-host-original", "x-host",
     "x-original-host", "x-original-forwarded-host", "x-http-host-override", "x-envoy-original-host",
@@ -18,8 +21,8 @@ _M.DESCRIBING = {
     "x-forwarded-method", "x-original-method",
 }
 
---- The name that X-Forwarded-Host gives the backend, if it is not the one that was routed by.
--- @treturn string|boolean|nil true for a text that is not a host name
+--- Return the hostname in X-Forwarded-Host, if it differs from the hostname by which the request was routed.
+-- @treturn string|boolean|nil true if the header is not a valid hostname; nil or false if the names are equal
 function _M.claimed(get)
     local claimed = get("headgate_best_host") or ""
     if claimed == (get("headgate_host") or "") then
@@ -29,17 +32,18 @@ function _M.claimed(get)
     return not name or name ~= get("host") and server_name(name)
 end
 
---- Give the backend the routed host in place of the claimed one.
+--- Send the backend the routed host instead of the host from X-Forwarded-Host.
 function _M.restore(get, var)
     local routed, claimed = get("headgate_host") or "", get("headgate_best_host")
     var.headgate_best_host = routed
-    if get("headgate_peer_host") == claimed then -- the profile has copied it
+    if get("headgate_peer_host") == claimed then -- the nginx location has already copied the claimed host
         var.headgate_peer_host, var.headgate_sent_x_forwarded_host = routed, routed
     end
 end
 
---- Would a check have been asked about this name if the client had sent it as Host?
-local function served(router, r, name)
+--- Report whether this gateway may serve the name, so that a request with that Host could face other checks.
+-- Invalid names (true) and requests to a Gateway API listener always count as served. The catch-all host has the name "".
+local function is_served_here(router, r, name)
     if name == true or r.host.listener then
         return true
     end
@@ -47,12 +51,12 @@ local function served(router, r, name)
     return broken or host and (host.name ~= "" or r.host.name == "")
 end
 
---- Behind a check, restore the host if X-Forwarded-Host names another one that is served here.
--- Any other name passes: a CDN that replaces Host says there what the client asked for.
--- @tparam table r the request of a filter
+--- Call this for a request that is subject to access control. If X-Forwarded-Host names another host that is served here,
+-- it is replaced with the routed host. Other names are kept, because a CDN that rewrites Host puts the original name there.
+-- @tparam table r the request object that filters receive
 function _M.pin(r, router, var)
     local name = r.listener == "forwarded" and _M.claimed(r.get)
-    if name and served(router, r, name) then
+    if name and is_served_here(router, r, name) then
         _M.restore(r.get, var)
     end
 end

@@ -1,30 +1,32 @@
---- Removes the headers that proxies use to describe a client, unless a trusted proxy sent them.
--- nginx.conf removes the listed names itself, except where a location has its own headers or some
--- clients are trusted. It cannot remove headers by prefix.
+--- Removes headers such as X-Forwarded-User, with which proxies describe a client, unless a trusted proxy sent them.
+-- Backends trust these headers, so clients must not be able to forge them.
+--
+-- A header is removed if it is in the configured list of names, or starts with one of PREFIXES. nginx.conf removes the listed names
+-- by itself, unless a location sets its own headers or there are trusted proxies. It cannot remove headers by prefix.
 local ffi = require "ffi"
-local matters = require("headgate.http.request_head").matters
+local needs_special_handling = require("headgate.http.request_head").matters
 
 local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 
 local _M = {}
 
--- Families with an open set of names. Each begins with "x-" or "ss": see may_have_prefix.
+-- Every prefix must begin with "x-" or "ss", because may_have_prefix relies on that.
 local PREFIXES = {
     "x-forwarded-", "x-auth-request-", "x-webauth-", "x-authentik-", "x-pomerium-claim-",
     "x-remote-extra-", "ssl-client-", "x-ssl-client-", "x-amzn-mtls-",
 }
-local SHORTEST = #"x-webauth-"
--- nginx.conf reads or replaces these.
+local SHORTEST_PREFIX = #"x-webauth-"
+-- These headers match a prefix but are kept, because nginx.conf reads or overwrites them.
 local REPLACED = {
     ["x-forwarded-for"] = true, ["x-forwarded-host"] = true, ["x-forwarded-port"] = true,
     ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
 }
 local X, S = byte("xs", 1, 2)
-local LETTERS = 256
+local BYTE_VALUES = 256
 
 --- Rule out the usual headers of browsers without making a Lua string of their names.
 local function may_have_prefix(key)
-    return key.len > SHORTEST and (key.data[0] == X or key.data[1] == S)
+    return key.len > SHORTEST_PREFIX and (key.data[0] == X or key.data[1] == S)
 end
 
 local function has_prefix(name)
@@ -36,15 +38,16 @@ local function has_prefix(name)
     return false
 end
 
---- The name as CGI and similar interfaces read it: they take x_real_ip and x.real.ip for x-real-ip.
+--- Normalize a header name as CGI and similar interfaces do: they treat x_real_ip and x.real.ip as x-real-ip.
 local function dashed(name)
     return (name:gsub("[^%w-]", "-"))
 end
 _M.dashed = dashed
 
---- @tparam table names the listed headers in lower case
--- @treturn function function(name, spelling) reports whether backends believe a header. spelling is
---   the optional name as it was sent: a listed name such as api_key is no look-alike of itself.
+--- Build a test for reserved headers, which are the headers that backends trust.
+-- @tparam table names the configured header names, in lower case
+-- @treturn function is_reserved(name, spelling) takes the normalized name and, optionally, the name as the client sent it.
+--   It returns false if the spelling itself is configured, so that api_key is not mistaken for a look-alike of api-key.
 function _M.reserved(names)
     local set = {
         ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
@@ -66,49 +69,54 @@ end
 -- @tparam function reserved see reserved()
 function _M.clear_lookalikes(req, reserved)
     for name in pairs((req.get_headers(0))) do
-        local usual = dashed(name)
-        if usual ~= name and reserved(usual, name) then
+        local normalized = dashed(name)
+        if normalized ~= name and reserved(normalized, name) then
             req.clear_header(name)
         end
     end
 end
 
---- Keep the first value of a header that is not empty.
-local function remember(r, name, value)
+--- Save the first non-empty value of a removed header in r.removed.
+local function save_removed_value(r, name, value)
     if value.len > 0 then
         r.removed = r.removed or {}
         r.removed[name] = r.removed[name] or ffi_string(value.data, value.len)
     end
 end
 
---- @tparam table o names: the listed headers in lower case; get: reads variables of
---   nginx; clear: ngx.req.clear_header; list: see header_list.lua; trusts: some proxy is trusted
--- @treturn function function(prefixes_only, r) for the current request. prefixes_only: nobody is
---   trusted, and nginx.conf removes the listed names. r, if given, gets the values in r.removed,
---   by name in lower case. It gives true only if the request is usual: see request_head.lua
-function _M.new(o)
-    local get, clear, list = o.get, o.clear, o.list
-    -- A shape is the length and first letter of a name. It rules out most others without a string.
-    local listed, shapes = {}, {}
-    for _, name in ipairs(o.names) do
-        listed[name], shapes[#name * LETTERS + byte(name)] = true, true
+--- Create the function that removes forged headers from the current request.
+-- @tparam table deps
+--   names   the configured header names, in lower case
+--   get     reads an nginx variable
+--   clear   ngx.req.clear_header
+--   list    returns the request headers as a C array, and their number; see header_list.lua
+--   trusts  true if any trusted proxy is configured
+-- @treturn function remove(prefixes_only, r). Set prefixes_only if no proxy is trusted and nginx.conf removes the listed names.
+--   If the request object r is given, r.removed receives the removed values by lower-case name. The result is true only for
+--   a "usual" request, which has no Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host header.
+function _M.new(deps)
+    local get, clear, list = deps.get, deps.clear, deps.list
+    -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
+    local listed, fingerprints = {}, {}
+    for _, name in ipairs(deps.names) do
+        listed[name], fingerprints[#name * BYTE_VALUES + byte(name)] = true, true
     end
 
     return function(prefixes_only, r)
-        if o.trusts and not prefixes_only and get("headgate_trusted") == "1" then
+        if deps.trusts and not prefixes_only and get("headgate_trusted") == "1" then
             return false
         end
         local headers, n = list()
         local usual = true
         for i = 0, n - 1 do
             local key = headers[i].key
-            usual = usual and not matters(key)
+            usual = usual and not needs_special_handling(key)
             local suspect = may_have_prefix(key)
-            if suspect or not prefixes_only and shapes[key.len * LETTERS + key.data[0]] then
+            if suspect or not prefixes_only and fingerprints[key.len * BYTE_VALUES + key.data[0]] then
                 local name = ffi_string(key.data, key.len)
                 if listed[name] or suspect and has_prefix(name) then
                     if r then
-                        remember(r, name, headers[i].value)
+                        save_removed_value(r, name, headers[i].value)
                     end
                     clear(name)
                 end

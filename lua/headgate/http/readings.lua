@@ -1,6 +1,8 @@
---- Lists the ways in which backends may read a path and a host name. Each backend applies some of a
--- few transformations in its own order, and further proxies may stand before it. So the readings
--- are all results of any sequence of them. See docs/design/0026-readings-of-a-path.md.
+--- Lists the "readings" of a path or hostname, which are all the ways in which a backend might interpret it. For example, a servlet
+-- container reads /public/..;/admin as /admin. Access control must consider every reading, or clients could bypass it.
+--
+-- Each backend applies some of a few normalizations, in its own order, and more proxies may sit in front of it. So we compute
+-- the results of all possible sequences of normalizations. See design page 0026 in docs/design.
 local ffi = require "ffi"
 
 local byte, char, find = string.byte, string.char, string.find
@@ -13,12 +15,12 @@ local _M = {}
 pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 
 local DOT = byte(".")
--- Clients choose the path, so the work for it is bounded.
-local MOST_READINGS, MOST_BYTES, LONGEST_NAME = 256, 128 * 1024, 253
+-- Clients control the path, so these limits bound the work per request.
+local MAX_READINGS, MAX_TOTAL_BYTES, MAX_NAME_LENGTH = 256, 128 * 1024, 253
 
---- Make a step that decodes the characters of a class. Control characters stay encoded: to a
--- backend they are part of a segment, while "." and "$" of a regex treat a line feed as an end.
-local function decoding(class)
+--- Return a function that percent-decodes only the characters that match a Lua character class. Control characters stay encoded.
+-- A backend treats them as part of a segment, but "." and "$" in a route's regex would treat a line feed as the end of the path.
+local function percent_decoder(class)
     local decoded = {}
     for code = 32, 255 do
         if find(char(code), class) then
@@ -31,17 +33,17 @@ local function decoding(class)
     return function(path) return (gsub(path, "%%(%x%x)", decoded)) end
 end
 
-local function replacing(pattern, replacement)
+local function replacer(pattern, replacement)
     return function(path) return (gsub(path, pattern, replacement)) end
 end
 
-local function ending_at(pattern)
+local function truncate_at(pattern)
     return function(path) return sub(path, 1, (find(path, pattern) or 0) - 1) end
 end
 
 --- Resolve "." and ".." as RFC 3986 section 5.2.4 does.
--- @tparam string ending what follows a path whose last segment was one of them
-local function resolving(ending)
+-- @tparam string ending is appended if the last segment was "." or ".."; either "/" or ""
+local function dot_segment_resolver(ending)
     return function(path)
         local kept, last = {}, nil
         for segment in gmatch(path, "/([^/]*)") do
@@ -56,75 +58,77 @@ local function resolving(ending)
     end
 end
 
-local decode = decoding(".")
--- Clients must encode these, or commonly do, and they separate nothing. Raw readings keep them.
-local decode_text = decoding("[^%w._~/\\;?#%%-]")
+local decode = percent_decoder(".")
+-- Decodes characters that are not delimiters and that clients normally encode, such as the space. Raw readings skip this step.
+local decode_text = percent_decoder("[^%w._~/\\;?#%%-]")
 
--- Each transformation, after a text that a path must contain to be changed by it.
+-- Each step is { trigger, normalization }. The normalization runs only if the path contains the trigger.
+-- The comments name software that behaves this way.
 local STEPS = {
     { "%", decode }, -- nginx, WSGI, PHP
-    { "%", decoding("[^/]") }, -- Go's ServeMux, Spring
-    { "%", decoding("[%w._~-]") }, -- RFC 3986 section 6.2.2.2
-    { "%2", decoding("%.") }, -- the URL standard
-    { "\\", replacing("\\", "/") }, -- the URL standard, IIS
-    { ";", replacing(";[^/]*", "") }, -- servlet containers
-    { "//", replacing("//+", "/") },
-    { "//", replacing("^//+[^/]*/?", "/") }, -- parsers of URLs take it for a host
-    { "/.", resolving("/") },
-    { "/.", resolving("") }, -- Go's path.Clean
-    { ";", ending_at(";") }, -- Fastify
-    { "#", ending_at("#") },
-    { "?", ending_at("?") }, -- after a proxy that decodes
-    { "%00", ending_at("%%00") },
-    { "%0", ending_at("%%0[aA]") }, -- "$" and "(.*)" of a regex
-    { "%0", ending_at("%%0[dD]") },
+    { "%", percent_decoder("[^/]") }, -- Go's ServeMux, Spring
+    { "%", percent_decoder("[%w._~-]") }, -- RFC 3986 section 6.2.2.2
+    { "%2", percent_decoder("%.") }, -- the URL standard
+    { "\\", replacer("\\", "/") }, -- the URL standard, IIS
+    { ";", replacer(";[^/]*", "") }, -- servlet containers
+    { "//", replacer("//+", "/") },
+    { "//", replacer("^//+[^/]*/?", "/") }, -- URL parsers read //name as a host
+    { "/.", dot_segment_resolver("/") },
+    { "/.", dot_segment_resolver("") }, -- Go's path.Clean
+    { ";", truncate_at(";") }, -- Fastify
+    { "#", truncate_at("#") },
+    { "?", truncate_at("?") }, -- after a proxy that decodes
+    { "%00", truncate_at("%%00") },
+    { "%0", truncate_at("%%0[aA]") }, -- "$" and "(.*)" of a regex
+    { "%0", truncate_at("%%0[dD]") },
 }
 
 --- List the readings of a request target.
 -- @tparam string target as the backend gets it
--- @tparam boolean|nil raw begin with all its escapes, also those such as "%20"
+-- @tparam boolean|nil raw if true, do not first decode harmless escapes such as "%20"
 -- @treturn table|nil paths, to be given to the router; nil if there are too many
 function _M.of_path(target, raw)
-    local written = match(target, "^/[^?]*") or "/"
-    local first = raw and written or decode_text(written)
-    local all, seen, bytes = { first }, { [first] = true }, #first
-    for _, path in ipairs(all) do
+    local sent_path = match(target, "^/[^?]*") or "/"
+    local first = raw and sent_path or decode_text(sent_path)
+    local readings, seen, bytes = { first }, { [first] = true }, #first
+    -- The list grows while we iterate, so each new reading is normalized further.
+    for _, path in ipairs(readings) do
         for _, step in ipairs(STEPS) do
             local other = find(path, step[1], 1, true) and step[2](path)
             if other and not seen[other] then
-                all[#all + 1], seen[other], bytes = other, true, bytes + #other
+                readings[#readings + 1], seen[other], bytes = other, true, bytes + #other
             end
         end
-        if #all > MOST_READINGS or bytes > MOST_BYTES then
+        if #readings > MAX_READINGS or bytes > MAX_TOTAL_BYTES then
             return nil
         end
     end
-    return all
+    return readings
 end
 
---- Has a path an escape that only its raw readings keep?
+--- Report whether a path has a harmless escape such as "%20", so that its raw readings differ from its normal readings.
 function _M.has_text_escapes(path)
     return decode_text(path) ~= path
 end
 
 --- Does some reading of a decoded path have the segment ".."?
 function _M.climbs(path)
-    local again = decode(decode(path)) .. "/"
-    return find(again, "[/\\]%.%.[/\\;?#%%%c]") ~= nil
+    local decoded = decode(decode(path)) .. "/"
+    return find(decoded, "[/\\]%.%.[/\\;?#%%%c]") ~= nil
 end
 
---- Has a host name only one reading? Every request for a wildcard asks, so this runs no pattern.
+--- Report whether a hostname has only one reading. This runs for every request to a wildcard host, so it avoids Lua patterns.
 function _M.is_plain_name(name)
     return ffi.C.strcspn(name, "@\\?#%,;") == #name and byte(name, -1) ~= DOT
 end
 
---- List the other readings of a host name: nginx takes names that no URL can have.
+--- List the other readings of a hostname. nginx accepts names that are invalid in a URL, such as "a@b.example".
 -- @tparam string name $host
 -- @treturn table|nil names; nil if it is too long
--- @treturn string|nil what a backend that joins Host and target to a URL finds before the target
+-- @treturn string|nil the part from the first "\", "?" or "#". A backend that joins Host and target reads it as part of the target.
 function _M.of_name(name)
     local names, seen = {}, { [name] = true, [""] = true }
-    if #name > LONGEST_NAME then
+    if #name > MAX_NAME_LENGTH then
         return nil
     end
     local decoded = lower(decode(name))

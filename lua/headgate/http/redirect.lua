@@ -1,5 +1,5 @@
---- Decides about redirects to https and writes their Location. Paths and targets are texts
--- (span.lua).
+--- Helpers for redirects from HTTP to HTTPS. Paths and URIs may be Lua strings or spans. A span (span.lua) points to
+-- long text without copying it, and has the same methods as a string.
 local span = require "headgate.ffi.span"
 
 local match = string.match
@@ -10,7 +10,7 @@ local NONE = {}
 
 --- Is a path exempt from redirects?
 -- @param path $uri
--- @tparam table|nil prefixes no-tls-redirect-locations
+-- @tparam table|nil prefixes the exempt path prefixes, from the setting no-tls-redirect-locations
 function _M.exempt(path, prefixes)
     for _, prefix in ipairs(prefixes or NONE) do
         if path:sub(1, #prefix) == prefix then
@@ -20,7 +20,7 @@ function _M.exempt(path, prefixes)
     return false
 end
 
---- The name in a Host header, without its port; nil for one that may not stand in a Location.
+--- Return the hostname of a Host header without its port, or nil if the name is not safe to use in a Location header.
 function _M.name(host)
     return match(host, "^(%[[%x:.]+%])")
         or match(host, "^([%w._-]+)$")
@@ -32,20 +32,23 @@ function _M.without_slash(uri)
     return uri:sub(-1) == "/" and not uri:find("?", 1, true) and uri:sub(1, -2) or uri
 end
 
---- @tparam table redirect of the route: status, keepSlash, withPort
--- @tparam string name of name()
--- @param uri $request_uri: as the client sent it
--- @tparam number|nil port of https; nil for 443
+--- Build the value of the Location header.
+-- @tparam table redirect the route's settings: keepSlash keeps a trailing slash, and withPort writes the port even if it is 443
+-- @tparam string name a hostname that name() has returned
+-- @param uri $request_uri, as the client sent it
+-- @tparam number|nil port the HTTPS port; nil for 443
 function _M.location(redirect, name, uri, port)
     uri = redirect.keepSlash and uri or _M.without_slash(uri)
     port = port or redirect.withPort and 443
     return span.join("https://" .. name, port and ":" .. port or "", uri)
 end
 
---- Make function(location, status), which answers with a redirect.
--- @tparam table o ngx; get: see variable.lua
-function _M.sender(o)
-    local ngx, get = o.ngx, o.get
+--- Return a function(location, status) that responds to the current request with a redirect.
+-- @tparam table deps
+--   ngx  the ngx API
+--   get  reads an nginx variable; see variable.lua
+function _M.sender(deps)
+    local ngx, get = deps.ngx, deps.get
     local function set_location(location)
         ngx.header["Location"] = location
     end

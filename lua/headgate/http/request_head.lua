@@ -1,6 +1,8 @@
---- Writes $hg_head: the value of Host, followed by the other headers for an HTTP/1 peer that differ
--- from request to request (joinHeaders in gateway/nginxconf). They are the bytes that
--- proxy_set_header would write of the same variables, and nginx lets no line break into those.
+--- Builds the per-request headers for an HTTP/1 backend in a single variable, $hg_head. nginx.conf sends that variable as the value
+-- of Host, so the text looks like "shop.example\r\nX-Request-ID: ...\r\nX-Real-IP: ..." (see joinHeaders in gateway/nginxconf).
+--
+-- The backend receives the same bytes as with one proxy_set_header per header. Clients cannot inject headers this way,
+-- because nginx allows no line break in the variables that we copy.
 local buffer = require "string.buffer"
 
 local _M = {}
@@ -10,28 +12,29 @@ local U, X = ("ux"):byte(1, 2)
 
 --- Could a header be Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host? A request without
 -- any such header is "usual", and nginx need not search for them.
--- @tparam cdata key of header_list.lua
+-- @tparam cdata key a lower-case header name from header_list.lua, with the fields data and len
 function _M.matters(key)
     local length, first = key.len, key.data[0]
     return first == U and length == #"upgrade" or first == X and (length == #"x-request-id"
         or length == #"x-forwarded-for" or length == #"x-forwarded-host")
 end
 
---- @tparam table variables see variable.lua
--- @tparam function list see header_list.lua
--- @treturn function function(usual, r) for the current request. usual: nil if it is not known;
---   r: see filters.lua, or nil
+--- Create the function that sets $hg_head for the current request.
+-- @tparam table variables reads and sets nginx variables; see variable.lua
+-- @tparam function list returns the request headers as a C array, and their number; see header_list.lua
+-- @treturn function write(usual, r). Pass nil for `usual` if you do not know whether the request is usual (see above).
+--   r is the request object of the route's filters, or nil. r.connection is true if $headgate_connection was set explicitly.
 function _M.new(variables, list)
     local append, filled, set = variables.append, variables.filled, variables.set
     local out = buffer.new()
 
-    local function line(start, name)
-        append(out:put(start), name, ANY_LENGTH)
+    local function add_header(prefix, variable)
+        append(out:put(prefix), variable, ANY_LENGTH)
     end
 
-    local function optional(start, name)
-        if filled(name) then
-            line(start, name)
+    local function add_header_if_set(prefix, variable)
+        if filled(variable) then
+            add_header(prefix, variable)
         end
     end
 
@@ -51,16 +54,16 @@ function _M.new(variables, list)
         end
         append(out:reset(), "headgate_host", ANY_LENGTH)
         if not usual or r and r.connection then
-            optional("\r\nUpgrade: ", "headgate_upgrade")
-            optional("\r\nConnection: ", "headgate_connection")
+            add_header_if_set("\r\nUpgrade: ", "headgate_upgrade")
+            add_header_if_set("\r\nConnection: ", "headgate_connection")
         end
-        line("\r\nX-Request-ID: ", usual and "hg_id" or "headgate_request_id")
-        line("\r\nX-Real-IP: ", "remote_addr")
-        line("\r\nX-Forwarded-For: ", "remote_addr")
-        line("\r\nX-Forwarded-Host: ", "headgate_host")
+        add_header("\r\nX-Request-ID: ", usual and "hg_id" or "headgate_request_id")
+        add_header("\r\nX-Real-IP: ", "remote_addr")
+        add_header("\r\nX-Forwarded-For: ", "remote_addr")
+        add_header("\r\nX-Forwarded-Host: ", "headgate_host")
         if not usual then
-            optional("\r\nX-Original-Forwarded-For: ", "http_x_forwarded_for")
-            optional("\r\nX-Original-Forwarded-Host: ", "http_x_forwarded_host")
+            add_header_if_set("\r\nX-Original-Forwarded-For: ", "http_x_forwarded_for")
+            add_header_if_set("\r\nX-Original-Forwarded-Host: ", "http_x_forwarded_host")
         end
         set("hg_head", out)
     end

@@ -1,4 +1,4 @@
---- Writes headers of the response that may have several lines.
+--- Sets and adds response headers that may occur several times, such as Set-Cookie.
 local add_header = require("ngx.resp").add_header
 local get_request = require("resty.core.base").get_request
 
@@ -8,12 +8,14 @@ local _M = {}
 
 local CHALLENGE = "www-authenticate"
 
-local function write(how, name, value)
+-- Call setter(name, value). Old versions of the Lua module overwrite WWW-Authenticate instead of adding a line, unless
+-- we clear nginx's pointer to the existing line (see challenges.lua).
+local function write(setter, name, value)
     if #name ~= #CHALLENGE or name:lower() ~= CHALLENGE then
-        return how(name, value)
+        return setter(name, value)
     end
     challenges.forget_line(get_request())
-    how(name, value)
+    setter(name, value)
     challenges.forget_line(get_request())
 end
 
@@ -27,12 +29,12 @@ function _M.set(name, value)
     write(set_header, name, value)
 end
 
---- Add a line behind those that the header has.
+--- Add a header line after the existing lines of that name.
 function _M.add(name, value)
     write(add_header, name, value)
 end
 
---- Apply a list of headers.Edit.
+--- Apply a list of { action, name, value } edits (headers.Edit in Go). Any action other than "add" and "set" removes the header.
 function _M.edit(edits)
     for i = 1, #edits do
         local action, name, value = edits[i][1], edits[i][2], edits[i][3]

@@ -1,6 +1,8 @@
---- Builds the path and query that a rewriting route sends to its peer. The parts of a rewrite are
--- literals and numbers of groups. The first "?" of a literal starts the query; a "?" in a capture
--- is data. A group that took no part is "" (or false).
+--- Builds the path and query that a route with a rewrite sends to its backend.
+--
+-- A rewrite is a list of parts, which are literals and numbers of regex groups: "/api/$1?v=2" is { "/api/", 1, "?v=2" }. The first "?"
+-- in a literal starts the query, but a "?" in a captured group is data. A group that did not match is "" or false.
+-- A "text" is a Lua string or a span (span.lua), which points to long text without copying it.
 local buffer = require "string.buffer"
 
 local encode = require("headgate.http.text").encode
@@ -17,42 +19,42 @@ _M.REGEX_OPTIONS = "aijo"
 _M.PATTERN = "(regex)"
 
 local SLASH = byte("/")
--- So many bytes make a short string even if each one is escaped.
-local PIECE = math.floor((span.LONG - 1) / 3)
+-- Captures are escaped in pieces of this size. Even if every byte becomes %XX, the result is a short string, which is cheap in LuaJIT.
+local PIECE_BYTES = math.floor((span.LONG - 1) / 3)
 
 local function add_literal(list, text)
     list[#list] = list[#list] .. text
 end
 
---- Sort the parts into those of the path and of the query. Each list begins and ends with a
--- literal, and has a group between any two.
-local function sort_parts(parts)
-    local sorted = { path = { "" } }
+--- Split the parts into a list for the path and a list for the query. In each list, literals and group numbers alternate,
+-- and the first and last entries are literals.
+local function split_parts(parts)
+    local lists = { path = { "" } }
     for _, part in ipairs(parts) do
-        local list = sorted.query or sorted.path
-        local mark = type(part) == "string" and find(part, "?", 1, true)
+        local list = lists.query or lists.path
+        local question_mark = type(part) == "string" and find(part, "?", 1, true)
         if type(part) == "number" then
             list[#list + 1], list[#list + 2] = part, ""
-        elseif mark and not sorted.query then
-            add_literal(list, sub(part, 1, mark - 1))
-            sorted.query = { sub(part, mark + 1) }
+        elseif question_mark and not lists.query then
+            add_literal(list, sub(part, 1, question_mark - 1))
+            lists.query = { sub(part, question_mark + 1) }
         else
             add_literal(list, part)
         end
     end
-    for i = 1, sorted.query and #sorted.query or 0, 2 do
-        sorted.query[i] = encode(sorted.query[i], "[%c ]")
+    for i = 1, lists.query and #lists.query or 0, 2 do
+        lists.query[i] = encode(lists.query[i], "[%c ]")
     end
-    return sorted
+    return lists
 end
 
-local known = setmetatable({}, { __mode = "k" })
+local split_cache = setmetatable({}, { __mode = "k" })
 
-local function sorted(parts)
-    local lists = known[parts]
+local function cached_split(parts)
+    local lists = split_cache[parts]
     if not lists then
-        lists = sort_parts(parts)
-        known[parts] = lists
+        lists = split_parts(parts)
+        split_cache[parts] = lists
     end
     return lists
 end
@@ -64,10 +66,10 @@ local function put_group(list, i, captures)
 end
 
 --- The path of a rewrite.
--- @tparam table|nil captures of the route's regex
--- @return text (span.lua) that lasts until the next call: decoded, always starting with "/"
+-- @tparam table|nil captures the groups that the route's regex has captured
+-- @return the decoded path, which always starts with "/", as a text that is valid until the next call
 function _M.path(parts, captures)
-    local list = sorted(parts).path
+    local list = cached_split(parts).path
     path_out:reset():put("/", list[1])
     if list[2] then -- one group needs no loop, which LuaJIT would compile badly
         put_group(list, 2, captures)
@@ -84,31 +86,31 @@ end
 
 --- The query of a rewrite.
 -- @tparam function escape_argument escapes a capture for use in a query
--- @return text that lasts until the next call, ready to be sent; nil when the rewrite has none
+-- @return the escaped query, as a text that is valid until the next call; nil if the rewrite has no query
 function _M.query(parts, captures, escape_argument)
-    local list = sorted(parts).query
+    local list = cached_split(parts).query
     if not list then
         return nil
     end
     query_out:reset():put(list[1])
     for i = 2, #list, 2 do
         local value = captures and captures[list[i]] or ""
-        for at = 1, #value, PIECE do
-            query_out:put(escape_argument(value:sub(at, at + PIECE - 1)))
+        for at = 1, #value, PIECE_BYTES do
+            query_out:put(escape_argument(value:sub(at, at + PIECE_BYTES - 1)))
         end
         query_out:put(list[i + 1])
     end
     return span.from(query_out)
 end
 
---- Path and query as strings.
+--- Return the rewritten path and query as Lua strings.
 function _M.build(parts, captures, escape_argument)
     local query = _M.query(parts, captures, escape_argument)
     return tostring(_M.path(parts, captures)), query and tostring(query)
 end
 
---- Join the query of a rewrite and that of the request, as nginx's rewrite does.
--- @return text, as span.join() gives it
+--- Append the request's query (args) to the rewrite's query, as nginx's rewrite directive does.
+-- @return a text that is valid until the next call of span.join()
 function _M.join_texts(query, args)
     if not args or #args == 0 then
         return query
@@ -119,7 +121,7 @@ function _M.join_texts(query, args)
     return span.join(query, "&", args)
 end
 
---- The same as a string.
+--- Like join_texts, but returns a Lua string.
 function _M.join_query(query, args)
     local joined = tostring(_M.join_texts(query, args))
     return joined

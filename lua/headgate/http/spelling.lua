@@ -1,6 +1,5 @@
---- Keeps the client's percent-encoding through a rewrite. nginx matches and rewrites the decoded
--- path, and would send "%2F" as "/" and "%3B" as ";". For many peers that is another resource (RFC
--- 3986 section 2.2).
+--- Preserves the client's percent-encoding when a path is rewritten. nginx matches and rewrites the decoded path, so it would send
+-- "%2F" as "/" and "%3B" as ";". For many backends, that names a different resource (RFC 3986 section 2.2).
 local decode_at = require("headgate.http.text").decode_at
 local encode = require("headgate.http.text").encode
 local rewrite = require "headgate.http.rewrite"
@@ -15,9 +14,9 @@ local _M = {}
 -- itself.
 local RESERVED = "[!$&'()*+,/:;=@%[%]]"
 -- Stands for an encoded "/" while a regex runs. nginx refuses paths with this byte.
-local SLASH = "\0"
+local ENCODED_SLASH = "\0"
 
---- Write decoded text as it stands in a path.
+--- Percent-encode the characters that are not allowed in a URL path.
 local function escape(text)
     return encode(text, "[^%w%-._~!$&'()*+,/:;=@%[%]]")
 end
@@ -31,8 +30,8 @@ end
 --- Has the client encoded a reserved character in the path of a target?
 local function encodes_reserved(target)
     local at = target:find("%", 1, true)
-    local ending = at and (target:find("?", 1, true) or #target)
-    while at and at < ending do
+    local path_end = at and (target:find("?", 1, true) or #target)
+    while at and at < path_end do
         if IS_RESERVED[decode_at(target, at)] then
             return true
         end
@@ -41,53 +40,52 @@ local function encodes_reserved(target)
     return false
 end
 
---- Read a path as the client wrote it.
+--- Record how the client spelled each byte of the path. For "/a%2Fb", the result is { "/", "a", "%2F", "b", text = "/a\0b" }.
 -- @tparam string target $request_uri
--- @tparam string path $uri: what nginx made of it
--- @treturn table|nil how each byte of the decoded path was written; text: that path, with encoded
---   slashes as SLASH. nil when nothing would be lost, or when nginx resolved more than this does
-local function read(target, path)
+-- @tparam string path $uri, the path as nginx has decoded it
+-- @treturn table|nil nil if decoding loses nothing, or if nginx has changed more than we do here, for example by resolving ".."
+local function read_spellings(target, path)
     local raw = match(target, "^/[^?#]*")
     if not raw then
         return nil
     end
-    local bytes, written, lost, i, n = {}, {}, false, 1, 0
+    local bytes, spellings, is_lossy, i, n = {}, {}, false, 1, 0
     while i <= #raw do
         local c = sub(raw, i, i)
-        local as = escape(c)
+        local spelling = escape(c)
         if c == "%" then
             local code = tonumber(sub(raw, i + 1, i + 2), 16)
             if not code then
                 return nil
             end
-            c, as, i = char(code), sub(raw, i, i + 2), i + 2
-            lost = lost or find(c, RESERVED) ~= nil
-            c = c == "/" and SLASH or c
+            c, spelling, i = char(code), sub(raw, i, i + 2), i + 2
+            is_lossy = is_lossy or find(c, RESERVED) ~= nil
+            c = c == "/" and ENCODED_SLASH or c
         end
         i = i + 1
         if c ~= "/" or bytes[n] ~= "/" then -- nginx merges slashes
             n = n + 1
-            bytes[n], written[n] = c, as
+            bytes[n], spellings[n] = c, spelling
         end
     end
-    written.text = concat(bytes)
-    local plain = gsub(written.text, "%z", "/")
-    if lost and gsub(plain, "//+", "/") == path then
-        return written
+    spellings.text = concat(bytes)
+    local plain = gsub(spellings.text, "%z", "/")
+    if is_lossy and gsub(plain, "//+", "/") == path then
+        return spellings
     end
 end
 
---- The groups that a rewrite names, as the client wrote them.
--- @treturn table|nil nil when the regex does not match unless an encoded "/" counts as a slash
-local function written_groups(parts, pattern, written, re_find)
-    if not re_find(written.text, pattern, rewrite.REGEX_OPTIONS) then
+--- Return the regex groups that the rewrite uses, in the client's original encoding.
+-- @treturn table|nil nil if the regex matches only when "%2F" is treated as a slash
+local function encoded_groups(parts, pattern, spellings, re_find)
+    if not re_find(spellings.text, pattern, rewrite.REGEX_OPTIONS) then
         return nil
     end
     local groups = {}
     for _, part in ipairs(parts) do
         if type(part) == "number" and not groups[part] then
-            local from, to = re_find(written.text, pattern, rewrite.REGEX_OPTIONS, nil, part)
-            groups[part] = from and concat(written, "", from, to) or ""
+            local from, to = re_find(spellings.text, pattern, rewrite.REGEX_OPTIONS, nil, part)
+            groups[part] = from and concat(spellings, "", from, to) or ""
         end
     end
     return groups
@@ -111,24 +109,24 @@ local function join(parts, groups)
     return byte(result) == byte("/") and result or "/" .. result
 end
 
---- The path that a rewrite makes, as it is to be sent.
--- @tparam table parts literals, and numbers of groups
--- @tparam table captures of the router
--- @param target text (span.lua) of $request_uri
--- @param path text of $uri
+--- Return the rewritten path in the client's original encoding.
+-- @tparam table parts the rewrite as literals and group numbers, such as { "/api/", 1 }
+-- @tparam table captures the groups that the route's regex has captured
+-- @param target $request_uri, as a string or a span (span.lua)
+-- @param path $uri, as a string or a span
 -- @tparam function re_find ngx.re.find
--- @treturn string|nil nil when nginx would write the same
+-- @treturn string|nil nil if the encoding can be left to nginx
 function _M.keep(parts, captures, target, path, re_find)
     if not encodes_reserved(target) then
         return nil
     end
-    local written = read(tostring(target), tostring(path))
-    local groups = written
-        and written_groups(parts, captures[rewrite.PATTERN], written, re_find)
+    local spellings = read_spellings(tostring(target), tostring(path))
+    local groups = spellings
+        and encoded_groups(parts, captures[rewrite.PATTERN], spellings, re_find)
     return groups and join(parts, groups)
 end
 
---- The same for a Location, which nginx does not write.
+--- Like keep(), but always returns an encoded path. This is for a Location header, which nginx does not encode for us.
 function _M.write(parts, captures, target, path, re_find)
     local kept = _M.keep(parts, captures, target, path, re_find)
     if kept then

@@ -21,9 +21,9 @@ for digit in ("0123456789abcdefABCDEF"):gmatch(".") do
     HEX[byte(digit)] = tonumber(digit, 16)
 end
 
---- Read one byte of a percent-encoded text (span.lua).
--- @treturn number|nil
--- @treturn number the position of the next one
+--- Decode the byte at a position of a percent-encoded string or span (span.lua).
+-- @treturn number|nil the decoded byte; nil at the end of the text
+-- @treturn number the position of the next byte
 function _M.decode_at(text, at)
     local c = text:byte(at)
     if c == PERCENT then
@@ -50,7 +50,7 @@ function _M.other_ending(path)
     return #path > 1 and byte(path, -1) == SLASH and sub(path, 1, -2) or path .. "/"
 end
 
---- Give a binary IPv4 address its 4 bytes, also if it came through an IPv6 socket.
+--- Convert a binary IPv4-mapped IPv6 address to its four IPv4 bytes. Other addresses are returned unchanged.
 function _M.unmapped(address)
     return #address == 16 and sub(address, 1, 12) == IPV4_IN_IPV6 and sub(address, 13) or address
 end

@@ -1,16 +1,18 @@
---- Runs the checks of a route in the order of their owners: the configuration, the Gateway, the
--- ListenerSet, and then the route. All checks of one owner finish before the next owner's begin.
+--- Runs the access checks of a route, such as rate limits, IP allow-lists and authentication.
 --
--- The checks form a linked list of steps. This module records in the request what exit.lua needs:
+-- Each check has an owner, which is the place where it was configured. The owners run in this order: the host's configuration,
+-- the Gateway, the ListenerSet, the route. All checks of one owner finish before the checks of the next owner begin.
 --
---   r.step        nil or false before the checks; then the step that is running or has refused the
---                 request; PASSED after the last one
---   r.exemptions  by policy, the exception that lifts its checks; nil if there is none
---   r.exempt_path the path at the backend for which these exceptions were granted
+-- The checks form a linked list of steps. This module records its progress in the request object r, so that exit.lua can
+-- verify it before the request is forwarded:
+--
+--   r.step         nil or false before the checks, then the step that is running or has rejected the request, and finally PASSED
+--   r.exemptions   maps a policy to the entry of its `except` list that exempts this request; nil if there is none
+--   r.exempt_path  the backend path for which these exemptions were granted
 local chain = require "headgate.route.chain"
 local exceptions = require "headgate.pdk.exceptions"
 
---- The numbers of the owners are those of filter.Owner in Go.
+--- The owner numbers must match filter.Owner in Go. The Gateway is 2 and the ListenerSet is 3.
 local _M = { CONFIGURATION = 1, ROUTE = 4 }
 
 local PASSED = { owner = math.huge, position = math.huge }
@@ -25,9 +27,9 @@ local function check_address_list(_, r)
     end
 end
 
---- Wrap a hook "limit" for requests that a snippet's error_page has restarted. As in nginx, such a
--- request skips the limits of annotations. It skips those of a policy only if it has passed them.
-local function unless_counted(filter, position)
+--- Wrap a filter's "limit" hook to handle requests that an error_page directive has restarted (r.is_page). As in nginx, such a request
+-- skips rate limits from annotations. It skips the rate limits of a policy only if it passed them before the restart.
+local function limit_once(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
         if r.is_page then
@@ -40,19 +42,19 @@ local function unless_counted(filter, position)
     end
 end
 
---- Chain one hook of all filters of an owner to a step.
+--- Append the hook `name` of each filter that belongs to the step's owner to step.run.
 local function add_hooks(step, filters, name)
     for _, filter in ipairs(filters) do
         local hook = filter.owner == step.owner and filter.hooks[name]
         if hook then
-            hook = name == "limit" and unless_counted(filter, step.position) or hook
+            hook = name == "limit" and limit_once(filter, step.position) or hook
             step.run = chain(step.run, hook, filter.conf)
         end
     end
 end
 
 --- Make the steps of a route. Each owner has two: its limits, and then its other checks.
--- @tparam table filters see plan.lua
+-- @tparam table filters the route's filters, each with owner, hooks and conf; see plan.lua
 -- @tparam number|nil list_owner the owner of the route's address list, if that is to be checked
 -- @treturn table the first step
 function _M.build(filters, list_owner)
@@ -78,8 +80,8 @@ function _M.build(filters, list_owner)
     return first
 end
 
---- Decide whether a policy's except covers a request. This happens once, before the first check, so
--- all checks of the policy agree, whatever a filter changes later.
+--- Decide whether the `except` list of a policy exempts the request. This runs once, before the first check, so that all checks
+-- of the policy agree even if a filter changes the request later. r.explaining is true for a dry run by `headgate explain`.
 function _M.decide_exemption(entry, r)
     local exception, lost_by_rewrite = exceptions.find(entry, r)
     if exception then

@@ -1,8 +1,9 @@
---- Sends an admitted request to a backend of its route. It picks the upstream, applies the limits
--- on bodies and on concurrent requests, and prepares the headers. The endpoint is picked later, by
--- upstream/balancer.lua.
+--- Sends a request that has passed its access checks to a backend of its route. This module picks the upstream (a Service port),
+-- applies the limits on bodies and on concurrent requests, and prepares the headers. upstream/balancer.lua later picks the endpoint.
+--
+-- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
-local OF_TUNNEL = require("headgate.upstream.balancer").OF_TUNNEL
+local TUNNEL_POLICY_PREFIX = require("headgate.upstream.balancer").OF_TUNNEL
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local for_large_body = require("headgate.route.matching.hosts").for_large_body
 local new_dispatch = require("headgate.route.dispatch").new
@@ -18,23 +19,23 @@ local function is_single_use(runtime)
 end
 
 -- Seconds after which a client may try a large body again.
-local BODIES_RETRY = 5
+local BODY_RETRY_AFTER = 5
 
---- A route for one body of unknown length, whose policy tells the balancer the limit.
+--- Return a per-request copy of the route for a body of unknown length. Its policy passes the body size limit to the balancer.
 local function for_unknown_length(route)
     local policy = with_body_limit(route.policy, route.maxBody)
     return setmetatable({ policy = policy }, { __index = route })
 end
 
---- @tparam table context see request.lua
--- @tparam table o
---   upstreams       the pushed upstreams
---   random          as math.random
---   rewrite_target  see rewrite_target.lua
---   peers           see upstream/peers.lua; nil for requests that must not count
---   bodies          see bodies.lua; nil if bodies on disk are not limited
--- @treturn table forward and divert. The caller sets route_again, a function(scheme)
-function _M.new(context, o)
+--- @tparam table context the dependencies that all routing modules share; see request.lua
+-- @tparam table deps
+--   upstreams       the upstreams that the daemon has pushed to nginx
+--   random          works like math.random
+--   rewrite_target  applies the route's path rewrite; see rewrite_target.lua
+--   peers           counts requests in progress per endpoint (upstream/peers.lua); nil if requests must not be counted
+--   bodies          limits the disk space of request bodies (bodies.lua); nil if there is no limit
+-- @treturn table with forward and divert. The caller must set its field route_again, a function(scheme) that restarts routing.
+function _M.new(context, deps)
     local ngx = context.ngx
     local var = ngx.var
     local get = context.variables.get
@@ -44,33 +45,33 @@ function _M.new(context, o)
     local state = context.state
     local handover = context.handover
     local metrics = context.metrics
-    local answer = context.responses.answer
-    local lack_backend = context.responses.lack_backend
+    local respond = context.responses.answer
+    local reject_unavailable = context.responses.lack_backend
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local write_head = context.headers.write
     local has_room = context.shedding and context.shedding.admit_to_backend
-    local upstreams = o.upstreams
-    local rewrite_target = o.rewrite_target
-    local peers = o.peers
-    local bodies = o.bodies
+    local upstreams = deps.upstreams
+    local rewrite_target = deps.rewrite_target
+    local peers = deps.peers
+    local bodies = deps.bodies
     local uploads = context.uploads
     local dispatch = new_dispatch(context)
     local self = {}
 
-    --- Count a request that leaves the cluster: it may come back.
-    -- @treturn boolean false when it has done so too often
+    --- Add a hop to the CDN-Loop header. A backend outside the cluster might send the request back to this gateway.
+    -- @treturn boolean false if the request has already looped too often
     local function count_hop()
-        local rounds = get("hg_loop")
-        if rounds == "" then
+        local loop_header = get("hg_loop")
+        if loop_header == "" then
             return false
         end
-        ngx.req.set_header("CDN-Loop", rounds)
+        ngx.req.set_header("CDN-Loop", loop_header)
         return true
     end
 
-    --- Wait until an upstream with limits admits the request. If X-Accel-Redirect brought the
-    -- request here again, its first part is finished first.
+    --- Wait for a free slot if the upstream has a concurrency limit. If X-Accel-Redirect has restarted the request,
+    -- first release the slot of its previous backend request.
     local function wait_for_admission(upstream)
         if peers.any_counted then
             peers:finished(handover.upstream() or "", 0, get)
@@ -86,11 +87,11 @@ function _M.new(context, o)
         return ok, retry_after
     end
 
-    --- A rewrite can fail after the admission, and before the upstream is handed to the log phase.
-    local function leave_unless_dispatched(id)
+    --- Release the concurrency slot if the rewrite fails. The log phase cannot do that, because it does not know the upstream yet.
+    local function release_unless_dispatched(upstream_id)
         peers.defer(function()
             if not handover.upstream() and get("headgate_peer") == ADMITTED then
-                peers:finished(id, 0, get)
+                peers:finished(upstream_id, 0, get)
                 var.headgate_peer = ""
             end
         end)
@@ -98,7 +99,7 @@ function _M.new(context, o)
 
     --- Send "Connection: close", for a connection that will not be kept (limited.lua).
     -- The peer then closes first, and TIME_WAIT blocks no source port of this host.
-    -- @treturn boolean the header is set
+    -- @treturn boolean true if the header was set
     local function announce_close(r)
         if get("headgate_connection") ~= "" then
             return false
@@ -110,63 +111,64 @@ function _M.new(context, o)
         return true
     end
 
-    --- Send a request on to a backend of its route.
-    -- @tparam table|nil r the request of filters.lua, which is in its profile already
+    --- Forward a request to a backend of its route. `stamp` identifies the version of the pushed state in which the route was matched.
+    -- A request with filters is already in the right nginx location.
     function self.forward(host, route, captures, path, scheme, stamp, r)
-        local length = body_length()
+        local length = body_length() -- -1 if unknown
         if length ~= 0 and route.inline and (length < 0 or length > route.inline) then
             route = for_large_body(route)
         end
         if route.maxBody and length > route.maxBody then
-            -- nginx's own way: it asks for no body, and closes the connection behind its answer.
+            -- Reject it as nginx does: do not ask for the body, and close the connection after the response.
             return reasons.exit(ngx, 413, "body-too-large")
         end
 
         -- Find the upstream.
-        local id = r and r.backend or route.backend
-            or split.pick(route.backends, route.bounds, o.random)
-        local upstream = upstreams:get(id, stamp)
-        -- A push may have given the route another backend, and deleted this one, since the match.
+        local upstream_id = r and r.backend or route.backend
+            or split.pick(route.backends, route.bounds, deps.random)
+        local upstream = upstreams:get(upstream_id, stamp)
+        -- Since the route was matched, the daemon may have given it another upstream and deleted the old upstream.
         if not upstream and r then
-            upstream = not r.explaining and upstreams:last(id)
+            upstream = not r.explaining and upstreams:last(upstream_id)
         elseif not upstream then
-            state:refresh() -- a push tells the other workers only at its end
+            state:refresh() -- a push notifies the other workers only when it is complete
             if state:stamp() ~= stamp then
                 return self.route_again(scheme)
             end
         end
         if not upstream then
-            return answer(503, r and r.no_backend_reason or "route-closed", nil, r)
-        elseif upstream.count == 0 and lack_backend(r, "no-endpoints") then
+            return respond(503, r and r.no_backend_reason or "route-closed", nil, r)
+        elseif upstream.count == 0 and reject_unavailable(r, "no-endpoints") then
             return
         end
 
         -- Apply the limits of the gateway and of the upstream.
-        if has_room and not has_room(id) and lack_backend(r, "overloaded", OVERLOAD_RETRY) then
+        if has_room and not has_room(upstream_id) and reject_unavailable(r, "overloaded", OVERLOAD_RETRY) then
             return
         end
         if upstream.outside and not count_hop() then
-            return answer(508, "loop-detected", nil, r)
+            return respond(508, "loop-detected", nil, r)
         end
-        local copy = r and r.location_copy
+        -- uploads.lua may choose a copy of the route's nginx location that streams the body instead of buffering it.
+        local location_copy = r and r.location_copy
         if length ~= 0 then
             if uploads and not r then
-                copy = uploads.choose_copy(host, route, length)
+                location_copy = uploads.choose_copy(host, route, length)
             end
-            local streamed = copy or config.streaming[route.profile or ""]
+            local streamed = location_copy or config.streaming[route.profile or ""]
             if streamed and uploads and not uploads.admit_streamed(route, length) then
-                return answer(503, "overloaded", OVERLOAD_RETRY, r)
+                return respond(503, "overloaded", OVERLOAD_RETRY, r)
             elseif not streamed and bodies
                 and not bodies:enter(host.name, length, route.maxBody, route.profile, route) then
-                return answer(507, "no-body-space", BODIES_RETRY, r)
+                return respond(507, "no-body-space", BODY_RETRY_AFTER, r)
             end
         end
         if peers and not (r and r.cache_only) then
             local ok, retry_after = wait_for_admission(upstream)
-            if not ok and lack_backend(r, "backend-busy", retry_after) then
+            if not ok and reject_unavailable(r, "backend-busy", retry_after) then
                 return
             elseif route.rewrite and upstream.runtime.bounded then
-                leave_unless_dispatched(id)
+                release_unless_dispatched(upstream_id)
             end
         end
 
@@ -175,6 +177,7 @@ function _M.new(context, o)
             and rewrite_target(route, captures, path) or nil
         local single_use = is_single_use(upstream.runtime)
         local closes = single_use and announce_close(r)
+        -- A "usual" request has no header that needs extra work, such as Upgrade; see request_head.lua.
         local usual = r and r.usual
         if not r then
             usual = remove_forged(scheme ~= "forwarded" and not own_headers[route.profile or ""])
@@ -188,32 +191,32 @@ function _M.new(context, o)
             route = for_unknown_length(route)
         end
         local policy = route.policy
-        -- Gateway API has no field for how long a WebSocket or a stream may be silent.
+        -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
         if host.listener then
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
             if not usual and (get("headgate_upgrade") or "") ~= "" then
-                policy = OF_TUNNEL .. (policy or "")
+                policy = TUNNEL_POLICY_PREFIX .. (policy or "")
             end
         end
-        return dispatch(route, upstream, id, target, r, policy, single_use, copy)
+        return dispatch(route, upstream, upstream_id, target, r, policy, single_use, location_copy)
     end
 
-    --- Send a request that ended in r.status to another upstream.
-    -- @treturn boolean false if that one cannot take it
-    function self.divert(r, id, target)
-        local upstream = upstreams:get(id, state:stamp())
+    --- Send a request that failed with r.status to another upstream, for example to fetch an error page.
+    -- @treturn boolean false if that upstream cannot take the request
+    function self.divert(r, upstream_id, target)
+        local upstream = upstreams:get(upstream_id, state:stamp())
         if not upstream or upstream.count == 0 or upstream.outside and not count_hop() then
             return false
         end
         if r.forwarded then
             peers:finished(handover.upstream(), r.status, get)
             var.headgate_peer = ""
-            handover.give(id)
+            handover.give(upstream_id)
         end
         if not wait_for_admission(upstream) then
             return false
         end
-        dispatch({}, upstream, id, target, r, nil, is_single_use(upstream.runtime))
+        dispatch({}, upstream, upstream_id, target, r, nil, is_single_use(upstream.runtime))
         return true
     end
 

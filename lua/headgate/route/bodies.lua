@@ -1,6 +1,6 @@
---- Limits the disk space of buffered request bodies. A request reserves space before its body is
--- read, and releases it when it ends. A host may use only a share of what the other hosts leave
--- free, so one host cannot take everything. uploads.lua streams the bodies that do not fit.
+--- Limits the disk space of buffered request bodies. A request reserves space before its body is read, and releases it when it ends.
+-- Each virtual host may use only a share of the space that the other hosts leave free, so that one host cannot take everything.
+-- uploads.lua streams the bodies that do not fit. The counters are in KiB, and are shared between the workers.
 --
 -- Buffered responses count towards the same space. They are never rejected: a response that gets
 -- little or no space is read from the backend only as fast as the client takes it.
@@ -30,25 +30,26 @@ local FILES_SHARE = 1 / 2
 local HOST_FILES_SHARE = 4 / 5
 -- The reservation for a body of unknown length. Most are small; a longer one is counted as it grows
 -- (growing_bodies.lua).
-local UNKNOWN = KIB * KIB
+local UNKNOWN_LENGTH_BYTES = KIB * KIB
 -- A host's share of the space that other hosts leave free. Bodies that can be streamed instead get
 -- less, so that they leave room for those that cannot.
 local HOST_SHARE = 4 / 5
 local STREAMABLE_SHARE = 1 / 2
 -- The share of all hosts of a namespace together. Without it, four hosts could take 99.8 %.
 local NAMESPACE_SHARE = 9 / 10
-local FREE_SHARE = 20
+local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
+-- Keys of the shared counters.
 local ALL, RESPONSES = "bodies", "responses"
-local OF_NAMESPACE = "uploads/"
+local NAMESPACE_PREFIX = "uploads/"
 -- A response of unknown length gets this part of the available space. Most need far less.
 local UNKNOWN_RESPONSE_SHARE = 1 / 32
--- Keys in the dict meta, for the status.
+-- Keys in the shared dict `meta`, from which the status report is built.
 local LARGEST_USER, DISK_FULL = "largest body user", "body disk full"
 local DISK_FULL_SECONDS = 60
 
---- How much may still be written to the disk of a folder before a twentieth of it is left.
--- @treturn number bytes; huge if it is unknown
--- @treturn number the bytes until it is full, likewise
+--- Measure the free space on the disk that holds a folder. Both results are math.huge if it is unknown.
+-- @treturn number the bytes that may be written until only 5 % of the disk is free
+-- @treturn number the bytes until the disk is completely full
 function _M.free(folder)
     local disk = ffi.new("headgate_disk")
     if ffi.C.statvfs(folder, disk) ~= 0 then
@@ -56,32 +57,38 @@ function _M.free(folder)
     end
     local unit = tonumber(disk.fragment)
     local available = tonumber(disk.available) * unit
-    return available - tonumber(disk.blocks) * unit / FREE_SHARE, available
+    return available - tonumber(disk.blocks) * unit / DISK_RESERVE_DIVISOR, available
 end
 
---- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;
---   counters: see shared/counters.lua; free: function() bytes that may be written; place:
---   function() names the current request; ends: leave() will be called for each request; watch:
---   see growing_bodies.lua; meta: shared dict; file_limit: function() the limit of open files
-function _M.new(o)
+--- @tparam table deps
+--   space       the total bytes for all bodies
+--   most        the default limit for one body, in bytes; 0 means unlimited
+--   counters    counters that are shared between workers; see shared/counters.lua
+--   free        returns the bytes that may still be written to the disk
+--   place       returns a key that identifies the current request
+--   ends        true if leave() will be called for every request; otherwise nothing is reserved
+--   watch       reports the growth of a body of unknown length; see growing_bodies.lua
+--   meta        a shared dict for status information
+--   file_limit  returns the worker's limit of open files
+function _M.new(deps)
     return setmetatable({
-        most = o.most, space = o.space / KIB, counters = o.counters, free = o.free, place = o.place,
-        ends = o.ends, watch = o.watch, meta = o.meta,
-        -- By place, of the requests in flight: KiB, and the counters that count them.
+        most = deps.most, space = deps.space / KIB, counters = deps.counters, free = deps.free, place = deps.place,
+        ends = deps.ends, watch = deps.watch, meta = deps.meta,
+        -- By request key: the reserved KiB, the three counters that include them, and whether the body outgrew its space.
+        -- `count` is the number of open reservations of all kinds.
         sizes = {}, all = {}, hosts = {}, namespaces = {}, count = 0, outgrown = {},
-        -- By place, the reservations of responses. count includes them.
+        -- The reservations of responses, by request key.
         responses = {},
-        -- KiB of this worker, by counter.
+        -- This worker's contribution to each counter, in KiB.
         mine = {},
-        -- The bodies of this worker that may need a file: their number in all and by host, and the
-        -- host of each by place. count includes them.
-        files = 0, files_of_host = {}, file_owners = {}, file_limit = o.file_limit,
+        -- This worker's bodies that may need a temporary file: their total, their number per host, and the host per request key.
+        files = 0, files_of_host = {}, file_owners = {}, file_limit = deps.file_limit,
     }, mt)
 end
 
-local function add(self, counter, n)
+local function add(self, counter, kib)
     if counter then
-        self.mine[counter] = (self.mine[counter] or 0) + n
+        self.mine[counter] = (self.mine[counter] or 0) + kib
         self.counters:set(counter, self.mine[counter])
     end
 end
@@ -91,13 +98,13 @@ local function sum(self, counter)
 end
 
 --- @treturn string|nil the key of the counter that was the largest when it last grew
--- @treturn number its KiB now
+-- @treturn number the current value of that counter, in KiB
 local function largest_user(self)
     local key = self.meta:get(LARGEST_USER)
     return key, sum(self, key and self.counters:find(key))
 end
 
-local function note_user(self, key, counter)
+local function update_largest_user(self, key, counter)
     local _, largest = largest_user(self)
     if sum(self, counter) > largest then
         self.meta:safe_set(LARGEST_USER, key)
@@ -105,42 +112,42 @@ local function note_user(self, key, counter)
 end
 
 --- Does a host or a namespace use more than a share of the space that the others leave free?
-local function exceeds(self, all, own, share)
+local function exceeds_share(self, total_counter, own_counter, share)
     self.counters:fence()
-    local used = sum(self, own)
-    local others = sum(self, all) - used
+    local used = sum(self, own_counter)
+    local others = sum(self, total_counter) - used
     return used > (self.space - others) * share
 end
 
 --- Count the bytes received so far of a body of unknown length.
--- @treturn boolean false: there is no room for it
-local function grow(self, place, bytes, complete)
-    local n, before = ceil(bytes / KIB), self.sizes[place]
-    if bytes <= UNKNOWN then
+-- @treturn boolean false if the body no longer fits
+local function grow(self, request_key, bytes, complete)
+    local kib, before = ceil(bytes / KIB), self.sizes[request_key]
+    if bytes <= UNKNOWN_LENGTH_BYTES then
         return true
     end
     local fits = complete or self.free() > 0
     if before then
-        local all, own = self.all[place], self.hosts[place]
-        local namespace = self.namespaces[place]
-        add(self, all, n - before)
-        add(self, namespace, n - before)
-        add(self, own, n - before)
-        fits = complete or fits and not exceeds(self, all, own, HOST_SHARE)
-            and not exceeds(self, all, namespace, NAMESPACE_SHARE)
+        local total_counter, own_counter = self.all[request_key], self.hosts[request_key]
+        local namespace = self.namespaces[request_key]
+        add(self, total_counter, kib - before)
+        add(self, namespace, kib - before)
+        add(self, own_counter, kib - before)
+        fits = complete or fits and not exceeds_share(self, total_counter, own_counter, HOST_SHARE)
+            and not exceeds_share(self, total_counter, namespace, NAMESPACE_SHARE)
         if not fits then -- its file is freed at once, so it must not count against others
-            add(self, all, -n)
-            add(self, namespace, -n)
-            add(self, own, -n)
+            add(self, total_counter, -kib)
+            add(self, namespace, -kib)
+            add(self, own_counter, -kib)
         end
-        self.sizes[place], self.outgrown[place] = fits and n or 0, not fits or nil
+        self.sizes[request_key], self.outgrown[request_key] = fits and kib or 0, not fits or nil
     end
     return fits
 end
 
 local function watch(self)
-    local place = self.place()
-    self.watch(function(bytes, complete) return grow(self, place, bytes, complete) end)
+    local request_key = self.place()
+    self.watch(function(bytes, complete) return grow(self, request_key, bytes, complete) end)
 end
 
 --- Did the current request fail for lack of space?
@@ -152,27 +159,27 @@ end
 -- because a single HTTP/2 connection can carry over a hundred slow uploads.
 -- @treturn boolean false if the host has used up its share
 local function reserve_file(self, host)
-    local place = self.place()
-    if not self.ends or self.file_owners[place] then
+    local request_key = self.place()
+    if not self.ends or self.file_owners[request_key] then
         return true
     end
     self.most_files = self.most_files or self.file_limit() * FILES_SHARE
-    local own = self.files_of_host[host] or 0
-    local others = self.files - own
-    if own >= (self.most_files - others) * HOST_FILES_SHARE then
+    local host_files = self.files_of_host[host] or 0
+    local others = self.files - host_files
+    if host_files >= (self.most_files - others) * HOST_FILES_SHARE then
         return false
     end
-    self.file_owners[place] = host
-    self.files_of_host[host] = own + 1
+    self.file_owners[request_key] = host
+    self.files_of_host[host] = host_files + 1
     self.files = self.files + 1
     self.count = self.count + 1
     return true
 end
 
-local function release_file(self, place)
-    local host = self.file_owners[place]
+local function release_file(self, request_key)
+    local host = self.file_owners[request_key]
     if host then
-        self.file_owners[place] = nil
+        self.file_owners[request_key] = nil
         self.files_of_host[host] = self.files_of_host[host] - 1
         self.files = self.files - 1
         self.count = self.count - 1
@@ -181,57 +188,57 @@ end
 
 --- @treturn boolean false if the body would take its host or its namespace beyond the share
 local function reserve_space(self, host, length, share, route)
-    local place = self.place()
-    if self.sizes[place] then
+    local request_key = self.place()
+    if self.sizes[request_key] then
         return true
     elseif length > self.free() * share then
         self.meta:safe_set(DISK_FULL, true, DISK_FULL_SECONDS)
         return false
     end
-    local n = ceil(length / KIB)
+    local kib = ceil(length / KIB)
     if not self.ends then
-        return n <= self.space * share
+        return kib <= self.space * share
     end
-    local all, own = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
-    local namespace = route and self.counters:find(OF_NAMESPACE .. namespace_of(route))
-    add(self, all, n)
-    add(self, namespace, n)
-    add(self, own, n)
-    if exceeds(self, all, own, share) or exceeds(self, all, namespace, NAMESPACE_SHARE) then
-        add(self, all, -n)
-        add(self, namespace, -n)
-        add(self, own, -n)
+    local total_counter, own_counter = self.counters:find(ALL), self.counters:find(ALL .. "/" .. host)
+    local namespace = route and self.counters:find(NAMESPACE_PREFIX .. namespace_of(route))
+    add(self, total_counter, kib)
+    add(self, namespace, kib)
+    add(self, own_counter, kib)
+    if exceeds_share(self, total_counter, own_counter, share) or exceeds_share(self, total_counter, namespace, NAMESPACE_SHARE) then
+        add(self, total_counter, -kib)
+        add(self, namespace, -kib)
+        add(self, own_counter, -kib)
         return false
     end
-    self.sizes[place], self.all[place], self.hosts[place] = n, all, own
-    self.namespaces[place] = namespace
+    self.sizes[request_key], self.all[request_key], self.hosts[request_key] = kib, total_counter, own_counter
+    self.namespaces[request_key] = namespace
     self.count = self.count + 1
-    note_user(self, ALL .. "/" .. host, own)
+    update_largest_user(self, ALL .. "/" .. host, own_counter)
     return true
 end
 
 --- @treturn number|nil the largest body that a path allows
-local function size_limit(self, most, profile)
-    return most or not profile and self.most > 0 and self.most or nil
+local function size_limit(self, max_bytes, profile)
+    return max_bytes or not profile and self.most > 0 and self.most or nil
 end
 
 --- Reserve space for a body.
 -- @tparam string host
 -- @tparam number length of the body; -1 when it is not known
--- @tparam number|nil most that the path allows
--- @tparam string|nil profile of the path; nil is the default one, whose limit is self.most
+-- @tparam number|nil max_bytes the route's limit for a body
+-- @tparam string|nil profile names the route's set of nginx buffer settings; nil is the default set, whose limit is self.most
 -- @tparam table|nil route the body counts towards the namespace of its backend
 -- @treturn boolean false if there is no space
-function _M:enter(host, length, most, profile, route)
-    most = size_limit(self, most, profile)
-    if most and length > most then
-        return true -- nginx answers 413, and reads nothing of it
+function _M:enter(host, length, max_bytes, profile, route)
+    max_bytes = size_limit(self, max_bytes, profile)
+    if max_bytes and length > max_bytes then
+        return true -- nginx responds with 413 without reading the body
     end
     if length < 0 then
-        if self.watch and (not most or most > UNKNOWN) then
+        if self.watch and (not max_bytes or max_bytes > UNKNOWN_LENGTH_BYTES) then
             watch(self)
         end
-        length = min(most or UNKNOWN, UNKNOWN)
+        length = min(max_bytes or UNKNOWN_LENGTH_BYTES, UNKNOWN_LENGTH_BYTES)
     end
     if length > IN_MEMORY and not reserve_file(self, host) then
         return false
@@ -239,21 +246,21 @@ function _M:enter(host, length, most, profile, route)
     return length <= _M.SMALL or reserve_space(self, host, length, HOST_SHARE, route)
 end
 
---- Reserve space for a body of known length that could be streamed instead. enter() must follow
--- if it fits, and has the same parameters.
+--- Reserve space for a body of known length that could be streamed instead.
+-- If the body fits, the caller must then call enter() with the same arguments.
 -- @treturn boolean false if the body should be streamed
-function _M:fits(host, length, most, profile, route)
-    local too_large = length > (size_limit(self, most, profile) or length) -- it will get 413
+function _M:fits(host, length, max_bytes, profile, route)
+    local too_large = length > (size_limit(self, max_bytes, profile) or length) -- it will get 413
     return too_large or reserve_space(self, host, length, STREAMABLE_SHARE, route)
 end
 
-local function release_response(self, place)
-    local reservation = self.responses[place]
+local function release_response(self, request_key)
+    local reservation = self.responses[request_key]
     if reservation then
         for _, counter in ipairs(reservation.counters) do
             add(self, counter, -reservation.size)
         end
-        self.responses[place] = nil
+        self.responses[request_key] = nil
         self.count = self.count - 1
     end
 end
@@ -261,37 +268,37 @@ end
 --- Reserve space for the temporary file of the current response. All responses together get half
 -- of the space, so that uploads always find room. One namespace gets at most half of that.
 -- @tparam string namespace of the backend
--- @tparam number most bytes that the route allows
+-- @tparam number max_bytes the largest file that the route allows
 -- @tparam number|nil length of the response, if it is known
 -- @treturn number the bytes that the file may have
-function _M:reserve_response(namespace, most, length)
-    local place = self.place()
+function _M:reserve_response(namespace, max_bytes, length)
+    local request_key = self.place()
     local key = RESPONSES .. "/" .. namespace
-    local all = self.counters:find(ALL)
+    local total_counter = self.counters:find(ALL)
     local responses = self.counters:find(RESPONSES)
-    local own = self.counters:find(key)
-    if not (self.ends and all and responses and own) or self.responses[place] then
+    local own_counter = self.counters:find(key)
+    if not (self.ends and total_counter and responses and own_counter) or self.responses[request_key] then
         return 0
     end
     local budget = min(self.space, self.free() / KIB) / 2
-    local available = min(budget - sum(self, responses) - sum(self, own),
-        self.space - sum(self, all)) / 2
+    local available = min(budget - sum(self, responses) - sum(self, own_counter),
+        self.space - sum(self, total_counter)) / 2
     local wanted = length and ceil(length / KIB) or available * UNKNOWN_RESPONSE_SHARE
-    local size = floor(min(wanted, available, most / KIB))
+    local size = floor(min(wanted, available, max_bytes / KIB))
     if size * KIB < _M.SMALL then
         return 0
     end
-    self.responses[place] = { size = size, counters = { all, responses, own } }
+    self.responses[request_key] = { size = size, counters = { total_counter, responses, own_counter } }
     self.count = self.count + 1
-    for _, counter in ipairs(self.responses[place].counters) do
+    for _, counter in ipairs(self.responses[request_key].counters) do
         add(self, counter, size)
     end
     self.counters:fence()
     if sum(self, responses) > budget then -- other workers have reserved at the same moment
-        release_response(self, place)
+        release_response(self, request_key)
         return 0
     end
-    note_user(self, key, own)
+    update_largest_user(self, key, own_counter)
     return size * KIB
 end
 
@@ -309,25 +316,25 @@ end
 
 --- Did an upload find no room on the disk recently, and is the disk still full?
 function _M:disk_is_full()
-    return self.meta:get(DISK_FULL) ~= nil and self.free() < UNKNOWN
+    return self.meta:get(DISK_FULL) ~= nil and self.free() < UNKNOWN_LENGTH_BYTES
 end
 
---- A request ended (log phase).
+--- Release all reservations of the current request. Call this in the log phase.
 function _M:leave()
     if self.count == 0 then
         return
     end
-    local place = self.place()
-    release_response(self, place)
-    release_file(self, place)
-    local n = self.sizes[place]
-    if n then
-        add(self, self.all[place], -n)
-        add(self, self.hosts[place], -n)
-        add(self, self.namespaces[place], -n)
-        self.namespaces[place] = nil
-        self.sizes[place], self.all[place], self.hosts[place] = nil, nil, nil
-        self.outgrown[place] = nil
+    local request_key = self.place()
+    release_response(self, request_key)
+    release_file(self, request_key)
+    local kib = self.sizes[request_key]
+    if kib then
+        add(self, self.all[request_key], -kib)
+        add(self, self.hosts[request_key], -kib)
+        add(self, self.namespaces[request_key], -kib)
+        self.namespaces[request_key] = nil
+        self.sizes[request_key], self.all[request_key], self.hosts[request_key] = nil, nil, nil
+        self.outgrown[request_key] = nil
         self.count = self.count - 1
     end
 end

@@ -1,12 +1,12 @@
---- Names the hosts of an Ingress class that has addresses of its own. The host shop.example of the
--- class internal is pushed as "shop.example/@internal" (model.HostKey). No request can ask for that
--- name, because nginx refuses a Host header with a slash.
+--- Separates the virtual hosts of an Ingress class that has its own IP addresses. The daemon appends the class to the ID of such a
+-- host: shop.example in the class "internal" has the ID "shop.example/@internal" (model.HostKey in Go).
+-- A client cannot request that ID directly, because nginx rejects a Host header with a slash.
 local match = string.match
 
 local _M = {}
 
 --- @tparam string|nil class nil for the shared addresses
--- @treturn string what follows a host name in the ID of its host
+-- @treturn string the suffix that turns a hostname into a host ID, such as "/@internal"
 function _M.suffix(class)
     return class and "/@" .. class or ""
 end
@@ -16,7 +16,7 @@ function _M.of(id)
     return match(id, "/@(.*)$")
 end
 
---- Make a view of a collection of hosts (shared/state.lua) that has only those of one class.
+--- Wrap the collection of all hosts (shared/state.lua), so that its lookup methods find only the hosts of one class.
 function _M.hosts(all, class)
     local suffix = _M.suffix(class)
     return {

@@ -1,5 +1,5 @@
---- The last step of the router's phase. It writes down where a request goes, for proxy_pass and for
--- the balancer, and moves the request to the location of its profile.
+--- The last step of routing. It stores the request's destination in nginx variables for proxy_pass and the balancer.
+-- Then it moves the request to the nginx location of its profile, which is a set of buffer, protocol and TLS settings.
 local DEFAULT_PROFILE = require("headgate.route.uploads").DEFAULT_PROFILE
 local pool_for = require("headgate.upstream.balancer").pool
 
@@ -8,13 +8,13 @@ local gsub = string.gsub
 
 local _M = {}
 
---- The argument of proxy_pass: the pool, and perhaps the target of the request.
+--- Build the argument of proxy_pass from the connection pool (an nginx upstream block) and the optional request target.
 local function proxy_pass(pool, target)
     return target and pool .. target or pool
 end
 
---- @tparam table context see request.lua
--- @treturn function function(route, upstream, id, target, r, policy, single_use, copy)
+--- @tparam table context the dependencies that all routing modules share; see request.lua
+-- @treturn function dispatches the current request; its parameters are described below
 function _M.new(context)
     local ngx = context.ngx
     local var = ngx.var
@@ -25,24 +25,25 @@ function _M.new(context)
     local profiles = context.config.profiles
     local has_access_log = context.config.access_log
     local handover = context.handover
-    local answer = context.responses.answer
+    local respond = context.responses.answer
 
-    --- The Host header for peers, with $host filled in.
-    local function peer_host(text)
+    --- Replace "$host" in the Host header that is configured for the backend.
+    local function expand_host(text)
         if not find(text, "$", 1, true) then
             return text
         end
         return (gsub(text, "%$host", function() return get("host") end))
     end
 
-    --- @tparam string|nil target of the request to the peer, where nginx would write another one
-    -- @tparam string|nil policy see balancer.lua
-    -- @tparam boolean|nil single_use the connection to the peer must not be kept
-    -- @tparam string|nil copy see uploads.lua
-    return function(route, upstream, id, target, r, policy, single_use, copy)
-        handover.give(id)
+    --- @tparam string|nil target the path and query for the backend; nil lets nginx build them
+    -- @tparam table|nil r the request object of the route's filters; nil if the route has no filters
+    -- @tparam string|nil policy the encoded backend settings, such as timeouts and retries; see balancer.lua
+    -- @tparam boolean|nil single_use true if the backend connection must not be reused
+    -- @tparam string|nil location_suffix selects a copy of the location that streams the body; see uploads.lua
+    return function(route, upstream, upstream_id, target, r, policy, single_use, location_suffix)
+        handover.give(upstream_id) -- tells the balancer and log phases which upstream was chosen
         if has_access_log then
-            set("headgate_upstream", id)
+            set("headgate_upstream", upstream_id)
         end
         if policy then
             set("headgate_policy", policy)
@@ -52,14 +53,14 @@ function _M.new(context)
             var.headgate_cookie_path = route.cookiePath
         end
         if route.peerHost then
-            var.headgate_peer_host = peer_host(route.peerHost)
+            var.headgate_peer_host = expand_host(route.peerHost)
         end
         local profile = route.profile
-        -- A profile may be missing between a reload and the push that follows it: the default one
-        -- serves then, if it speaks the same protocol.
+        -- Right after a reload, a route may still name a profile that nginx.conf no longer has. Use the default profile then,
+        -- unless the route needs another backend protocol (route.pool).
         if profile and not r and not profiles[profile] then
             if route.pool then
-                return answer(503, "not-loaded")
+                return respond(503, "not-loaded")
             end
             profile = nil
         end
@@ -70,8 +71,8 @@ function _M.new(context)
         if r then
             return -- a request with filters is in its location already
         end
-        if copy then
-            profile = (profile or DEFAULT_PROFILE) .. copy
+        if location_suffix then
+            profile = (profile or DEFAULT_PROFILE) .. location_suffix
         end
         local location = has_limits and limited.location(route, profile, body_length())
             or profile and "@" .. profile

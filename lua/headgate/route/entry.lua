@@ -1,6 +1,6 @@
---- The one entry of a request into the filters of its route. It removes the headers that the checks
--- of the route have declared (pdk/credentials.lua), so no filter, variable, mirror or error page
--- can read them. docs/design/0031-guards.md gives the reasons.
+--- Removes sensitive headers before a request enters the filters of its route. Authentication checks declare the headers that carry
+-- credentials or the user's identity (pdk/credentials.lua). Removing them here, in one place, ensures that no other filter, variable,
+-- mirror or error page can read them. Design page 0031 in docs/design gives the reasons.
 local chain = require "headgate.route.chain"
 local credentials = require "headgate.pdk.credentials"
 local forwarding = require "headgate.http.forwarding"
@@ -9,13 +9,14 @@ local _M = {}
 
 local NONE = {}
 
+-- Hide a credential header. If the check has a `recognizes` function, hide the header only if that function claims it.
 local function withhold(credential, r)
     if not credential.recognizes or credential.recognizes(r) then
         credentials.withhold(r, credential.name)
     end
 end
 
---- The value stays in r.removed, because a ban may refuse a request by it.
+--- Remove an identity header that the client has sent. Its value is saved in r.removed, because a deny rule may match on it.
 local function remove_forged(name, r)
     local value = r:header(name)
     if value then
@@ -29,8 +30,8 @@ local function remove_lookalikes(is_reserved)
     forwarding.clear_lookalikes(ngx.req, is_reserved)
 end
 
---- Make the entry of a route whose filters have been built.
--- @tparam boolean odd_headers nginx accepts names such as X_User, which backends read as X-User
+--- Build the function that removes a route's sensitive headers. The route's filters must already be built.
+-- @tparam boolean odd_headers true if nginx accepts names such as X_User, which backends read as X-User
 -- @treturn function|nil function(r); nil if there is nothing to remove
 function _M.build(route, odd_headers)
     local enter = route.withhold_sessions

@@ -1,6 +1,8 @@
---- The one exit of a request from the filters of its route. Whatever is sent to another server
--- passes permits(), which compares the checks that the request has passed or was exempt from
--- (access.lua) with the destination. docs/design/0031-guards.md gives the reasons.
+--- The final safeguard of access control. Before the filters of a route send anything to another server, they call permits().
+-- It verifies that the request has passed, or is exempt from, the checks that the destination requires.
+--
+-- access.lua records the progress of the checks in r.step, and the matching entries of policies' `except` lists in r.exemptions.
+-- Design page 0031 in docs/design gives the reasons.
 local access = require "headgate.route.access"
 local checks = require "headgate.route.protection.checks"
 local exceptions = require "headgate.pdk.exceptions"
@@ -11,11 +13,12 @@ local _M = {}
 
 local NONE = {}
 
+-- The outer checks are configured above the route: in the host's configuration, on the Gateway or on the ListenerSet.
 local function passed_outer_checks(r)
     return r.step and r.step.owner >= access.ROUTE
 end
 
---- Do the exceptions that a request has used still hold, now that all filters have changed it?
+--- Report whether the request's exemptions still apply after the filters have changed it, for example by rewriting its path.
 local function exemptions_hold(r)
     local path = targets.final_path(r)
     local as_planned = path == r.exempt_path or r.path_set_by_plugin
@@ -28,7 +31,7 @@ local function exemptions_hold(r)
     return true
 end
 
---- Could the client have requested this path of a protected Service itself?
+--- Report whether the checks that the client has passed would also let it request this path of a protected Service directly.
 local function could_request(r, upstream, path)
     for policy in pairs(r.exemptions or NONE) do
         if not exceptions.lists_path(r.route.plan.excepting[policy], r, path) then
@@ -66,8 +69,8 @@ function RULES.copy(r, destination)
     return true
 end
 
---- A Service is asked for an error page. Its response goes to the client, so a Service that the
--- author of the route has chosen must not get a client that an outer check has refused.
+--- The gateway fetches an error page from a Service, and sends it to the client. A client that an outer check has rejected
+-- must not reach a Service that the route's author has chosen.
 function RULES.error_page(r, destination)
     if destination.protected then
         return r.forwarded and r.step == access.PASSED
@@ -81,22 +84,25 @@ function RULES.restart(r)
     return not r.step or passed_outer_checks(r)
 end
 
---- A check shows the request to an authentication server. That is allowed only during the check's
--- own turn, when all checks further outside have admitted the request.
+--- A check sends the request to an authentication server. This is allowed only while the checks are running,
+-- which guarantees that all earlier checks have passed.
 function RULES.check(r)
     return r.step and r.step ~= access.PASSED
 end
 
---- A filter sends a request that it has written itself to a server from its settings, such as an
--- identity provider. That is no request of the client, so no check applies to it.
+--- A filter sends its own request to a configured server, such as an identity provider. The client did not write that request,
+-- so no check applies.
 function RULES.own_request()
     return true
 end
 
---- May a request, or something that is made of it, be sent to a destination?
+--- Report whether the request, or a request derived from it, may be sent to a destination.
 -- @tparam string purpose a key of RULES
--- @tparam table|nil destination id: of the upstream; target: the encoded path and query; and for
---   error pages, protected: some rule protects the Service; of_administrator: it is errorBackend
+-- @tparam table|nil destination
+--   id                the ID of the upstream
+--   target            the encoded path and query
+--   protected         for error pages: true if some route protects this Service with checks
+--   of_administrator  for error pages: true if the Service is the errorBackend of the host's configuration
 -- @treturn boolean
 function _M.permits(r, purpose, destination)
     return RULES[purpose](r, destination) and true or false
