@@ -1,6 +1,13 @@
---- Finds the listener of a Gateway by local address, port and name (model.Gateways), and the
--- Ingress class that a local address is reserved for (model.Classes).
--- docs/design/0021-listeners.md has the rules.
+--- Finds the Gateway API listener for a local address, port and hostname (model.Gateways in Go). It also finds the Ingress class
+-- for which a local address is reserved (model.Classes). docs/design/0021-listeners.md has the rules.
+--
+-- A "port" is a table that describes one address and port number. Its main fields are:
+--   listeners  listener IDs by hostname; the key "" stands for the listener without a hostname
+--   shared     true if Ingresses are served there too
+--   kept       listener IDs by hostname, for hostnames that an older route has won in a conflict
+--   class      the Ingress class, if the address is reserved for one
+--
+-- A `stamp` identifies the current configuration version. Cached results are dropped when it changes.
 local class_suffix = require("headgate.route.class").suffix
 
 local byte, find, gsub = string.byte, string.find, string.gsub
@@ -12,10 +19,10 @@ local mt = { __index = _M }
 local NONE = {}
 local MAX_NAME_BYTES = 253
 local STAR = byte("*")
--- How many choices a worker remembers.
-local REMEMBERED = 32768
+-- The maximum number of lookup results that a worker caches.
+local MAX_CACHED_RESULTS = 32768
 
---- A port that only Gateways may serve, and none does.
+--- Stands for a port that is reserved for Gateways, but has no listener.
 local CLOSED = { listeners = {} }
 _M.CLOSED = CLOSED
 
@@ -26,14 +33,15 @@ end
 
 local function build_port(decoded)
     local listeners = decoded.listeners
+    -- Fast path: if the port's only listener has no hostname, every request goes to that listener.
     if not decoded.shared and next(listeners) == "" and next(listeners, "") == nil then
         decoded.only = listeners[""]
     end
     return decoded
 end
 
---- @treturn table by port number, then by address: the name of the port's object
-local function index(into, ports)
+--- Add ports such as "10.0.0.1:443" or "[::1]:443" to an index, so that into[number][address] is the name of the port's object.
+local function index_ports(into, ports)
     for _, text in ipairs(ports) do
         local address, number = match(text, "^%[?(.-)%]?:(%d+)$")
         number = tonumber(number)
@@ -62,33 +70,36 @@ local function index_classes(classes)
     return ports
 end
 
---- @tparam table o state; has_host: function(name) reports whether a host of that very name is
---   pushed; config: see config.lua; parse: parse_pem_cert of ngx.ssl
-function _M.new(o)
-    local opened = o.config.gateway_ports
+--- @tparam table deps
+--   state: this worker's view of the configuration
+--   has_host: function(name), reports whether exactly that hostname is configured
+--   config: the settings from nginx.conf
+--   parse: ngx.ssl.parse_pem_cert
+function _M.new(deps)
+    local opened = deps.config.gateway_ports
     local function build_index(decoded)
-        local own = {}
+        local gateway_addresses = {}
         for _, address in ipairs(decoded.addresses) do
-            own[address] = true
+            gateway_addresses[address] = true
         end
         return {
-            own = own, numbers = index(index({}, opened), decoded.ports),
+            own = gateway_addresses, numbers = index_ports(index_ports({}, opened), decoded.ports),
             classes = decoded.classes, class_ports = index_classes(decoded.classes),
         }
     end
     return setmetatable({
-        has_host = o.has_host, handshakes = o.config.authorities,
-        indexes = o.state:kind("setting", build_index), ports = o.state:kind("setting", build_port),
-        listeners = o.state:kind("setting", build_listener),
-        authorities = o.state:kind("setting", function(decoded) return o.parse(decoded.pem) end),
+        has_host = deps.has_host, handshakes = deps.config.authorities,
+        indexes = deps.state:kind("setting", build_index), ports = deps.state:kind("setting", build_port),
+        listeners = deps.state:kind("setting", build_listener),
+        authorities = deps.state:kind("setting", function(decoded) return deps.parse(decoded.pem) end),
+        -- The fallback index for the ports that nginx.conf opens, as long as the daemon has sent no Gateways.
         unpushed = #opened > 0 and build_index({ addresses = {}, ports = {} }),
         stamp = -1, index = false, chosen = {}, choices = 0,
     }, mt)
 end
 
---- Are there any Gateways, or classes with addresses of their own? The other methods may only be
--- called after this one has said yes.
--- @tparam number stamp of state:stamp()
+--- Report whether there are Gateways, or Ingress classes with their own addresses. This also refreshes the index.
+-- Call the methods that take no stamp only after this has returned a true value.
 function _M:in_use(stamp)
     if self.stamp ~= stamp then
         self.stamp, self.index = stamp, self.indexes:get("ports", stamp) or self.unpushed
@@ -97,22 +108,22 @@ function _M:in_use(stamp)
     return self.index
 end
 
-local function all_addresses(address)
+local function wildcard_address(address)
     return find(address, ":", 1, true) and "::" or "0.0.0.0"
 end
 
---- Has nginx opened a port on all addresses only because a Gateway asks for it?
+--- Report whether nginx listens on this port on all addresses only because a Gateway needs it.
 local function opened_for_gateways(self, address, number)
     local addresses = self.unpushed and self.unpushed.numbers[number]
-    return addresses and addresses[all_addresses(address)]
+    return addresses and addresses[wildcard_address(address)]
 end
 
---- @treturn table|nil the port, CLOSED, or nil where only the Ingresses of the shared addresses are
---   served. A port on the address of a class has the field class.
+--- Look up a local address and port number.
+-- @treturn table|nil the port, CLOSED, or nil if only ordinary Ingresses are served there
 function _M:port(address, number)
-    local of_class = self.index.class_ports and self.index.class_ports[address]
-    if of_class then
-        return opened_for_gateways(self, address, number) and CLOSED or of_class
+    local class_port = self.index.class_ports and self.index.class_ports[address]
+    if class_port then
+        return opened_for_gateways(self, address, number) and CLOSED or class_port
     end
     local addresses = self.index.numbers[number]
     local name = addresses and addresses[address]
@@ -120,29 +131,29 @@ function _M:port(address, number)
         if self.index.own[address] then
             return CLOSED
         end
-        name = addresses and addresses[all_addresses(address)]
+        name = addresses and addresses[wildcard_address(address)]
     end
     return name and (self.ports:get(name, self.stamp) or CLOSED)
 end
 
-local function make_room(self)
-    if self.choices >= REMEMBERED then
+local function reserve_cache_slot(self)
+    if self.choices >= MAX_CACHED_RESULTS then
         self.chosen, self.choices = {}, 0
     end
     self.choices = self.choices + 1
 end
 
---- Remember a port by the local socket address, so that requests need not spell that out.
--- @tparam string|nil destination
--- @tparam function find_port gives what port() does
--- @treturn table|nil|false as port()
+--- Look up a port through a cache, so that requests need not convert their local address to text.
+-- @tparam string|nil destination the raw local socket address, which is the cache key
+-- @tparam function find_port called on a cache miss; returns the result of port()
+-- @treturn table|nil|false the port, if there is one
 function _M:port_at(destination, find_port)
     if not destination then
         return find_port()
     end
     local port = self.chosen[destination]
     if port == nil then
-        make_room(self)
+        reserve_cache_slot(self)
         port = find_port() or false
         self.chosen[destination] = port
     end
@@ -158,44 +169,46 @@ local function most_specific(name, try)
     return found
 end
 
---- nginx.conf may know a host of an Ingress before it is pushed.
-local function of_ingress(self, name)
+--- Report whether an Ingress serves the hostname. self.handshakes holds the hostnames with client certificate checks from nginx.conf,
+-- which may be known before the daemon has sent their routes.
+local function is_ingress_host(self, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
     return self.has_host(name) or self.has_host(wildcard)
         or self.handshakes[name] or self.handshakes[wildcard]
 end
 
---- The listener whose older route keeps a name, unless another object has a more specific name.
-local function keeper(self, port, name)
+--- Return the ID of the listener whose older route has won the hostname, unless another object has a more specific hostname.
+local function find_conflict_winner(self, port, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
-    local nearest = most_specific(name, function(n)
-        local ingress = port.shared and (n == name or n == wildcard) and self.has_host(n)
-        return (port.kept[n] or port.listeners[n] or ingress) and n
+    local nearest = most_specific(name, function(candidate)
+        local ingress = port.shared and (candidate == name or candidate == wildcard) and self.has_host(candidate)
+        return (port.kept[candidate] or port.listeners[candidate] or ingress) and candidate
     end)
     return port.kept[nearest or ""]
 end
 
-local function search(self, port, name)
-    local kept = port.kept and keeper(self, port, name)
+local function find_listener_id(self, port, name)
+    local kept = port.kept and find_conflict_winner(self, port, name)
     if kept then
         return kept
     end
-    local named, any = name ~= "", port.listeners[""]
-    if named and port.shared and of_ingress(self, name) then
+    local named, catch_all = name ~= "", port.listeners[""]
+    if named and port.shared and is_ingress_host(self, name) then
         return nil
     end
-    local id = named and most_specific(name, function(n) return port.listeners[n] end)
-    if id or not any or not port.shared or not self.has_host("") then
-        return id or any
+    local id = named and most_specific(name, function(candidate) return port.listeners[candidate] end)
+    if id or not catch_all or not port.shared or not self.has_host("") then
+        return id or catch_all
     end
-    -- An Ingress without a host gets every name that no route has.
-    return named and most_specific(name, function(n) return self.has_host(n .. "/" .. any) end)
-        and any
+    -- Both an Ingress and a listener are catch-alls. The listener gets only the hostnames for which it has a route.
+    return named and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all) end)
+        and catch_all
 end
 
-local function remember(self, port, name)
-    make_room(self)
-    local id = search(self, port, (byte(name) == STAR or find(name, "/", 1, true)) and "" or name)
+local function find_and_cache_listener(self, port, name)
+    reserve_cache_slot(self)
+    -- A name with a leading "*" or a slash could match an internal key, so treat it as no name.
+    local id = find_listener_id(self, port, (byte(name) == STAR or find(name, "/", 1, true)) and "" or name)
     local listener = id and (self.listeners:get("listener/" .. id, self.stamp)
         or { id = id, closed = true }) or false
     local chosen = self.chosen[port] or {}
@@ -203,7 +216,8 @@ local function remember(self, port, name)
     return listener
 end
 
---- @tparam table port of port()
+--- Choose the listener for a hostname.
+-- @tparam table port the result of port()
 -- @tparam string name in lower case
 -- @treturn table|false the listener; false if there is none, or the name belongs to an Ingress
 function _M:choose(port, name)
@@ -213,7 +227,7 @@ function _M:choose(port, name)
     local chosen = self.chosen[port]
     local listener = chosen and chosen[name]
     if listener == nil then
-        listener = remember(self, port, name)
+        listener = find_and_cache_listener(self, port, name)
     end
     return listener
 end
@@ -226,7 +240,7 @@ function _M:covering(name, stamp)
         return NONE
     end
     local names = { "" }
-    most_specific(name, function(n) names[#names + 1] = n end)
+    most_specific(name, function(candidate) names[#names + 1] = candidate end)
     local ids = {}
     for _, addresses in pairs(self.index.numbers) do
         for _, port_name in pairs(addresses) do
@@ -234,8 +248,8 @@ function _M:covering(name, stamp)
             if port.kept and port.kept[name] then
                 ids[port.kept[name]] = true
             end
-            for _, n in ipairs(names) do
-                local id = port.listeners[n]
+            for _, candidate in ipairs(names) do
+                local id = port.listeners[candidate]
                 if id then
                     ids[id] = true
                 end
@@ -250,9 +264,9 @@ function _M:classes(stamp)
     return self:in_use(stamp) and self.index.classes or NONE
 end
 
---- Do the classes keep a name away from a port? They do if the port belongs to a class that lacks
--- the name, or if the port is shared and only a class has the name.
--- @tparam table|nil port of port()
+--- Report whether Ingress classes forbid serving a hostname on a port. That is the case if the port belongs to a class that
+-- does not have the hostname, or if a class has the hostname and nothing on this port does.
+-- @tparam table|nil port the result of port()
 function _M:withholds(port, name, stamp)
     if port and port.class then
         return not self.has_host(name .. class_suffix(port.class))
@@ -267,7 +281,7 @@ function _M:withholds(port, name, stamp)
     return false
 end
 
---- @return the parsed authorities that verify the clients of a listener, or nil
+--- Return the parsed CA certificates that verify the clients of a listener, or nil.
 function _M:authorities_of(listener)
     return (self.authorities:get("listener-ca/" .. listener.authorities, self.stamp))
 end

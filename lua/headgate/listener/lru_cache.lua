@@ -1,9 +1,9 @@
---- An LRU cache that frees an entry when it evicts it. Lua's collector does not see foreign memory:
--- 5,000 handshakes left 18 MiB of unused parsed certificates.
+--- An LRU cache that frees a value as soon as it is evicted. Lua's garbage collector cannot see memory that C libraries allocate,
+-- so it frees such values too late: 5,000 handshakes left 18 MiB of unused parsed certificates behind.
 local _M = {}
 local mt = { __index = _M }
 
---- @tparam number size how many are held
+--- @tparam number size the maximum number of entries
 -- @tparam function release function(value, key), called once for each value that is removed; key is
 --   nil when another value has taken its place
 -- @treturn table

@@ -1,19 +1,20 @@
---- Hands TLS connections of passthrough hosts to the stream process, before nginx has sent a byte.
--- See docs/design/0016-the-stream-process.md, and sync/stream/relay/passthrough.go for the message.
-local normal = require("headgate.http.text").server_name
-local passes = require("headgate.route.protection.reserved").passes
+--- Implements TLS passthrough. When a ClientHello names a passthrough host, nginx passes the client's socket and the ClientHello to
+-- headgate's stream process (a TCP relay), before it has sent anything to the client.
+-- See docs/design/0016-the-stream-process.md, and sync/stream/relay/passthrough.go for the message format.
+local normalize_name = require("headgate.http.text").server_name
+local may_pass_through = require("headgate.route.protection.reserved").passes
 
 local char, sub = string.char, string.sub
 
 local _M = {}
 
--- RFC 8446 section 5.1.
+-- The type and version bytes of a TLS handshake record, and the maximum record size (RFC 8446 section 5.1).
 local HANDSHAKE_RECORD, MAX_RECORD = "\22\3\1", 16384
--- Begins the name of a recipient that is a listener, and not a host.
-local LISTENER = "@"
+-- The recipient of a connection is either a hostname, or this prefix followed by the ID of a Gateway listener.
+local LISTENER_PREFIX = "@"
 
---- Put a handshake message into records again. Their boundaries are not part of the handshake.
-local function records(message)
+--- Wrap a handshake message in TLS records again. The record boundaries may differ from the client's, because TLS does not verify them.
+local function to_tls_records(message)
     local all = ""
     for at = 1, #message, MAX_RECORD do
         local part = sub(message, at, at + MAX_RECORD - 1)
@@ -22,37 +23,37 @@ local function records(message)
     return all
 end
 
---- Has a request for a passthrough host come over a TLS connection for another name? Browsers
--- reuse connections whose certificate fits, and make a new one after 421.
+--- Report whether a request for a passthrough host arrived on a TLS connection for another name. Browsers reuse a connection
+-- if its certificate covers the host, and open a new connection after a 421 response.
 -- @tparam function get reads variables of nginx
 -- @tparam string name the host of the request
 function _M.misdirected(get, name)
-    return get("https") == "on" and normal(get("ssl_server_name")) ~= name
+    return get("https") == "on" and normalize_name(get("ssl_server_name")) ~= name
 end
 
---- Make the function that hands the current connection over, and ends its handshake.
-local function giver(o)
+--- Return function(recipient), which passes the current connection to the Unix socket deps.socket and aborts nginx's handshake.
+local function new_connection_sender(deps)
     local handshake = require "headgate.ffi.handshake"
     local descriptor = require "headgate.listener.descriptor"
-    local ngx, logged = o.ngx, 0
+    local ngx, last_logged_at = deps.ngx, 0
 
-    --- @treturn string|nil what went wrong
+    --- @treturn string|nil the error message
     local function hand_over(ssl, recipient)
         handshake.read_hellos_alone(ssl)
         local fd = handshake.socket(ssl)
         if not fd then
             return nil -- QUIC: the client falls back to TCP
         end
-        if recipient == LISTENER then -- nobody
+        if recipient == LISTENER_PREFIX then -- no listener ID: close the connection without a TLS alert
             return handshake.mute(ssl)
         end
         local hello, err = handshake.client_hello(ssl)
         if not hello then
             return err
         end
-        local message = recipient .. handshake.proxy_addresses(ssl) .. "\n" .. records(hello)
+        local message = recipient .. handshake.proxy_addresses(ssl) .. "\n" .. to_tls_records(hello)
         handshake.mute(ssl)
-        return descriptor.give(o.socket, fd, message)
+        return descriptor.give(deps.socket, fd, message)
     end
 
     return function(recipient)
@@ -61,48 +62,52 @@ local function giver(o)
         if ssl then
             err = hand_over(ssl, recipient)
         end
-        if err and logged ~= ngx.time() then
-            logged = ngx.time()
+        if err and last_logged_at ~= ngx.time() then
+            last_logged_at = ngx.time()
             ngx.log(ngx.ERR, "ssl-passthrough for ", recipient, ": ", err)
         end
         return ngx.exit(ngx.ERROR) -- nginx closes its copy of the socket
     end
 end
 
-_M.giver = giver
+_M.giver = new_connection_sender
 
 --- Make the function that hands a connection to a TLS listener of a Gateway, given its ID. With
 -- "" it closes the connection without an alert. It runs in ssl_client_hello_by_lua.
--- @tparam table o ngx; socket: path of the stream process's
+-- @tparam table deps ngx, and socket (the path of the stream process's Unix socket)
 -- @treturn function
-function _M.to_listener(o)
-    local give = giver(o)
+function _M.to_listener(deps)
+    local send_connection = new_connection_sender(deps)
     return function(id)
-        return give(LISTENER .. id)
+        return send_connection(LISTENER_PREFIX .. id)
     end
 end
 
---- Make the function of ssl_client_hello_by_lua.
--- @tparam table o ngx; router, state: of this worker; socket: path of the stream process's;
---   reserved: see reserved.lua
--- @treturn function function(port): the port of a class (listeners.lua), or nil
-function _M.new(o)
+--- Create the ssl_client_hello_by_lua handler for Ingresses.
+-- @tparam table deps
+--   ngx: the nginx API
+--   router: finds hosts by name
+--   state: this worker's view of the configuration
+--   socket: the path of the stream process's Unix socket
+--   reserved: the hostname that is reserved for the dashboard, and its namespace
+-- @treturn function function(port); port describes the port of an Ingress class (listeners.lua), or is nil
+function _M.new(deps)
     local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
     local handshake = require "headgate.ffi.handshake"
-    local give = giver(o)
+    local send_connection = new_connection_sender(deps)
 
     return function(port)
         local ssl = handshake.current()
         if ssl then
             handshake.read_hellos_alone(ssl)
         end
-        local name = normal(server_name())
-        if name:find("/", 1, true) then -- it could name the host of another class
+        local name = normalize_name(server_name())
+        if name:find("/", 1, true) then -- with a slash, the name could match the internal key of another class's host
             name = ""
         end
-        local host = o.router:in_class(port and port.class):host(name, o.state:stamp())
-        if host and host.paths.passthrough and passes(o.reserved, name, host) then
-            return give(host.id or host.name)
+        local host = deps.router:in_class(port and port.class):host(name, deps.state:stamp())
+        if host and host.paths.passthrough and may_pass_through(deps.reserved, name, host) then
+            return send_connection(host.id or host.name)
         end
     end
 end

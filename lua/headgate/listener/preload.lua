@@ -5,21 +5,21 @@ local preload_list = require "headgate.listener.preload_list"
 
 local _M = {}
 
--- A worker rests this many times as long as a certificate took, so requests keep 80 % of its time.
+-- After each certificate, a worker sleeps this many times as long as the work took. That leaves 80% of its time for requests.
 local REST_FACTOR = 4
 local MIN_REST_SECONDS, MAX_REST_SECONDS = 0.001, 0.25
 -- The master delays a reload by at most this long. The workers parse the rest.
 local MASTER_SECONDS = 1
 
---- @tparam table o
---   meta      the shared dict with the list
---   parsed    function(id, stamp); see certificate.lua
---   cache     the LRU cache behind that function
---   warm_key  function(key); see ffi/private_key.lua
---   now       function() monotonic seconds, not cached
---   later     see shared/timers.lua
---   sleep, exiting  ngx.sleep and ngx.worker.exiting
-function _M.new(o)
+--- @tparam table deps
+--   meta: the shared dict with the list of certificates to preload
+--   parsed: function(id, stamp), parses and caches a certificate; stamp identifies the configuration version
+--   cache: the LRU cache of parsed certificates
+--   warm_key: function(key), uses a private key once so that OpenSSL initializes it
+--   now: returns monotonic seconds, bypassing nginx's cached time
+--   later: function(delay, callback), starts a timer
+--   sleep, exiting: ngx.sleep and ngx.worker.exiting
+function _M.new(deps)
     local self = {}
     local loaded_version = 0
     local loaded_ids = {}
@@ -27,39 +27,39 @@ function _M.new(o)
 
     --- Parse a certificate, unless that would evict one that clients use.
     local function parse(id, version)
-        -- A push changes the list before it commits, so the state's stamp may still be the old one.
-        -- No real stamp is negative, so this one always finds the newest certificate.
-        return o.cache:has_room_for(id) and o.parsed(id, -version)
+        -- An update changes the list before it commits, so a lookup with the current stamp could return a stale certificate.
+        -- Real stamps are never negative, so -version bypasses that cache and finds the newest certificate.
+        return deps.cache:has_room_for(id) and deps.parsed(id, -version)
     end
 
     --- Free deleted certificates. On a standby host, no traffic would ever evict them.
     local function drop_deleted()
         local listed = {}
-        for id in preload_list.each(o.meta) do
+        for id in preload_list.each(deps.meta) do
             listed[id] = true
         end
         for id in pairs(loaded_ids) do
             if not listed[id] then
-                o.cache:delete(id)
+                deps.cache:delete(id)
             end
         end
         loaded_ids = listed
     end
 
     local function load_all()
-        loaded_version = preload_list.version(o.meta)
+        loaded_version = preload_list.version(deps.meta)
         drop_deleted()
         for id in pairs(loaded_ids) do
-            if o.exiting() then
+            if deps.exiting() then
                 return
             end
-            local started = o.now()
+            local started = deps.now()
             local certificate = parse(id, loaded_version)
             if certificate and not certificate.warm then
                 certificate.warm = true
-                o.warm_key(certificate.key)
-                local rest = REST_FACTOR * (o.now() - started)
-                o.sleep(math.min(math.max(rest, MIN_REST_SECONDS), MAX_REST_SECONDS))
+                deps.warm_key(certificate.key)
+                local rest = REST_FACTOR * (deps.now() - started)
+                deps.sleep(math.min(math.max(rest, MIN_REST_SECONDS), MAX_REST_SECONDS))
             end
         end
     end
@@ -73,20 +73,20 @@ function _M.new(o)
     --- Parse certificates in the master, so that the new workers of a reload inherit them. The keys
     -- stay unused here, so that each worker chooses its own secret RSA blinding factors.
     function self.in_master()
-        local deadline = o.now() + MASTER_SECONDS
-        for id in preload_list.each(o.meta) do
-            if o.now() >= deadline then
+        local deadline = deps.now() + MASTER_SECONDS
+        for id in preload_list.each(deps.meta) do
+            if deps.now() >= deadline then
                 return
             end
             loaded_ids[id] = true
-            parse(id, preload_list.version(o.meta))
+            parse(id, preload_list.version(deps.meta))
         end
     end
 
     --- Start loading in the background if a certificate has changed. Workers call it once a second.
     function self.tick()
-        if not running and preload_list.version(o.meta) ~= loaded_version then
-            running = o.later(0, run)
+        if not running and preload_list.version(deps.meta) ~= loaded_version then
+            running = deps.later(0, run)
         end
     end
 

@@ -1,7 +1,7 @@
 --- The list of certificates that workers prepare before any client asks for them (preload.lua).
--- Pushes maintain it in the dict "meta", because searching the keys of the state would block a
--- worker of a large site. Only one push runs at a time, so the list needs no lock.
-local tally = require "headgate.shared.tally"
+-- Configuration updates maintain it in the shared dict `meta`, because scanning all configuration keys would block a
+-- worker on a large site. Only one update runs at a time, so the list needs no lock.
+local increment = require "headgate.shared.tally"
 
 local _M = {}
 
@@ -9,52 +9,52 @@ local _M = {}
 local MAX_CERTIFICATES = 512
 -- Very long names must not fill the dict.
 local MAX_BYTES = 48 * 1024
--- IDS is a text like "\nshop/tls\nblog/tls\n".
-local IDS, COUNT, VERSION = "preload/ids", "preload/count", "preload/version"
+-- Keys in the shared dict. The IDs are stored as one string, such as "\nshop/tls\nblog/tls\n".
+local IDS_KEY, COUNT_KEY, VERSION_KEY = "preload/ids", "preload/count", "preload/version"
 
 local function certificate_of(pointer)
     return pointer:sub(1, #"cert/") == "cert/" and pointer:sub(#"cert/" + 1) or nil
 end
 
 local function store(meta, ids, count_change)
-    if meta:safe_set(IDS, ids) then
-        meta:safe_set(COUNT, (meta:get(COUNT) or 0) + count_change)
+    if meta:safe_set(IDS_KEY, ids) then
+        meta:safe_set(COUNT_KEY, (meta:get(COUNT_KEY) or 0) + count_change)
     end
 end
 
 --- Note that an object was created or changed. Objects other than certificates are ignored.
--- @tparam string pointer such as "cert/shop/tls"
+-- @tparam string pointer the object's key, such as "cert/shop/tls"
 function _M.add(meta, pointer)
     local id = certificate_of(pointer)
     if not id then
         return
     end
-    if (meta:get(COUNT) or 0) < MAX_CERTIFICATES then
-        local ids = meta:get(IDS) or "\n"
+    if (meta:get(COUNT_KEY) or 0) < MAX_CERTIFICATES then
+        local ids = meta:get(IDS_KEY) or "\n"
         if #ids + #id < MAX_BYTES and not ids:find("\n" .. id .. "\n", 1, true) then
             store(meta, ids .. id .. "\n", 1)
         end
     end
-    tally(meta, VERSION)
+    increment(meta, VERSION_KEY)
 end
 
 --- Note that an object was deleted. The next certificate that is pushed can take its place.
 function _M.remove(meta, pointer)
     local id = certificate_of(pointer)
-    local ids = id and meta:get(IDS)
+    local ids = id and meta:get(IDS_KEY)
     if not ids then
         return
     end
     local first, last = ids:find("\n" .. id .. "\n", 1, true)
     if first then
         store(meta, ids:sub(1, first) .. ids:sub(last + 1), -1)
-        tally(meta, VERSION)
+        increment(meta, VERSION_KEY)
     end
 end
 
---- Create the list if it is missing, as it is after a reload from release 0.4. For the master.
+--- Build the list from the state dict if it is missing, which happens after an upgrade from release 0.4. The master process calls this.
 function _M.ensure(meta, state)
-    if meta:safe_add(VERSION, 0) then
+    if meta:safe_add(VERSION_KEY, 0) then
         for _, key in ipairs(state:get_keys(0)) do
             _M.add(meta, key)
         end
@@ -63,12 +63,12 @@ end
 
 --- @treturn number grows whenever the list or a certificate changes
 function _M.version(meta)
-    return meta:get(VERSION) or 0
+    return meta:get(VERSION_KEY) or 0
 end
 
 --- @treturn function an iterator over the IDs of the certificates
 function _M.each(meta)
-    return (meta:get(IDS) or ""):gmatch("[^\n]+")
+    return (meta:get(IDS_KEY) or ""):gmatch("[^\n]+")
 end
 
 return _M

@@ -1,96 +1,102 @@
---- Puts the listeners of Gateways, and the addresses of Ingress classes, in front of a router.
+--- Wraps a router so that the host lookup depends on the address and port that the client connected to.
+-- They select a Gateway API listener, an Ingress class with its own addresses, or the ordinary Ingresses.
 local CLOSED = require("headgate.listener.listeners").CLOSED
-local normal = require("headgate.http.text").server_name
+local normalize_name = require("headgate.http.text").server_name
 
 local byte = string.byte
 
 local _M = {}
 
 -- nginx's status for closing the connection.
-local NO_ANSWER = 444
+local CLOSE_WITHOUT_RESPONSE = 444
 local MISDIRECTED = 421
-local UNIX = byte("u")
+local UNIX = byte("u") -- $server_addr starts with "unix:" on a Unix socket
 
---- A connection that comes through a unix socket names its destination in a PROXY header.
-local function port_finder(o)
-    local all, get, whole = o.listeners, o.get, o.whole
+--- Return a function that looks up the port of the current request. On a Unix socket, the PROXY protocol header gives the destination.
+local function port_finder(deps)
+    local listeners, get, get_integer = deps.listeners, deps.get, deps.whole
     return function()
         local address = get("server_addr") or ""
         if byte(address) == UNIX then
-            return all:port(get("proxy_protocol_server_addr") or "",
-                whole("proxy_protocol_server_port") or 0)
+            return listeners:port(get("proxy_protocol_server_addr") or "",
+                get_integer("proxy_protocol_server_port") or 0)
         end
-        return all:port(address, whole("server_port") or 0)
+        return listeners:port(address, get_integer("server_port") or 0)
     end
 end
 
---- Make function(stamp), which gives the port of the current request: see listeners.lua.
--- @tparam table o listeners; get, whole: see variable.lua
-function _M.current_port(o)
-    local find_port = port_finder(o)
+--- Return function(stamp), which returns the description of the current request's port (listeners.lua), or nil.
+-- The stamp identifies the configuration version. deps needs listeners, get and whole, as for router().
+function _M.current_port(deps)
+    local find_port = port_finder(deps)
     return function(stamp)
-        return o.listeners:in_use(stamp) and find_port() or nil
+        return deps.listeners:in_use(stamp) and find_port() or nil
     end
 end
 
---- @tparam table o listeners; router; get, whole: see variable.lua; connection: see connection.lua;
---   destination: see client_socket.lua;
---   unverified: true for a router that only describes requests, and assumes a valid certificate
--- @treturn table a router whose host() gives two more values where a listener decides: the status
---   that refuses the request, or nil; and the listener or the reason, for explain
-function _M.router(o)
-    local all, router, get, connection = o.listeners, o.router, o.get, o.connection
-    local destination = o.destination
-    local find_port = port_finder(o)
+--- @tparam table deps
+--   listeners: looks up ports and listeners (listeners.lua)
+--   router: the router to wrap
+--   get, whole: read an nginx variable as a string and as an integer
+--   connection: low-level access to the client's TLS connection
+--   destination: returns the raw local address of the connection
+--   unverified: true to skip client certificate checks, for a router that only describes requests
+-- @treturn table a router whose host() returns two extra values on a Gateway's port: the status with which to reject the request
+--   (or nil), and the listener or the reason for the rejection, which `headgate explain` shows
+function _M.router(deps)
+    local listeners, router, get, connection = deps.listeners, deps.router, deps.get, deps.connection
+    local destination = deps.destination
+    local find_port = port_finder(deps)
 
-    local function admits(listener)
-        return not listener or not listener.authorities or listener.optional or o.unverified
+    -- If the listener requires a client certificate, it must be valid for the listener's current CAs, which may have changed.
+    local function client_certificate_ok(listener)
+        return not listener or not listener.authorities or listener.optional or deps.unverified
             or get("ssl_client_verify") == "SUCCESS"
             and (connection.authorities() == listener.authorities
-                or connection.verify_again(listener.authorities, all:authorities_of(listener)))
+                or connection.verify_again(listener.authorities, listeners:authorities_of(listener)))
     end
 
-    --- Does the handshake fit the listener of the request?
-    local function refusal(port, listener, name)
+    --- Check that the TLS handshake matches the listener that the Host header selects. If not, return a status and a reason.
+    local function check_handshake(port, listener, name)
         local sni = get("ssl_server_name")
         if not sni and get("https") ~= "on" then
-            return NO_ANSWER, "the listeners of this port expect TLS"
+            return CLOSE_WITHOUT_RESPONSE, "the listeners of this port expect TLS"
         end
-        local of_handshake = listener
+        local sni_listener = listener
         if sni ~= name then
-            of_handshake = all:choose(port, normal(sni))
+            sni_listener = listeners:choose(port, normalize_name(sni))
         end
-        if not admits(of_handshake) then
-            return NO_ANSWER
+        if not client_certificate_ok(sni_listener) then
+            return CLOSE_WITHOUT_RESPONSE
         elseif listener and listener.stream then
             return MISDIRECTED, "listener " .. listener.id .. " gives connections to TLSRoutes"
-        elseif listener and listener ~= of_handshake then
+        elseif listener and listener ~= sni_listener then
             return MISDIRECTED, "the server name of TLS does not lead to listener " .. listener.id
         end
     end
 
     local function host(_, name, stamp)
-        local port = all:in_use(stamp) and all:port_at(destination(), find_port)
+        local port = listeners:in_use(stamp) and listeners:port_at(destination(), find_port)
         if not port then
             return router:host(name, stamp)
         elseif port.class then
             return router:in_class(port.class):host(name, stamp)
         end
-        local listener = all:choose(port, name)
+        local listener = listeners:choose(port, name)
         if port.shared and not listener then
             return router:host(name, stamp)
         elseif port == CLOSED then
-            return nil, nil, NO_ANSWER, "no Gateway has a listener on this address and port"
+            return nil, nil, CLOSE_WITHOUT_RESPONSE, "no Gateway has a listener on this address and port"
         elseif port.tls then
-            local status, why = refusal(port, listener, name)
+            local status, reason = check_handshake(port, listener, name)
             if status then
-                return nil, nil, status, why
+                return nil, nil, status, reason
             end
         end
         if not listener then
             return nil, nil, nil, "no listener on this address and port has the host name"
         elseif listener.closed then
-            return nil, nil, NO_ANSWER, "listener " .. listener.id .. " is not programmed"
+            return nil, nil, CLOSE_WITHOUT_RESPONSE, "listener " .. listener.id .. " is not programmed"
         end
         local found, broken = router:host_on(listener.id, name, stamp)
         return found, broken, nil, listener

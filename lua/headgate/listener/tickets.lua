@@ -1,29 +1,30 @@
---- Lets clients resume TLS sessions on every host of the group. Each proxy seals its tickets with a
--- random key of its own, replaces that key regularly, and sends it to the others. So the hosts need
--- not agree on anything, and no key reaches a disk.
+--- Lets clients resume a TLS session on any edge host of a high-availability group. Each proxy encrypts its session tickets with its
+-- own random key, rotates that key regularly, and sends it to the other hosts so that they can decrypt those tickets.
+-- The hosts need no consensus, and no key is written to disk.
 local random = require "headgate.ffi.random"
 
 local _M = {}
 
 local KEY_BYTES, NAME_BYTES = 80, 16
-local OWN, VERSION, PREFIX = "own ticket key", "version of the ticket keys", "ticket key "
-local LEAST_ROTATION_SECONDS = 3600
--- A worker notices after this time that a key has expired.
-local READ_SECONDS = 60
+-- Keys in the shared dict. The version increases whenever a ticket key is added.
+local OWN_KEY, VERSION_KEY, PREFIX = "own ticket key", "version of the ticket keys", "ticket key "
+local MIN_ROTATION_SECONDS = 3600
+-- Workers reread the keys at this interval, to notice expired keys.
+local REFRESH_SECONDS = 60
 
 function _M.name_of(key)
     return key:sub(1, NAME_BYTES)
 end
 
---- Accept the tickets of a key for some seconds.
+--- Store a ticket key, so that its tickets are accepted for the given number of seconds.
 function _M.store(dict, key, seconds)
     if #key == KEY_BYTES and seconds > 0
         and dict:safe_add(PREFIX .. _M.name_of(key), key, seconds) then
-        dict:incr(VERSION, 1, 0)
+        dict:incr(VERSION_KEY, 1, 0)
     end
 end
 
---- @treturn table the whole seconds that are left, by key
+--- Return a table that maps each ticket key to its remaining lifetime in whole seconds.
 function _M.all(dict)
     local keys = {}
     for _, name in ipairs(dict:get_keys(0)) do
@@ -35,38 +36,42 @@ function _M.all(dict)
     return keys
 end
 
---- Put the keys in front of the phase of the ClientHello.
--- @tparam function|nil hello
--- @tparam table o group: see group/sender.lua; seconds: that a session lasts; now: monotonic
---   seconds; keys: see ffi/ticket_keys.lua
+--- Wrap the ClientHello handler so that it installs the ticket keys first.
+-- @tparam function|nil next_handler
+-- @tparam table deps
+--   group: holds the shared dict, and sends entries to the other hosts (group/sender.lua)
+--   seconds: the lifetime of a TLS session
+--   now: returns monotonic seconds
+--   keys: passes the keys to the TLS library (ffi/ticket_keys.lua)
 -- @treturn function
-function _M.before_hello(hello, o)
-    local dict, version, due = o.group.dict, nil, 0
-    local rotation = math.max(LEAST_ROTATION_SECONDS, o.seconds / 2)
+function _M.before_hello(next_handler, deps)
+    local dict, version, refresh_at = deps.group.dict, nil, 0
+    local rotation = math.max(MIN_ROTATION_SECONDS, deps.seconds / 2)
 
-    local function read()
-        if not dict:get(OWN) then
-            local fresh, seconds = random.bytes(KEY_BYTES), rotation + READ_SECONDS + o.seconds
-            if dict:safe_add(OWN, fresh, rotation) then
+    local function refresh_keys()
+        if not dict:get(OWN_KEY) then
+            local fresh, seconds = random.bytes(KEY_BYTES), rotation + REFRESH_SECONDS + deps.seconds
+            if dict:safe_add(OWN_KEY, fresh, rotation) then
                 _M.store(dict, fresh, seconds)
-                o.group:copy("TICKET_KEY", _M.name_of(fresh), fresh, seconds)
+                deps.group:copy("TICKET_KEY", _M.name_of(fresh), fresh, seconds)
             end
         end
-        version, due = dict:get(VERSION), o.now() + READ_SECONDS
-        local list = { dict:get(OWN) or random.bytes(KEY_BYTES) }
+        version, refresh_at = dict:get(VERSION_KEY), deps.now() + REFRESH_SECONDS
+        -- The first key in the list encrypts new tickets.
+        local list = { dict:get(OWN_KEY) or random.bytes(KEY_BYTES) }
         for key in pairs(_M.all(dict)) do
             list[#list + 1] = key
         end
-        o.keys.set(table.concat(list))
+        deps.keys.set(table.concat(list))
     end
 
     return function()
-        if o.now() >= due or dict:get(VERSION) ~= version then
-            read()
+        if deps.now() >= refresh_at or dict:get(VERSION_KEY) ~= version then
+            refresh_keys()
         end
-        o.keys.use()
-        if hello then
-            return hello()
+        deps.keys.use()
+        if next_handler then
+            return next_handler()
         end
     end
 end

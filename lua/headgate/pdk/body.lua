@@ -1,69 +1,68 @@
---- Reads the body of the request, whether nginx holds it in memory or in a file. The backend still
--- gets it.
+--- Lets a filter read the request body, whether nginx holds it in memory or in a temporary file. The backend still receives the body.
+-- `r` is the request object that filters get (pdk/request.lua).
 local _M = {}
 
-local PIECE = 64 * 1024
--- After so many pieces, the worker serves other requests for a moment.
-local PIECES_PER_TURN = 32
+local CHUNK_BYTES = 64 * 1024
+-- After this many chunks, the worker briefly serves other requests.
+local CHUNKS_PER_YIELD = 32
 
-local function from_file(ngx, path, most, take)
+local function read_file(ngx, path, max_bytes, on_chunk)
     local file, err = io.open(path, "rb")
     if not file then
         ngx.log(ngx.ERR, "cannot read the body of the request: ", err)
         return nil, 500
     end
-    local size, read, pieces = file:seek("end"), 0, 0
+    local size, bytes_read, chunks = file:seek("end"), 0, 0
     file:seek("set")
-    while size <= most and read < size do
-        local piece = file:read(PIECE)
-        if not piece then
+    while size <= max_bytes and bytes_read < size do
+        local chunk = file:read(CHUNK_BYTES)
+        if not chunk then
             break
         end
-        take(piece)
-        read, pieces = read + #piece, pieces + 1
-        if pieces % PIECES_PER_TURN == 0 then
+        on_chunk(chunk)
+        bytes_read, chunks = bytes_read + #chunk, chunks + 1
+        if chunks % CHUNKS_PER_YIELD == 0 then
             ngx.sleep(0.001)
         end
     end
     file:close()
-    if read == size then
+    if bytes_read == size then
         return true
     end
-    return nil, size > most and 413 or 500
+    return nil, size > max_bytes and 413 or 500
 end
 
---- Pass the body to a function, piece by piece. This yields.
--- @tparam number most bytes
+--- Call on_chunk for each chunk of the body. This function yields.
 -- @treturn[1] true
--- @return[2] nil, and the status that refuses the request
-function _M.each(r, most, take)
+-- @return[2] nil, and the HTTP status with which to reject the request, such as 413 for a body over max_bytes
+function _M.each(r, max_bytes, on_chunk)
     local ngx, length = r.phase.ngx, r.body_length()
-    if length > most then
+    if length > max_bytes then
         return nil, 413
     elseif length ~= 0 and not r:reserve_body(length) then
         return nil, 507
     end
-    -- lua-nginx-module 0.10.26 refuses all requests of HTTP/2 that have no Content-Length.
+    -- lua-nginx-module 0.10.26 raises an error for HTTP/2 requests without Content-Length. That is harmless if there is no body.
     if not pcall(ngx.req.read_body) then
         return length == 0 or nil, 411
     end
     local path = ngx.req.get_body_file()
     if path then
-        return from_file(ngx, path, most, take)
+        return read_file(ngx, path, max_bytes, on_chunk)
     end
     local body = ngx.req.get_body_data() or ""
-    if #body > most then
+    if #body > max_bytes then
         return nil, 413
     end
-    take(body)
+    on_chunk(body)
     return true
 end
 
---- @treturn string|nil the body; or nil, and the status that refuses the request
-function _M.whole(r, most)
-    local pieces = {}
-    local ok, status = _M.each(r, most, function(piece) pieces[#pieces + 1] = piece end)
-    return ok and table.concat(pieces), status
+--- Return the whole body as a string, or nil and the HTTP status with which to reject the request.
+function _M.whole(r, max_bytes)
+    local chunks = {}
+    local ok, status = _M.each(r, max_bytes, function(chunk) chunks[#chunks + 1] = chunk end)
+    return ok and table.concat(chunks), status
 end
 
 return _M

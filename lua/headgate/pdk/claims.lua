@@ -1,5 +1,5 @@
---- Reads the claims that a method of authentication has found. Whoever makes a reader or a matcher
--- thereby records on the route which claims it needs, so that a login stores no others.
+--- Reads and matches the claims of an authenticated client, such as the claims of a JWT. Creating a reader or a matcher also
+-- records on the route which claims are needed, so that a login session stores only those claims.
 local user = require "headgate.pdk.user"
 
 local concat, find, format = table.concat, string.find, string.format
@@ -9,17 +9,17 @@ local ipairs, pairs, type = ipairs, pairs, type
 local _M = {}
 
 local NONE = {}
--- These hold words with spaces between them (RFC 8693 section 4.2).
-local WORDS = { scope = true, scp = true }
--- A larger number may have been rounded to that of somebody else.
-local EXACT = 2 ^ 53
+-- These claims are space-separated lists (RFC 8693 section 4.2).
+local SPACE_SEPARATED = { scope = true, scp = true }
+-- Larger numbers lose precision, so one user's numeric ID could be rounded to another user's ID.
+local MAX_EXACT_NUMBER = 2 ^ 53
 
---- @treturn string|nil a text, number or boolean as a text
+--- Convert a string, number or boolean to a string. Return nil for other values.
 local function text_of(value)
     local kind = type(value)
     if kind == "string" then
         return value
-    elseif kind == "number" and value > -EXACT and value < EXACT then
+    elseif kind == "number" and value > -MAX_EXACT_NUMBER and value < MAX_EXACT_NUMBER then
         return format(value % 1 == 0 and "%.0f" or "%.14g", value)
     elseif kind == "boolean" then
         return value and "true" or "false"
@@ -55,14 +55,14 @@ function _M.outermost(claims, name)
     return outer or name
 end
 
---- @treturn boolean|nil nil if the provider does not say. Some providers send it as a text.
-local function verified(claims)
+--- Return the claim email_verified as a boolean, or nil if it is missing. Some identity providers send it as a string.
+local function is_email_verified(claims)
     local value = claims.email_verified
     if value ~= nil then
         return value == true or value == "true"
     end
 end
-_M.verified = verified
+_M.verified = is_email_verified
 
 -- All routes of a large policy share its lists of values (route/stored_checks.lua). These caches
 -- let them share the sets that are made of those lists, too.
@@ -96,8 +96,9 @@ local function union(a, b)
     return unions[a][b]
 end
 
---- @tparam table|nil values the only ones that matter, as a set
-local function record(route, name, values)
+--- Record that a route needs a claim.
+-- @tparam table|nil values the set of values that the route checks for, or nil if it needs the whole claim
+local function record_needed_claim(route, name, values)
     local named = route.named_claims or {}
     route.named_claims = named
     if not values or named[name] == true then
@@ -115,9 +116,9 @@ local function escape(character)
     return format("%%%02X", character:byte())
 end
 
---- Write a claim as one text. A comma within an element of a list is percent-encoded, or the
--- group "a,admin" would be read as two.
-local function joined(value)
+--- Format a claim as one string, with commas between list elements. A comma inside an element is percent-encoded,
+-- because the group "a,admin" would otherwise be read as two groups. So is a leading or trailing space.
+local function format_claim(value)
     if type(value) ~= "table" then
         return text_of(value)
     end
@@ -129,21 +130,22 @@ local function joined(value)
     return texts[1] and concat(texts, ",")
 end
 
---- @treturn function function(claims) gives the claim as a text, or nil. It gives no email address
---   that the provider calls unverified
+--- Return function(claims), which returns the named claim as a string, or nil.
+-- It never returns an email address that the identity provider marks as unverified.
 function _M.reader(name, route)
-    record(route, name)
+    record_needed_claim(route, name)
     return function(claims)
-        if not claims or name == "email" and verified(claims) == false then
+        if not claims or name == "email" and is_email_verified(claims) == false then
             return nil
         end
-        local text = joined((find_claim(claims, name)))
+        local text = format_claim((find_claim(claims, name)))
         return text
     end
 end
 
-local function email_among(wanted, claims)
-    local address = verified(claims) and type(claims.email) == "string" and lower(claims.email)
+-- Report whether the verified email address is in the set `wanted`, which may contain patterns such as "*@example.com".
+local function email_matches(wanted, claims)
+    local address = is_email_verified(claims) and type(claims.email) == "string" and lower(claims.email)
     local domain = address and match(address, "^[^@]+(@[^@]+)$")
     return domain and (wanted[address] or wanted["*" .. domain]) or false
 end
@@ -167,7 +169,7 @@ local function elements_of(value)
     return value[1] == nil and keys_of(value) or value
 end
 
-local function value_among(wanted, value, name)
+local function value_matches(wanted, value, name)
     if type(value) == "table" then
         for _, element in ipairs(elements_of(value)) do
             if wanted[text_of(element)] then
@@ -175,7 +177,7 @@ local function value_among(wanted, value, name)
             end
         end
         return false
-    elseif WORDS[name] and type(value) == "string" and find(value, " ", 1, true) then
+    elseif SPACE_SEPARATED[name] and type(value) == "string" and find(value, " ", 1, true) then
         for word in value:gmatch("[^ ]+") do
             if wanted[word] then
                 return true
@@ -186,36 +188,36 @@ local function value_among(wanted, value, name)
     return wanted[text_of(value)] or false
 end
 
-local function condition(before, name, wanted)
+local function add_condition(previous_matcher, name, wanted)
     if name == "email" then
-        return function(claims) return before(claims) and email_among(wanted, claims) end
+        return function(claims) return previous_matcher(claims) and email_matches(wanted, claims) end
     end
     return function(claims)
-        return before(claims) and value_among(wanted, find_claim(claims, name), name)
+        return previous_matcher(claims) and value_matches(wanted, find_claim(claims, name), name)
     end
 end
 
 --- @tparam table conditions claims.Conditions: lists of a name and its values
 -- @treturn function function(claims) reports whether each named claim has one of its values
 function _M.matcher(conditions, route)
-    local holds = function(claims) return claims ~= nil end
+    local matches = function(claims) return claims ~= nil end
     for _, list in ipairs(conditions) do
         local name = list[1]
         local wanted = set_of(list)
-        record(route, name, name ~= "email" and wanted or nil)
-        holds = condition(holds, name, wanted)
+        record_needed_claim(route, name, name ~= "email" and wanted or nil)
+        matches = add_condition(matches, name, wanted)
     end
-    return holds
+    return matches
 end
 
---- The claims that the filters of a route read. It is complete once the route serves requests.
--- @treturn table by name: true, or the set of the only values that matter
+--- Return the claims that a route's filters need. The result is complete once the route serves requests.
+-- @treturn table for each claim name, true if the whole claim is needed, or else the set of values that are checked for
 function _M.named(route)
     return route.named_claims or NONE
 end
 
---- Copy those claims that named() lists, and those that say whose they are. Of a list, only the
--- values that matter are kept.
+--- Return a reduced copy of the claims, with the claims that identify the user and the claims in `named`, a result of named().
+-- Lists keep only the values that the route checks for.
 function _M.keep(claims, named)
     local kept = { sub = claims.sub, iss = claims.iss }
     for name, wanted in pairs(named) do

@@ -1,5 +1,4 @@
---- Reads the header Cookie in linear time. nginx's $cookie_NAME would ignore the case of a name,
--- and take only the first match.
+--- Parses the Cookie header in linear time. nginx's $cookie_NAME is not enough: it ignores the case of names and returns only one match.
 local find, sub = string.find, string.sub
 
 local _M = {
@@ -10,10 +9,11 @@ local _M = {
 
 local NONE = {}
 local SPACE, TAB = string.byte(" \t", 1, 2)
--- Each value may cost a decryption. Browsers send several only if another host has set one.
+-- The maximum number of values for one cookie name, because each value may have to be decrypted.
+-- Browsers send several values only if another host has set a cookie with the same name.
 local MAX_VALUES = 4
--- The default cookie of Gateway API's sessionPersistence begins with SESSION too. It holds no
--- credential, and the balancer needs it. The ID of a login has 12 digits, not 8.
+-- Matches the default cookie of Gateway API's sessionPersistence, which has the same prefix as login cookies but ends in 8 hex digits
+-- instead of 12. It must be kept: it holds no credential, and the load balancer needs it.
 local PERSISTENCE = "^headgate%-session%-" .. ("%x"):rep(8) .. "="
 
 --- Iterate over the cookies of a header, without the white space around them.
@@ -33,7 +33,7 @@ function _M.each(header)
     end
 end
 
---- @treturn table the first values of the cookies with exactly this name
+--- Return the values of the cookies with exactly this name, up to MAX_VALUES.
 function _M.values(header, name)
     local start, values = name .. "=", nil
     for cookie in _M.each(header or "") do

@@ -1,7 +1,7 @@
 --- Keeps sensitive request headers away from filters, variables and backends.
 --
--- A check does not remove such a header itself. It declares the header in its hook "build", and
--- route/entry.lua removes it before any filter runs. There are two kinds:
+-- A "check" is a filter that decides whether a request is allowed. It does not remove such a header itself. It declares the
+-- header in its "build" hook, and route/entry.lua removes it before any filter runs. There are two kinds:
 --
 --   identity header   The backend trusts it, so a value from the client is forged. Example: X-User.
 --   credential        The client proves who it is with it. Example: X-Api-Key. Its value moves to
@@ -16,7 +16,7 @@ local _M = {}
 local NONE = {}
 
 --- Declare a header that only the gateway may set on a route.
--- @tparam string setter "policy" for the block forward, or "server" for an authentication server
+-- @tparam string setter "policy" if a policy's `forward` block sets it, or "server" if an authentication server does
 function _M.declare_identity(route, name, setter)
     route.identity_headers = route.identity_headers or {}
     if route.identity_headers[name] ~= "policy" then
@@ -35,19 +35,20 @@ function _M.holds_identity(r, name)
 end
 
 --- Declare a header that carries the credential of a check.
--- @tparam table check id: the name of its policy or filter; owner: the third argument of "build";
---   recognizes: an optional function(r) for a header that may also be meant for the backend, such
---   as Authorization. The header is then withheld only if the function returns true.
---   forwarded: true if the check gives the header to the backend after all (declare_handover).
+-- @tparam table check
+--   id: the name of its policy or filter
+--   owner: the level at which the check is attached, as passed to "build"; a Gateway has a lower number than its routes
+--   recognizes: an optional function(r) for a header that may also be meant for the backend, such as Authorization.
+--     The header is then withheld only if the function returns true.
+--   forwarded: true if the check later passes the header to the backend (see declare_handover)
 function _M.declare_credential(route, name, check)
     route.credential_headers = route.credential_headers or {}
     route.credential_headers[name] = route.credential_headers[name] or {}
     table.insert(route.credential_headers[name], check)
 end
 
---- Have a function give a credential to the backend, because the policy asks for that. It runs
--- after all checks have admitted the request, and before the hooks "send". So other checks do not
--- see the credential, and neither does the Service that renders the page for a refusal.
+--- Register a function that passes a credential to the backend, for policies that ask for that. It runs after all checks have
+-- allowed the request, and before the "send" hooks. So neither other checks nor a Service that renders error pages see the credential.
 -- @tparam function hand_over function(r), which sets request headers
 function _M.declare_handover(route, hand_over)
     route.handovers = route.handovers or {}
@@ -100,9 +101,9 @@ function _M.withhold(r, name)
     end
 end
 
---- May the running check pass a withheld header on to a server or a plugin? It may if the header
--- is its own, or belongs to an owner further inside: a route cannot hide anything from its Gateway.
--- A header of the block forward is never passed on, because the client's value is forged.
+--- Report whether the running check may show a withheld header to an authentication server or a plugin. It may show its own
+-- credential, and the credentials of checks at a more specific level: a route cannot hide anything from its Gateway.
+-- A header that a `forward` block sets is never shown, because the client's value is forged.
 -- @tparam string|nil id of the running check, as for declare_credential()
 function _M.may_disclose(r, name, id)
     local checks = (r.route.credential_headers or NONE)[name]
@@ -117,12 +118,12 @@ function _M.may_disclose(r, name, id)
     return true
 end
 
---- Call ask(conf, r) while the request has the withheld headers that a check may disclose.
--- ask may yield, but must not end the request.
--- @return the result of ask
-function _M.with_disclosed(r, id, ask, conf)
+--- Temporarily restore the withheld headers that the check may disclose, and call callback(conf, r).
+-- The callback may yield, but must not end the request.
+-- @return the callback's result
+function _M.with_disclosed(r, id, callback, conf)
     if not r.withheld then
-        return ask(conf, r)
+        return callback(conf, r)
     end
     local restored = {}
     for name, value in pairs(r.withheld) do
@@ -131,7 +132,7 @@ function _M.with_disclosed(r, id, ask, conf)
             restored[#restored + 1] = name
         end
     end
-    local ok, result = pcall(ask, conf, r)
+    local ok, result = pcall(callback, conf, r)
     for _, name in ipairs(restored) do -- also after an error, which may lead to an error page
         ngx.req.clear_header(name)
     end
@@ -141,7 +142,7 @@ end
 --- Read the Cookie header before its sessions are removed. $http_cookie is of no use here: nginx
 -- may cache its value, and would then still show the sessions to filters.
 -- @tparam function find_header see ffi/header_list.lua
--- @return text (span.lua), or nil
+-- @return a string, a string-like span (span.lua), or nil
 function _M.cookie_header(find_header)
     local header, count = find_header("cookie", span.of)
     if count > 1 then
@@ -151,7 +152,7 @@ function _M.cookie_header(find_header)
 end
 
 --- Remove the sessions of all logins from the Cookie header.
--- @return text: the header as the client sent it; nil if it had no session
+-- @return the header as the client sent it; nil if it had no session
 function _M.remove_sessions(find_header)
     local header = _M.cookie_header(find_header)
     if not header or not header:find(cookies.SESSION, 1, true) then

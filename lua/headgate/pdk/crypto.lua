@@ -1,5 +1,5 @@
---- Hashes and HMAC by the OpenSSL that nginx is linked with. A digest is named as OpenSSL names it:
--- "sha1", "sha256", "sha384" or "sha512". All results are raw bytes.
+--- Hashes and HMACs, computed by the OpenSSL library that nginx is linked with. The argument `digest` is OpenSSL's name of
+-- the algorithm: "sha1", "sha256", "sha384" or "sha512". All results are raw bytes.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -25,8 +25,8 @@ void ERR_clear_error(void);
 local out, size = ffi.new("unsigned char[64]"), ffi.new("unsigned int[1]")
 local digests = {}
 
---- nginx would take an error that stays in OpenSSL's queue for one of a TLS connection.
-local function must(ok, what)
+--- Raise an error if an OpenSSL call failed. Clear OpenSSL's error queue first, or nginx would attribute the error to a TLS connection.
+local function check_openssl(ok, what)
     if not ok then
         C.ERR_clear_error()
         error("OpenSSL cannot compute " .. what, 0)
@@ -37,7 +37,7 @@ end
 function _M.named(digest)
     if not digests[digest] then
         local found = C.EVP_get_digestbyname(digest)
-        must(found ~= nil, digest)
+        check_openssl(found ~= nil, digest)
         digests[digest] = found
     end
     return digests[digest]
@@ -46,8 +46,8 @@ end
 -- Room for a SHA256_CTX, which has 112 bytes.
 local state = ffi.new("uint64_t[32]")
 
---- EVP_Digest looks up the algorithm for each text, which costs more than hashing an API key. These
--- functions do not, but they are deprecated, so an OpenSSL may lack them.
+--- A fast path for SHA-256. EVP_Digest looks up the algorithm on each call, which costs more than hashing an API key.
+-- The SHA256_* functions avoid that, but they are deprecated and missing from some OpenSSL builds.
 local function sha256(text)
     C.SHA256_Init(state)
     C.SHA256_Update(state, text, #text)
@@ -60,7 +60,7 @@ function _M.digest(digest, text)
     if digest == "sha256" and has_sha256 then
         return sha256(text)
     end
-    must(C.EVP_Digest(text, #text, out, size, _M.named(digest), nil) == 1, digest)
+    check_openssl(C.EVP_Digest(text, #text, out, size, _M.named(digest), nil) == 1, digest)
     return (ffi.string(out, size[0]))
 end
 
@@ -68,14 +68,14 @@ local hmac = {}
 hmac.__index = hmac
 
 function hmac:update(text)
-    must(C.HMAC_Update(self.context, text, #text) == 1, "an HMAC")
+    check_openssl(C.HMAC_Update(self.context, text, #text) == 1, "an HMAC")
     return self
 end
 
---- The object cannot be used afterwards.
+--- Return the HMAC. The object cannot be used afterwards.
 function hmac:final()
     local context = self.context
-    must(C.HMAC_Final(context, out, size) == 1, "an HMAC")
+    check_openssl(C.HMAC_Final(context, out, size) == 1, "an HMAC")
     self.context = nil
     C.HMAC_CTX_free(ffi.gc(context, nil))
     return (ffi.string(out, size[0]))
@@ -85,9 +85,9 @@ end
 -- @treturn table it has the methods update(text) and final()
 function _M.begin_hmac(digest, key)
     local context = C.HMAC_CTX_new()
-    must(context ~= nil, "an HMAC")
+    check_openssl(context ~= nil, "an HMAC")
     context = ffi.gc(context, C.HMAC_CTX_free)
-    must(C.HMAC_Init_ex(context, key, #key, _M.named(digest), nil) == 1, "an HMAC")
+    check_openssl(C.HMAC_Init_ex(context, key, #key, _M.named(digest), nil) == 1, "an HMAC")
     return setmetatable({ context = context }, hmac)
 end
 

@@ -1,8 +1,10 @@
---- Decides whether the "except" of a policy covers a request. It must cover every way in which a
--- backend may read the request, both as the client sent it and as the route rewrites it. Where that
--- is in doubt, the checks of the policy apply.
+--- Decides whether a request is exempt from a policy's access checks, for example through `except: [{path: /healthz}]`.
+-- Backends interpret paths and methods in different ways. A request is exempt only if every interpretation is exempt, both
+-- before and after the route's rewrites. In case of doubt, the checks apply (fail closed).
 --
--- An "entry" is any value that a policy has pushed for a check. It has "policy" and "except".
+-- Terms: `entry` is the configuration of one check, with the fields policy and except. `r` is the request (pdk/request.lua).
+-- A "target" is the path that the backend receives. route.steps holds the route's filters, where `rules` stands for nginx snippets.
+-- readings.of_path() lists the interpretations of a path, and readings.climbs() detects ".." traversal.
 local escape = require("headgate.http.spelling").escape
 local readings = require "headgate.http.readings"
 local rewrite = require "headgate.http.rewrite"
@@ -22,12 +24,12 @@ local function is_below(path, prefix)
     return path:sub(1, length) == prefix and (#path == length or path:byte(length + 1) == SLASH)
 end
 
---- A rewrite can make a ".." of two dots anywhere in the path.
-local function may_climb(route, path)
+--- Report whether a rewrite could cause path traversal. It can turn two dots anywhere in the path into a ".." segment.
+local function may_traverse(route, path)
     return (route.rewrite or route.steps.rewrite or route.steps.rules) and find(path, "..", 1, true)
 end
 
---- The path must be covered as the client wrote it, and as snippets have changed it.
+--- Report whether the path is under the exempt prefix, both as the client sent it and after snippets have changed it.
 local function covers_path(prefix, r)
     if not is_below(r.path, prefix) then
         return false
@@ -38,7 +40,7 @@ local function covers_path(prefix, r)
         return false
     end
     for _, path in ipairs(paths) do
-        if not is_below(path, prefix) or may_climb(r.route, path) then
+        if not is_below(path, prefix) or may_traverse(r.route, path) then
             return false
         end
     end
@@ -53,9 +55,9 @@ local function covers_host(wanted, r)
     return sub(name, 1 - #wanted) == sub(wanted, 2) and readings.is_plain_name(name)
 end
 
---- Could a backend find the parameter _method in a query? All frameworks decode the names. PHP also
--- drops leading spaces and reads "." as "_", and some take "_method[]" or "[_method]" for it.
--- @param query text (span.lua), or nil
+--- Report whether a backend could find the parameter _method in a query string. All frameworks percent-decode the names. PHP also
+-- drops leading spaces and reads "." as "_", and some frameworks accept "_method[]" or "[_method]".
+-- @param query a string, a string-like span (span.lua), or nil
 local function has_method_parameter(query)
     if not query or not query:find("%", 1, true) and not query:lower():find("method", 1, true) then
         return false
@@ -68,7 +70,7 @@ local function has_method_parameter(query)
     return false
 end
 
---- Could the backend take the request for one with another method?
+--- Report whether the request has a method override, which could make the backend treat a GET as a DELETE, for example.
 function _M.overrides_method(r)
     local get = r.get
     return get("http_x_http_method_override") or get("http_x_http_method")
@@ -87,8 +89,8 @@ local function covers_method(methods, r)
     return false
 end
 
---- Does a request have the client IP, the host and the method that an exception asks for?
--- An exception for some clients has its methods in "from" (filter.Exception in Go says why).
+--- Report whether a request matches an exception's client IP, host and method conditions.
+-- An exception that is limited to client IPs stores its methods under "from" (see filter.Exception in Go).
 local function applies(exception, r)
     local from = exception.from
     local methods = (from or exception).methods
@@ -98,8 +100,8 @@ local function applies(exception, r)
 end
 _M.applies = applies
 
---- Would the request be exempt if it had another, decoded path?
-local function lists_path(entry, r, path)
+--- Report whether the request would be exempt if it had the given decoded path.
+local function is_exempt_path(entry, r, path)
     for _, exception in ipairs(entry.except) do
         if applies(exception, r) and (not exception.path
             or is_below(path, exception.path) and not readings.climbs(path)) then
@@ -108,11 +110,11 @@ local function lists_path(entry, r, path)
     end
     return false
 end
-_M.lists_path = lists_path
+_M.lists_path = is_exempt_path
 
---- Can a path that the policy checks lead to the same target of an upstream?
+--- Report whether a target is protected: some request path that is not exempt may lead to the same target on the same upstream.
 function _M.is_checked_target(entry, r, upstream, target)
-    if lists_path(entry, r, target) then
+    if is_exempt_path(entry, r, target) then
         return false
     end
     local hosts, incomplete = r:hosts()
@@ -122,7 +124,7 @@ function _M.is_checked_target(entry, r, upstream, target)
     end
     for _, path in ipairs(paths) do
         for _, source in ipairs(rewrites.sources(hosts, entry.policy, upstream, path)) do
-            if not lists_path(entry, r, source.path) then
+            if not is_exempt_path(entry, r, source.path) then
                 return true
             end
         end
@@ -135,16 +137,16 @@ end
 local function keeps_exempt_part(entry, r, upstream, target)
     local path = tostring(r.path)
     for _, source in ipairs(rewrites.sources(r:hosts(), entry.policy, upstream, target)) do
-        if source.path == path and not lists_path(entry, r, source.prefix) then
+        if source.path == path and not is_exempt_path(entry, r, source.prefix) then
             return not readings.climbs(target)
         end
     end
     return false
 end
 
---- The decoded path that the backend is going to get.
+--- Return the decoded path that the backend will receive.
 -- @treturn string
--- @treturn boolean|nil true if it comes from a rewrite that rewrites.lua understands
+-- @treturn boolean|nil true if it comes from a rewrite that rewrites.lua can analyze
 function _M.planned_target(r)
     local route = r.route
     local announced = route.plan and route.plan.target and route.plan.target(r)
@@ -158,11 +160,11 @@ function _M.planned_target(r)
     return tostring(r.path)
 end
 
---- Does an exception for the path of a request still hold for the path that the backend gets?
+--- Report whether a request with an exempt path is still exempt after its path has been rewritten.
 local function covers_target(entry, r)
     local target, understood = _M.planned_target(r)
     if not understood then
-        return r.path == target or lists_path(entry, r, target)
+        return r.path == target or is_exempt_path(entry, r, target)
     end
     for _, upstream in ipairs(r.route.backends or { r.route.backend }) do
         if not keeps_exempt_part(entry, r, upstream, target)

@@ -1,12 +1,13 @@
---- Reads and changes the headers that the peer will get, whether they come from the client or from
--- nginx.conf (headers.Edit).
+--- Lets filters read and change the request headers that the backend receives. Most of them come from the client.
+-- Others, such as X-Forwarded-For, are set by nginx.conf from variables, so changing them means changing the variable.
+-- `r` is the request object (pdk/request.lua).
 local forwarding = require "headgate.http.forwarding"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower
 
 local _M = { dashed = forwarding.dashed }
 
--- model.HeaderVariable
+-- The nginx variable of each header that nginx.conf sets. This must match model.HeaderVariable in Go.
 local VARIABLES = { host = "headgate_peer_host" }
 for _, name in ipairs({
     "x-request-id", "x-real-ip", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port",
@@ -16,8 +17,8 @@ for _, name in ipairs({
     VARIABLES[name] = "headgate_sent_" .. gsub(name, "-", "_")
 end
 
---- Make one line of the values of a header.
--- @tparam string key its name in lower case
+--- Join the values of a repeated header into one string.
+-- @tparam string key the header's name in lower case
 -- @tparam string|table|nil values
 function _M.joined(key, values)
     if type(values) == "table" then
@@ -36,7 +37,7 @@ function _M.all(r)
     return headers
 end
 
---- Have the cache keep the answers for each value of a header apart.
+--- Add a header to the cache key, so that responses for different values are cached separately.
 function _M.add_to_key(r, name)
     local cache = r.cache
     if cache then
@@ -45,7 +46,7 @@ function _M.add_to_key(r, name)
     end
 end
 
---- A function of its own, because LuaJIT compiles none that makes a closure.
+--- Remove other spellings of a header. This is separate from replace(), because LuaJIT cannot compile a function that creates a closure.
 local function clear_lookalikes(r, key)
     local changed = r.changed_headers or {}
     r.changed_headers = changed
@@ -65,7 +66,7 @@ function _M.replace(r, name, value)
     end
 end
 
---- Set or remove a header whose value differs from request to request, and tell the cache so.
+--- Like replace(), but also adds the header to the cache key. Use it for values that differ between requests.
 function _M.set(r, name, value)
     _M.replace(r, name, value)
     _M.add_to_key(r, name)
@@ -89,7 +90,7 @@ function _M.change(r, action, name, value)
     end
 end
 
---- Apply the first n edits of the route, each only once.
+--- Apply the route's first n header edits, each a list {action, name, value}. r.request_headers counts the edits already applied.
 function _M.apply(r, n)
     for i = (r.request_headers or 0) + 1, n do
         local edit = r.route.steps.request_headers.edits[i]

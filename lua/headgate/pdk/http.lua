@@ -1,9 +1,9 @@
---- Builds the requests that a filter sends with pdk.call.
+--- Re-exports the helpers with which a filter builds its own HTTP requests for pdk.call, for example to an authentication server.
 return {
-    head = require "headgate.upstream.call_head",
-    wanted = require("headgate.upstream.answer_head").wanted,
+    head = require "headgate.upstream.call_head", -- builds the request line and headers
+    wanted = require("headgate.upstream.answer_head").wanted, -- selects the response headers to keep
     request = require("headgate.upstream.calls").request,
     direct = require("headgate.upstream.calls").direct,
-    MAX_ANSWER = require("headgate.upstream.calls").MAX_ANSWER,
-    DESCRIBING = require("headgate.http.forwarded_host").DESCRIBING,
+    MAX_ANSWER = require("headgate.upstream.calls").MAX_ANSWER, -- the size limit for a response
+    DESCRIBING = require("headgate.http.forwarded_host").DESCRIBING, -- headers that describe the client's original request
 }

@@ -1,29 +1,34 @@
---- Limits the requests that a client has in flight over all workers, as nginx's limit_conn does.
--- A worker that is killed cannot give back what it counted. So keys belong to an epoch, which ends
--- with such a death; the other workers then count their requests again under new keys.
+--- Limits the number of concurrent requests of a client across all workers, like nginx's limit_conn.
+--
+-- A worker that is killed cannot decrement its counts. So each key includes an epoch number, which changes when a worker dies with
+-- requests in flight. The remaining workers then count their open requests again under the new keys.
 local _M = {}
 local mt = { __index = _M }
 
-local CELL = "in flight"
--- Well within the time for which shared/counters.lua keeps a cell.
+local DEFAULT_COUNTER_NAME = "in flight"
+-- Each worker publishes its total in a shared counter (a "cell"). Unused cells expire, so the cell is looked up again at this interval.
 local RENEW_SECONDS = 60
 
---- @tparam table o counters: see shared/counters.lua; place: function() names the
---   current request; now: function() seconds; name: differs for each instance
-function _M.new(o)
+--- @tparam table deps
+--   counters: the counters that workers share (shared/counters.lua)
+--   place: returns a key that identifies the current request
+--   now: returns the time in seconds
+--   name: the name of the shared counter, which must be unique for each instance
+function _M.new(deps)
     return setmetatable({
-        counters = o.counters, place = o.place, now = o.now,
-        name = o.name or CELL, keys = {}, stores = {}, count = 0, epoch = 0, renew_at = 0,
+        counters = deps.counters, place = deps.place, now = deps.now,
+        name = deps.name or DEFAULT_COUNTER_NAME, keys = {}, stores = {}, count = 0, epoch = 0, renew_at = 0,
     }, mt)
 end
 
-local function hold(self, store, key, change)
+-- Remember (change = 1) or forget (change = -1) the store and key under which the current request is counted.
+local function track_request(self, store, key, change)
     if self.count == 0 and self.now() >= self.renew_at then
         self.cell, self.renew_at = self.counters:find(self.name), self.now() + RENEW_SECONDS
     end
-    local place = self.place()
-    self.stores[place] = store
-    self.keys[place] = key
+    local request_key = self.place()
+    self.stores[request_key] = store
+    self.keys[request_key] = key
     self.count = self.count + change
     if self.cell then
         self.counters:set(self.cell, self.count)
@@ -50,35 +55,35 @@ end
 
 --- Count the current request, unless it is over the limit.
 -- @tparam table store from pdk.store("requests", namespace)
--- @tparam string key
--- @tparam number most
--- @treturn boolean
-function _M:enter(store, key, most)
+-- @tparam string key identifies the client
+-- @tparam number limit
+-- @treturn boolean true if the request is allowed
+function _M:enter(store, key, limit)
     self:leave() -- an internal redirect may bring a request here twice
     local epoch = self.counters:losses()
     if epoch ~= self.epoch then
         self.epoch = epoch
-        for place, held in pairs(self.keys) do
-            acquire(self, self.stores[place], held)
+        for request_key, client_key in pairs(self.keys) do
+            acquire(self, self.stores[request_key], client_key)
         end
     end
-    local n = acquire(self, store, key)
-    if not n then
+    local in_flight = acquire(self, store, key)
+    if not in_flight then
         return false
-    elseif n > most then
+    elseif in_flight > limit then
         release(self, store, key)
         return false
     end
-    hold(self, store, key, 1)
+    track_request(self, store, key, 1)
     return true
 end
 
---- The current request has ended.
+--- Stop counting the current request. Call this when it ends.
 function _M:leave()
     local key = self.count > 0 and self.keys[self.place()]
     if key then
         release(self, self.stores[self.place()], key)
-        hold(self, nil, nil, -1)
+        track_request(self, nil, nil, -1)
     end
 end
 

@@ -1,42 +1,42 @@
---- What one worker remembers of recent checks, so that it need not ask a shared dict. It forgets
--- everything at the next push, and when it is full.
+--- A small per-worker cache for the results of authentication checks, which saves lookups in a shared dict.
+-- The whole cache is cleared when the configuration changes, and when it is full.
 local clear = require "table.clear"
 
 local _M = {}
 local mt = { __index = _M }
 
--- An entry counts as its value plus ENTRY_BYTES, so there are at most 4,096.
+-- Each entry is charged ENTRY_BYTES on top of its value's size, so the default size allows at most 4,096 entries.
 local MAX_BYTES, ENTRY_BYTES = 1024 * 1024, 256
 
---- @tparam function now gives monotonic seconds
--- @tparam number|nil most bytes, in the place of MAX_BYTES
-function _M.new(now, most)
-    most = most or MAX_BYTES
-    return setmetatable({ now = now, values = {}, ends = {}, bytes = 0, most = most }, mt)
+--- @tparam function now returns monotonic seconds
+-- @tparam number|nil max_bytes the capacity; the default is MAX_BYTES
+function _M.new(now, max_bytes)
+    max_bytes = max_bytes or MAX_BYTES
+    return setmetatable({ now = now, values = {}, expiries = {}, bytes = 0, max_bytes = max_bytes }, mt)
 end
 
---- @tparam string key of pdk.sign, never a credential
--- @tparam number stamp r.stamp
+--- @tparam string key a keyed hash from pdk.sign, never the credential itself
+-- @tparam number stamp the request's configuration version (r.stamp)
 -- @return the value, or nil
 function _M:get(key, stamp)
-    local ends = self.ends[key]
-    if ends and stamp == self.stamp and self.now() < ends then
+    local expires_at = self.expiries[key]
+    if expires_at and stamp == self.stamp and self.now() < expires_at then
         return self.values[key]
     end
     return nil
 end
 
---- @tparam number stamp r.stamp when the settings that led to the value were read
--- @tparam number seconds how long the value holds
--- @tparam number bytes its size
+--- @tparam number stamp the configuration version from which the value was computed
+-- @tparam number seconds the time to live
+-- @tparam number bytes the size of the value
 function _M:set(key, stamp, value, seconds, bytes)
     bytes = bytes + ENTRY_BYTES
-    if stamp ~= self.stamp or self.bytes + bytes > self.most then
+    if stamp ~= self.stamp or self.bytes + bytes > self.max_bytes then
         clear(self.values)
-        clear(self.ends)
+        clear(self.expiries)
         self.stamp, self.bytes = stamp, 0
     end
-    self.values[key], self.ends[key], self.bytes = value, self.now() + seconds, self.bytes + bytes
+    self.values[key], self.expiries[key], self.bytes = value, self.now() + seconds, self.bytes + bytes
 end
 
 return _M

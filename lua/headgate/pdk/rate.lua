@@ -1,30 +1,34 @@
---- Limits the rate of requests as nginx's limit_req does with nodelay, by the generic cell rate
--- algorithm. All workers share one number for each client: the time at which its bucket is empty.
--- A request moves that time with one atomic incr, and the key expires when it is reached.
+--- A leaky-bucket rate limiter, like nginx's limit_req with nodelay. It uses the generic cell rate algorithm (GCRA).
+-- For each client, all workers share one number: the time at which the client's bucket will be empty.
+-- A request advances that time with one atomic incr, and the key expires when the time is reached.
+--
+-- Amounts are measured in microseconds of draining time. `step` is the amount that one request adds,
+-- `depth` is the bucket's capacity, and `level` is its current content.
 local floor, max = math.floor, math.max
 
 local _M = {}
 
 local MICROSECONDS = 1e6
--- A store counts in milliseconds, and 0 would mean "never".
-local LEAST_TTL = 0.001
-local OVERDUE = 0.01 * MICROSECONDS
--- Suffixes of a key: how many hosts have overfilled its bucket, and the pace of this host.
-local OVERFILLED, PACE = "!", "/"
+-- The store's TTLs have millisecond resolution, and a TTL of 0 would mean "never expire".
+local MIN_TTL = 0.001
+local OVERDUE = 0.01 * MICROSECONDS -- a key that outlives its empty time by more than this is reset
+-- Suffixes of two extra keys for limits that several edge hosts share. The first key exists after the hosts together have overfilled
+-- a bucket, and holds the number of hosts. The second key is an extra bucket that slows the client down on this host.
+local OVERFILLED_SUFFIX, PACE_SUFFIX = "!", "/"
 local OVERFILLED_SECONDS, PACE_BURST = 2, 0.05 * MICROSECONDS
 
 --- Make a bucket.
--- @tparam number requests allowed in a period
--- @tparam number seconds of the period
--- @tparam number burst how many more requests may come at once
--- @tparam table|nil group pdk.group, if the hosts of the group fill it together
+-- @tparam number requests the number of requests allowed per period
+-- @tparam number seconds the length of the period
+-- @tparam number burst the number of additional requests that may arrive at once
+-- @tparam table|nil group pdk.group, if all edge hosts share the limit
 function _M.bucket(requests, seconds, burst, group)
-    -- In sixteenths, so that sums with the time are exact.
+    -- Round to a multiple of 1/16, so that adding the step to a timestamp causes no floating-point error.
     local step = floor(16 * seconds * MICROSECONDS / requests) / 16
     return { step = step, depth = (burst + 1) * step, group = group or nil }
 end
 
---- Take back a request that was counted.
+--- Refund a request that was counted.
 function _M.give_back(store, key, bucket)
     store:incr(key, -bucket.step)
     if bucket.group then
@@ -35,20 +39,20 @@ end
 --- Move the time at which a bucket is empty.
 -- @treturn number|nil the new level; nil if the store has no room
 local function fill(store, key, step, level, now)
-    -- Keys expire by the wall clock, which may be set back. Idle time must not be saved up.
+    -- Keys expire by the wall clock, so they live too long if it is set back. Reset such a key, or idle time would become extra allowance.
     if level < -OVERDUE then
         store:delete(key)
     end
-    local empty = store:incr(key, step, now, step / MICROSECONDS + LEAST_TTL)
-    return empty and empty - now
+    local empty_at = store:incr(key, step, now, step / MICROSECONDS + MIN_TTL)
+    return empty_at and empty_at - now
 end
 
-local function keep(store, key, level)
-    store:expire(key, max(0, level) / MICROSECONDS + LEAST_TTL)
+local function expire_when_empty(store, key, level)
+    store:expire(key, max(0, level) / MICROSECONDS + MIN_TTL)
 end
 
-local function take(store, key, step, depth, now)
-    -- A flood of refused requests writes nothing, so it cannot get in the way of one that fits.
+local function try_take(store, key, step, depth, now)
+    -- Check before writing, so that a flood of rejected requests cannot crowd out a request that is within the limit.
     local level = (store:get(key) or now) - now
     if level + step > depth then
         return false, level / step
@@ -61,51 +65,52 @@ local function take(store, key, step, depth, now)
         store:incr(key, -step)
         return false
     end
-    keep(store, key, level)
+    expire_when_empty(store, key, level)
     return true, level / step - 1
 end
 
---- Hosts hear of each other late. If each gave a client the whole rate meanwhile, the group would
--- admit it in bursts with long pauses. So a client that has overfilled its bucket gets at most
--- twice this host's share, while the bucket is more than half full.
-local function keeps_pace(store, key, bucket, ahead, now)
-    local hosts = 2 * ahead * bucket.step >= bucket.depth and store:get(key .. OVERFILLED)
+--- Hosts learn each other's counts with a delay. If each host allowed the full rate meanwhile, a client would get large bursts with long
+-- pauses in between. So after a client has overfilled its bucket, it gets at most twice this host's share of the rate
+-- while the bucket is more than half full.
+local function within_host_share(store, key, bucket, ahead, now)
+    local hosts = 2 * ahead * bucket.step >= bucket.depth and store:get(key .. OVERFILLED_SUFFIX)
     if not hosts then
         return true
     end
     local step = bucket.step * hosts / 2
-    return (take(store, key .. PACE, step, step + PACE_BURST, now))
+    return (try_take(store, key .. PACE_SUFFIX, step, step + PACE_BURST, now))
 end
 
---- Count what another host has admitted, also beyond the depth: the client pays that back.
--- @tparam table taken step: of all those requests; depth
--- @tparam number hosts how many are counting at present
+--- Add the requests that another host has allowed. The bucket may overflow, in which case the client has to wait longer.
+-- @tparam table taken step is the total amount of those requests, and depth is the bucket's capacity
+-- @tparam number seconds the monotonic time
+-- @tparam number hosts the number of hosts that are currently counting
 function _M.charge(store, key, taken, seconds, hosts)
     local now = floor(seconds * MICROSECONDS)
     local level = fill(store, key, taken.step, (store:get(key) or now) - now, now)
     if not level then
         return
     end
-    keep(store, key, level)
+    expire_when_empty(store, key, level)
     if level > taken.depth then
         local debt = (level - taken.depth) / MICROSECONDS
-        store:set(key .. OVERFILLED, hosts, debt + OVERFILLED_SECONDS)
+        store:set(key .. OVERFILLED_SUFFIX, hosts, debt + OVERFILLED_SECONDS)
     end
 end
 
 --- Count a request, unless it is over the limit.
 -- @tparam table store from pdk.store("rates", namespace)
 -- @tparam string key
--- @tparam table bucket of bucket()
--- @tparam number monotonic seconds
--- @treturn boolean
+-- @tparam table bucket the result of bucket()
+-- @tparam number seconds the monotonic time
+-- @treturn boolean true if the request is allowed
 -- @treturn number|nil how many requests are ahead of this one in the bucket; nil if it was
 --   refused in a race with another worker or host
 function _M.take(store, key, bucket, seconds)
     local now = floor(seconds * MICROSECONDS)
-    local fits, ahead = take(store, key, bucket.step, bucket.depth, now)
+    local fits, ahead = try_take(store, key, bucket.step, bucket.depth, now)
     if fits and bucket.group then
-        if not keeps_pace(store, key, bucket, ahead, now) then
+        if not within_host_share(store, key, bucket, ahead, now) then
             store:incr(key, -bucket.step)
             return false
         end
