@@ -2,22 +2,24 @@ local basic = require "headgate.filter.basicauth.basic"
 local crypt = require "headgate.filter.basicauth.crypt"
 local digest = require "headgate.filter.basicauth.digest"
 local hasher = require "headgate.filter.basicauth.hasher"
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
 describe("the queue of password checks", function()
-    local queue, work, checked
+    -- run_timer processes the queue, and `checked` lists the keys in the order of their checks.
+    local queue, run_timer, checked
     before_each(function()
         checked = {}
         queue = hasher.new({
-            spawn = function(f) work = f return true end,
+            spawn = function(f) run_timer = f return true end,
             semaphore = {
                 new = function() return { wait = coroutine.yield, post = function() end } end,
             },
         })
     end)
 
-    --- @treturn function|nil gives the result after work(); nil if the check was refused
-    local function ask(namespace, client, key)
+    --- Queue a check from a coroutine that stands for a request. The check with the key "broken" raises an error.
+    -- @treturn function|nil call it after run_timer() to get the result; nil if the queue is full
+    local function enqueue(namespace, client, key)
         local request = coroutine.wrap(function()
             return queue:run({
                 namespace = namespace, client = client, key = key,
@@ -31,10 +33,10 @@ describe("the queue of password checks", function()
     end
 
     it("lets namespaces take turns, and checks the same password once", function()
-        ask("a", "x", "a1")
-        ask("a", "x", "a2")
-        local again, broken = ask("a", "y", "a1"), ask("b", "x", "broken")
-        work()
+        enqueue("a", "x", "a1")
+        enqueue("a", "x", "a2")
+        local again, broken = enqueue("a", "y", "a1"), enqueue("b", "x", "broken")
+        run_timer()
         assert.same({ "a1", "broken", "a2" }, checked)
         assert.is_true(again())
         assert.same({ nil, "no thread" }, { broken() })
@@ -42,30 +44,30 @@ describe("the queue of password checks", function()
 
     it("is bounded for a client and for a namespace", function()
         for i = 1, 200 do
-            assert.equal(i <= 16, ask("a", "x", "a" .. i) ~= nil)
-            assert.equal(i <= 128, ask("b", "x" .. i, "b" .. i) ~= nil)
+            assert.equal(i <= 16, enqueue("a", "x", "a" .. i) ~= nil)
+            assert.equal(i <= 128, enqueue("b", "x" .. i, "b" .. i) ~= nil)
         end
-        work()
-        assert.truthy(ask("a", "x", "later"))
+        run_timer()
+        assert.truthy(enqueue("a", "x", "later"))
     end)
 end)
 
 describe("an nginx without threads", function()
-    it("checks a password itself, and then serves others for as long", function()
+    it("hashes in the worker, and then sleeps for the time that the hash took", function()
         local hash, now, slept = crypt.hash, 10, nil
         finally(function() crypt.hash = hash end)
         crypt.hash = function(password)
             now = now + 2
             return "$" .. password
         end
-        local function same(text) return text end
-        local function nothing() end
+        local function unchanged(text) return text end
+        local function noop() end
         local check = basic.new({
             ngx = {
-                decode_base64 = same, update_time = nothing, sleep = function(s) slept = s end,
+                decode_base64 = unchanged, update_time = noop, sleep = function(s) slept = s end,
             },
-            now = function() return now end, get = nothing,
-            sign = tostring, store = function() return { get = nothing, set = nothing } end,
+            now = function() return now end, get = noop,
+            sign = tostring, store = function() return { get = noop, set = noop } end,
             hasher = { run = function(_, job) return job.check() end },
         })
         local r = { append = function(out) out:put("Basic ann:secret") end }
@@ -75,17 +77,20 @@ describe("an nginx without threads", function()
     end)
 end)
 
-describe("an admitted header", function()
-    it("is remembered only for the same users, and until the next push", function()
+describe("an accepted Authorization header", function()
+    it("is cached only for the same users and configuration version", function()
         local lookups, staff = 0, { ann = "right" }
         local check = basic.new({
             ngx = { decode_base64 = tostring }, now = function() return 0 end, sign = tostring,
             store = function()
                 lookups = lookups + 1
+                -- The key is the namespace, the stored hash and the password.
                 return { get = function(_, key) return key == "n\0right\0right" end }
             end,
         })
-        local function ask(password, users, stamp)
+        -- `stamp` is the configuration version. Returns "STATUS after N", where N counts the lookups in the shared store. A hit in the
+        -- worker's cache leaves N unchanged.
+        local function send_password(password, users, stamp)
             local r = { stamp = stamp, append = function(out) out:put("Basic ann:", password) end }
             return check({ quoted_realm = "", namespace = "n" }, users, r) .. " after " .. lookups
         end
@@ -93,8 +98,8 @@ describe("an admitted header", function()
             "200 after 1", "200 after 1", "401 after 2", "401 after 3", "401 after 4",
             "200 after 5",
         }, {
-            ask("right", staff, 1), ask("right", staff, 1), ask("wrong", staff, 1),
-            ask("wrong", staff, 1), ask("right", { ann = "other" }, 1), ask("right", staff, 2),
+            send_password("right", staff, 1), send_password("right", staff, 1), send_password("wrong", staff, 1),
+            send_password("wrong", staff, 1), send_password("right", { ann = "other" }, 1), send_password("right", staff, 2),
         })
     end)
 end)
@@ -109,27 +114,28 @@ describe("a digest header", function()
 end)
 
 describe("basicauth", function()
-    local function ask(password, users)
+    -- Send ann's password to a route with the named user list. In the result, `sent` holds the headers for the backend.
+    local function send_password(password, users)
         local hash = crypt.hash
         finally(function() crypt.hash = hash end)
         crypt.hash = function(text) return "{PLAIN}" .. text end
-        return run({ auth = { password = { users = users, realm = "r", namespace = "n" } } }, {
+        return run_filter({ auth = { password = { users = users, realm = "r", namespace = "n" } } }, {
             var = { http_authorization = "Basic ann:" .. password }, sent = { authorization = "x" },
             objects = { staff = { ann = "{PLAIN}right" } },
         })
     end
 
     it("admits the right password, and keeps it from the backend", function()
-        local seen = ask("right", "staff")
-        assert.same({ "main", {} }, { seen.backend, seen.sent })
+        local result = send_password("right", "staff")
+        assert.same({ "main", {} }, { result.backend, result.sent })
     end)
 
-    it("challenges a wrong one", function()
-        local seen = ask("wrong", "staff")
-        assert.same({ 401, 'Basic realm="r"' }, { seen.status, seen.header["WWW-Authenticate"] })
+    it("challenges a wrong password", function()
+        local result = send_password("wrong", "staff")
+        assert.same({ 401, 'Basic realm="r"' }, { result.status, result.header["WWW-Authenticate"] })
     end)
 
     it("admits nobody if the users are missing", function()
-        assert.equal(503, ask("right", "gone").status)
+        assert.equal(503, send_password("right", "gone").status)
     end)
 end)

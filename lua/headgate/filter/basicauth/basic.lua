@@ -1,6 +1,8 @@
---- Basic authentication (RFC 7617). A password is hashed once; the workers then share the result
--- under a keyed hash of password and stored hash, so a changed Secret counts at once.
--- Each worker also remembers the keyed hashes of the headers that it has admitted.
+--- HTTP Basic authentication (RFC 7617). Password hashes such as bcrypt are slow, so results are cached at two levels:
+--
+--   1. All workers share the result of each check. Its key is a keyed hash of the password and the stored hash,
+--      so a change of the Kubernetes Secret takes effect at once.
+--   2. Each worker caches the Authorization headers that it has accepted, also under a keyed hash.
 local buffer = require "string.buffer"
 local crypt = require "headgate.filter.basicauth.crypt"
 local memory = require "headgate.pdk.memory"
@@ -10,23 +12,29 @@ local find, lower, match, sub = string.find, string.lower, string.match, string.
 
 local _M = {}
 
--- nginx.conf declares it.
+-- nginx.conf declares this thread pool.
 local THREAD_POOL = "headgate_passwords"
-local RIGHT_SECONDS, WRONG_SECONDS = 3600, 60
--- How long a worker admits a header without looking into the store again.
-local REMEMBER_SECONDS = 60
--- The cost of some hashes grows with the length of the password.
-local MAX_CREDENTIALS = 2048
+-- How long the shared cache keeps the result for a correct and a wrong password.
+local CORRECT_TTL, WRONG_TTL = 3600, 60
+-- How long a worker accepts a header without consulting the shared cache again.
+local WORKER_CACHE_TTL = 60
+-- The longest Authorization header. It is limited because some hashes get slower with longer passwords.
+local MAX_HEADER_BYTES = 2048
 
---- @tparam table o ngx; get: reads variables of nginx; store: pdk.store; sign: function(text) gives
---   a keyed hash; hasher: see hasher.lua; now: function() seconds
--- @treturn function function(rule, users, r) gives 200, nil and the user; or 401 and a challenge;
---   or 500 or 503
-function _M.new(o)
-    local ngx, get, sign = o.ngx, o.get, o.sign
-    local admitted, sent = memory.new(o.now), buffer.new()
+--- @tparam table deps
+--   ngx: the nginx API
+--   get(name): reads an nginx variable
+--   store(kind, namespace): opens a key-value store that all workers share
+--   sign(text): returns a keyed hash
+--   hasher: the queue for slow password checks (hasher.lua)
+--   now(): returns monotonic seconds
+-- @treturn function takes the route's settings, the password hashes by user name, and the request. It returns 200, nil and the user;
+-- or 401 and a challenge; or 500 or 503.
+function _M.new(deps)
+    local ngx, get, sign = deps.ngx, deps.get, deps.sign
+    local worker_cache, header_buffer = memory.new(deps.now), buffer.new()
 
-    local function credentials(header)
+    local function parse_header(header)
         if lower(sub(header, 1, 6)) ~= "basic " then
             return nil
         end
@@ -37,77 +45,81 @@ function _M.new(o)
         return match(text, "^([^:]*):(.*)$")
     end
 
-    --- Keyed hashes are compared, so the time that it takes reveals nothing.
-    local function judge(store, key, hash, stored)
-        local right = sign(hash) == sign(stored)
-        store:set(key, right, right and RIGHT_SECONDS or WRONG_SECONDS)
-        return right
+    --- Compare two password hashes, and cache the result. Both are hashed again with a secret key, so the timing reveals nothing.
+    local function compare_and_cache(store, key, hash, stored_hash)
+        local correct = sign(hash) == sign(stored_hash)
+        store:set(key, correct, correct and CORRECT_TTL or WRONG_TTL)
+        return correct
     end
 
-    --- In an nginx without threads the worker hashes, and then serves others for as long.
-    local function slow_hash(password, stored)
+    --- Hash a password in a thread. If nginx was built without threads, hash it in the worker, and then sleep for the same time so that
+    -- other requests can run.
+    local function slow_hash(password, stored_hash)
         if ngx.run_worker_thread then
             local _, hash = assert(ngx.run_worker_thread(THREAD_POOL,
-                "headgate.filter.basicauth.crypt", "hash", password, stored))
+                "headgate.filter.basicauth.crypt", "hash", password, stored_hash))
             return hash
         end
-        local started = o.now()
-        local hash = crypt.hash(password, stored)
+        local started = deps.now()
+        local hash = crypt.hash(password, stored_hash)
         ngx.update_time()
-        ngx.sleep(math.max(o.now() - started, 0.001))
+        ngx.sleep(math.max(deps.now() - started, 0.001))
         return hash
     end
 
-    local function verify(rule, password, stored)
-        local store = o.store("passwords", rule.namespace)
-        local key = sign(rule.namespace .. "\0" .. stored .. "\0" .. password)
-        local right = store:get(key)
-        if right ~= nil then
-            return right
+    -- Return whether the password is correct; nil if the queue is full; or nil and an error.
+    local function verify(conf, password, stored_hash)
+        local store = deps.store("passwords", conf.namespace)
+        local key = sign(conf.namespace .. "\0" .. stored_hash .. "\0" .. password)
+        local correct = store:get(key)
+        if correct ~= nil then
+            return correct
         end
-        if sub(stored, 1, 1) == "{" then -- {SHA}, {SSHA} and {PLAIN} take a microsecond
-            return judge(store, key, crypt.hash(password, stored), stored)
+        if sub(stored_hash, 1, 1) == "{" then -- {SHA}, {SSHA} and {PLAIN} take a microsecond
+            return compare_and_cache(store, key, crypt.hash(password, stored_hash), stored_hash)
         end
-        return o.hasher:run({
-            key = key, namespace = rule.namespace, client = get("binary_remote_addr"),
-            check = function() return judge(store, key, slow_hash(password, stored), stored) end,
+        return deps.hasher:run({
+            key = key, namespace = conf.namespace, client = get("binary_remote_addr"),
+            check = function() return compare_and_cache(store, key, slow_hash(password, stored_hash), stored_hash) end,
         })
     end
 
-    local function check(rule, users, header)
-        local user, password = credentials(header)
-        local stored = user and users[user]
-        if stored then
-            local right, err = verify(rule, password, stored)
-            if right then
+    local function check(conf, users, header)
+        local user, password = parse_header(header)
+        local stored_hash = user and users[user]
+        if stored_hash then
+            local correct, err = verify(conf, password, stored_hash)
+            if correct then
                 return 200, nil, user
             elseif err then
                 ngx.log(ngx.ERR, "cannot check a password: ", err)
                 return 500
-            elseif right == nil then
+            elseif correct == nil then
                 return 503
             end
         end
-        return 401, "Basic realm=" .. rule.quoted_realm
+        return 401, "Basic realm=" .. conf.quoted_realm
     end
 
-    return function(rule, users, r)
+    return function(conf, users, r)
+        -- The header may already have been removed from the request ("withheld") to hide it from the backend.
         local header = withheld(r, "authorization")
-        sent:reset()
+        header_buffer:reset()
         if not header then
-            r.append(sent, "http_authorization", MAX_CREDENTIALS)
-        elseif #header <= MAX_CREDENTIALS then
-            sent:put(header)
+            r.append(header_buffer, "http_authorization", MAX_HEADER_BYTES)
+        elseif #header <= MAX_HEADER_BYTES then
+            header_buffer:put(header)
         end
-        local key = sign(sent)
-        -- Another Secret, or another version of this one, has another table of users.
-        local known = admitted:get(key, r.stamp)
-        if known and known.users == users then
-            return 200, nil, known.user
+        local key = sign(header_buffer)
+        -- An entry is valid only for the same table of users, which means the same version of the same Secret. It also expires when
+        -- the configuration version, r.stamp, changes.
+        local cached = worker_cache:get(key, r.stamp)
+        if cached and cached.users == users then
+            return 200, nil, cached.user
         end
-        local status, challenge, user = check(rule, users, sent:get())
+        local status, challenge, user = check(conf, users, header_buffer:get())
         if status == 200 then
-            admitted:set(key, r.stamp, { users = users, user = user }, REMEMBER_SECONDS, #user)
+            worker_cache:set(key, r.stamp, { users = users, user = user }, WORKER_CACHE_TTL, #user)
         end
         return status, challenge, user
     end

@@ -1,5 +1,5 @@
---- Hashes a password with the function behind nginx's auth_basic, so that the same htpasswd files
--- work. It runs in a thread with a Lua state of its own (see hasher.lua), and touches no request.
+--- Hashes a password with ngx_crypt, the function that nginx's auth_basic uses, so that the same htpasswd files work. This module runs
+-- in a thread with a separate Lua state (see basic.lua), so it must not access the request.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -16,9 +16,9 @@ local POOL_BYTES = 4096
 -- An ngx_log_t of level 0, which logs nothing.
 local silent = ffi.new("uintptr_t[32]")
 
---- @tparam string password without a zero byte
--- @tparam string stored a hash, which names algorithm and salt
--- @treturn string the hash of the password in the same form; "" if there is none
+--- @tparam string password must not contain a NUL byte
+-- @tparam string stored the hash from the htpasswd file, which supplies the algorithm and the salt
+-- @treturn string the password's hash in the same format; "" if hashing failed
 function _M.hash(password, stored)
     local pool = C.ngx_create_pool(POOL_BYTES, silent)
     assert(pool ~= nil, "no memory")

@@ -1,6 +1,7 @@
---- Digest authentication (RFC 7616) with MD5 and qop=auth, which is what htdigest files allow.
--- Each count of a nonce is accepted once. A client with the right password and an unknown nonce,
--- such as one of another edge host, gets stale=true and tries again without asking its user.
+--- HTTP Digest authentication (RFC 7616) with MD5 and qop=auth, the variant that htdigest files support.
+--
+-- To prevent replays, each nonce count (nc) is accepted only once. A client with the right password but an unknown nonce, for example
+-- from another gateway host, gets stale=true and retries without prompting its user.
 local concat = table.concat
 local find, gsub, lower = string.find, string.gsub, string.lower
 local match, sub = string.match, string.sub
@@ -9,31 +10,31 @@ local _M = {}
 
 local NONCE_SECONDS = 300
 
---- Read a quoted string from behind its first quote.
-local function quoted(header, from)
-    local at = find(header, '["\\]', from)
-    while at and sub(header, at, at) == "\\" do
-        at = find(header, '["\\]', at + 2)
+--- Read a quoted string whose content starts at `from`. Return the unescaped content and the position after the closing quote.
+local function read_quoted(header, from)
+    local pos = find(header, '["\\]', from)
+    while pos and sub(header, pos, pos) == "\\" do
+        pos = find(header, '["\\]', pos + 2)
     end
-    if at then
-        return gsub(sub(header, from, at - 1), "\\(.)", "%1"), at + 1
+    if pos then
+        return gsub(sub(header, from, pos - 1), "\\(.)", "%1"), pos + 1
     end
 end
 
 --- Read the parameters of an Authorization header.
--- @treturn table by name in lower case; empty if the header is invalid
+-- @treturn table the values by lower-case name; empty if the header is invalid
 function _M.parse(header)
-    local fields, at = {}, 8
-    while lower(sub(header, 1, 7)) == "digest " and at <= #header do
-        local name, from = match(header, "^[ ,]*([%w*-]+) *= *()", at)
+    local fields, pos = {}, 8 -- 8 is the position after "Digest "
+    while lower(sub(header, 1, 7)) == "digest " and pos <= #header do
+        local name, from = match(header, "^[ ,]*([%w*-]+) *= *()", pos)
         if not name then
             return {}
         end
         local value
         if sub(header, from, from) == '"' then
-            value, at = quoted(header, from + 1)
+            value, pos = read_quoted(header, from + 1)
         else
-            value, at = match(header, "^([^ ,]+)()", from)
+            value, pos = match(header, "^([^ ,]+)()", from)
         end
         if not value or fields[lower(name)] then
             return {}
@@ -43,49 +44,52 @@ function _M.parse(header)
     return fields
 end
 
---- @tparam table o ngx; get: reads variables of nginx; dict: shared; sign: function(text) gives a
---   keyed hash
--- @treturn function function(rule, users) gives 200, or 401 and a challenge
-function _M.new(o)
-    local ngx, get, dict, sign = o.ngx, o.get, o.dict, o.sign
+--- @tparam table deps
+--   ngx: the nginx API
+--   get(name): reads an nginx variable
+--   dict: a dict that all workers share
+--   sign(text): returns a keyed hash
+-- @treturn function takes the route's settings and the hashes by "user:realm". It returns 200, or 401 and a challenge.
+function _M.new(deps)
+    local ngx, get, dict, sign = deps.ngx, deps.get, deps.dict, deps.sign
     local issued = 0
 
-    --- A nonce is valid for the host that issued it.
-    local function key_of(nonce)
+    --- Return the dict key of a nonce. It includes the hostname, so a nonce is valid only where it was issued.
+    local function nonce_key(nonce)
         return sign("nonce " .. get("host") .. " " .. nonce)
     end
 
-    local function challenge(rule)
+    local function new_challenge(conf)
         issued = issued + 1
         local nonce = ngx.md5(sign(concat({ ngx.worker.pid(), ngx.now(), issued }, " ")))
-        dict:set(key_of(nonce), true, NONCE_SECONDS)
-        return 'Digest algorithm=MD5, qop="auth", realm=' .. rule.quoted_realm
+        dict:set(nonce_key(nonce), true, NONCE_SECONDS)
+        return 'Digest algorithm=MD5, qop="auth", realm=' .. conf.quoted_realm
             .. ', nonce="' .. nonce .. '"'
     end
 
-    local function knows_password(f, rule, users)
-        local secret = f.username and users[f.username .. ":" .. rule.realm]
-        if not (secret and f.nonce and f.cnonce and f.response and f.qop == "auth"
-            and find(f.nc or "", "^%x%x%x%x%x%x%x%x$") and f.uri == get("request_uri")) then
+    local function knows_password(params, conf, users)
+        local ha1 = params.username and users[params.username .. ":" .. conf.realm]
+        if not (ha1 and params.nonce and params.cnonce and params.response and params.qop == "auth"
+            and find(params.nc or "", "^%x%x%x%x%x%x%x%x$") and params.uri == get("request_uri")) then
             return false
         end
-        local request = ngx.md5(get("request_method") .. ":" .. f.uri)
-        local want = ngx.md5(concat({ secret, f.nonce, f.nc, f.cnonce, f.qop, request }, ":"))
-        return sign(want) == sign(lower(f.response))
+        local ha2 = ngx.md5(get("request_method") .. ":" .. params.uri)
+        local expected = ngx.md5(concat({ ha1, params.nonce, params.nc, params.cnonce, params.qop, ha2 }, ":"))
+        return sign(expected) == sign(lower(params.response))
     end
 
-    return function(rule, users)
-        local f = _M.parse(get("http_authorization") or "")
-        if not knows_password(f, rule, users) then
-            return 401, challenge(rule)
+    return function(conf, users)
+        local params = _M.parse(get("http_authorization") or "")
+        if not knows_password(params, conf, users) then
+            return 401, new_challenge(conf)
         end
-        -- Unlike get, ttl does not mark a key as used. A full dict therefore drops a nonce before
-        -- its used counts, and none of them can be replayed.
-        local key = key_of(f.nonce)
-        if (dict:ttl(key) or 0) > 0 and dict:add(key .. f.nc, true, NONCE_SECONDS) then
+        -- Test the nonce with ttl, because get would mark it as recently used. A full dict then evicts a nonce before the records of
+        -- its used counts, so no request can be replayed.
+        local key = nonce_key(params.nonce)
+        if (dict:ttl(key) or 0) > 0 and dict:add(key .. params.nc, true, NONCE_SECONDS) then
             return 200
         end
-        return 401, challenge(rule) .. ", stale=true"
+        return 401, new_challenge(conf) .. ", stale=true"
     end
 end
 

@@ -1,10 +1,13 @@
---- Basic and digest authentication (the part "password" of basicauth.Filter). On a route that also
--- has an authentication server, the filter forwardauth runs next and combines both results.
+--- The filter for Basic and Digest authentication by Ingress annotations. It handles the `password` part of the route's auth settings
+-- (basicauth.Filter in Go). If the route also has an external authentication server (conf.external), the forwardauth filter runs next
+-- and combines both results.
 local passwords = require "headgate.filter.basicauth.passwords"
 
 local _M = { part = "password", followed_by = "forwardauth.handler" }
 
 local function build(conf)
+    -- conf.any is "satisfy: any": an allowed client IP or a password is enough. judges_clients tells the router that this filter
+    -- checks the route's IP allow-list itself.
     conf.judges_clients = conf.any
     passwords.build(conf.password)
 end
@@ -12,11 +15,12 @@ end
 function _M.new(pdk)
     local ngx, check = ngx, passwords.checker(pdk)
 
+    -- Check the request `r`. The Authorization header is removed, so the backend never sees the password.
     local function access(conf, r)
         if r:allowed_by_address(conf) then
             ngx.req.clear_header("Authorization")
             return false
-        elseif r.explaining then
+        elseif r.explaining then -- a dry run by `headgate explain`
             return r:note("the client must pass " .. (conf.password.digest and "digest" or "basic")
                 .. " authentication (auth-secret) or gets 401; explain does not check passwords")
         end
@@ -30,6 +34,7 @@ function _M.new(pdk)
         end
     end
 
+    -- `early` lets the router run this filter on its fast path.
     return { build = build, access = access, early = function() return true end }
 end
 

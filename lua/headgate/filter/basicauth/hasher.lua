@@ -1,26 +1,29 @@
---- Runs slow password checks one at a time, off the event loop. Namespaces take turns, and the
--- queues are short, so a flood of guesses delays other namespaces by one check at most. A timer
--- does the work: unlike a request, it cannot be aborted halfway.
+--- A queue that runs slow password checks one at a time. Kubernetes namespaces are served round-robin, and their queues are short, so a
+-- brute-force attack on one namespace delays the others by at most one check. The checks run in a timer, because a request could be
+-- aborted in the middle of a check.
 local insert, remove = table.insert, table.remove
 
 local _M = {}
 local mt = { __index = _M }
 
 -- How many checks may wait in a worker.
-local PER_NAMESPACE, PER_CLIENT = 128, 16
+local MAX_PER_NAMESPACE, MAX_PER_CLIENT = 128, 16
 local WAIT_SECONDS = 30
 
---- @tparam table o spawn: function(f) runs f in a timer, or gives nil; semaphore: ngx.semaphore
-function _M.new(o)
+--- @tparam table deps
+--   spawn(f): runs f in a timer, and returns nil if it cannot
+--   semaphore: the module ngx.semaphore
+function _M.new(deps)
     return setmetatable({
-        spawn = o.spawn, semaphore = o.semaphore,
+        spawn = deps.spawn, semaphore = deps.semaphore,
         jobs = {}, -- by key
         queues = {}, -- by namespace
-        turns = {}, -- the namespaces with a queue, the next one first
+        turns = {}, -- the namespaces that have waiting jobs, in round-robin order
     }, mt)
 end
 
-local function work(self)
+-- Run jobs until all queues are empty. A job is skipped if no request waits for it any more.
+local function run_jobs(self)
     while self.turns[1] do
         local namespace = self.turns[1]
         local queue = self.queues[namespace]
@@ -41,17 +44,18 @@ local function work(self)
 end
 
 local function has_room(queue, client)
-    local own = 0
+    local client_jobs = 0
     for _, job in ipairs(queue) do
-        own = own + (job.client == client and 1 or 0)
+        client_jobs = client_jobs + (job.client == client and 1 or 0)
     end
-    return #queue < PER_NAMESPACE and own < PER_CLIENT
+    return #queue < MAX_PER_NAMESPACE and client_jobs < MAX_PER_CLIENT
 end
 
+-- Add a job, and start the timer if no job is queued yet. Return nil if the queue is full or the timer cannot start.
 local function enqueue(self, job)
     local queue = self.queues[job.namespace] or {}
     if not has_room(queue, job.client)
-        or not self.turns[1] and not self.spawn(function() work(self) end) then
+        or not self.turns[1] and not self.spawn(function() run_jobs(self) end) then
         return nil
     end
     if not queue[1] then
@@ -64,13 +68,13 @@ local function enqueue(self, job)
     return job
 end
 
---- Wait for a check. Requests with the same key share one.
--- @tparam table wanted key, namespace, client: strings; check: function() gives a boolean
--- @treturn[1] boolean what check gave
+--- Queue a check, and wait for its result. Concurrent requests with the same key share one check.
+-- @tparam table new_job the strings key, namespace and client (its IP), and the function check, which returns a boolean
+-- @treturn[1] boolean the result of check
 -- @treturn[2] nil
--- @treturn[2] string|nil the error of check; nil if too many checks are waiting
-function _M:run(wanted)
-    local job = self.jobs[wanted.key] or enqueue(self, wanted)
+-- @treturn[2] string|nil the error that check raised; nil if the queue is full or the wait has timed out
+function _M:run(new_job)
+    local job = self.jobs[new_job.key] or enqueue(self, new_job)
     if not job then
         return nil
     end

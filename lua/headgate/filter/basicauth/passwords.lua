@@ -1,11 +1,13 @@
---- Checks the password of a request against basicauth.Password, for annotations and for policies.
+--- Checks a request's password with Basic or Digest authentication. Both Ingress annotations and EdgePolicies use this module. `conf`
+-- holds the realm and the name of the user list (basicauth.Password in Go), and `r` is the request.
 local basic = require "headgate.filter.basicauth.basic"
 local digest = require "headgate.filter.basicauth.digest"
 local hasher = require "headgate.filter.basicauth.hasher"
 
 local _M = {}
 
-local function build_users(decoded)
+-- Parse a user list, which has one line "NAME<tab>HASH" for each user.
+local function parse_users(decoded)
     local users = {}
     for name, hash in decoded.users:gmatch("([^\t\n]+)\t([^\n]+)") do
         users[name] = hash
@@ -13,43 +15,44 @@ local function build_users(decoded)
     return users
 end
 
---- Prepare the pushed settings in place.
-function _M.build(rule)
-    rule.quoted_realm = '"' .. rule.realm:gsub('["\\]', "\\%0") .. '"'
+--- Add the realm as an HTTP quoted string to the settings.
+function _M.build(conf)
+    conf.quoted_realm = '"' .. conf.realm:gsub('["\\]', "\\%0") .. '"'
 end
 
+-- `pdk` provides the proxy's services to filters. pdk.setting gives access to data that the daemon has pushed.
 local function new_checker(pdk)
-    local ngx, lists = ngx, pdk.setting(build_users)
-    local o = {
+    local ngx, user_lists = ngx, pdk.setting(parse_users)
+    local deps = {
         ngx = ngx, get = pdk.get, store = pdk.store, sign = pdk.sign, now = pdk.now,
         dict = ngx.shared.headgate_verdicts, -- a client whose nonce was evicted just gets another
         hasher = hasher.new({
             semaphore = require "ngx.semaphore", spawn = function(f) return pdk.later(0, f) end,
         }),
     }
-    local check_basic, check_digest = basic.new(o), digest.new(o)
-    local function users_of(rule, r)
-        return (lists:get(rule.users, r.stamp))
+    local check_basic, check_digest = basic.new(deps), digest.new(deps)
+    local function users_of(conf, r)
+        return (user_lists:get(conf.users, r.stamp))
     end
-    local function check(rule, r)
-        local users = users_of(rule, r)
+    local function check(conf, r)
+        local users = users_of(conf, r)
         if not users then
             return 503
         end
-        return (rule.digest and check_digest or check_basic)(rule, users, r)
+        return (conf.digest and check_digest or check_basic)(conf, users, r)
     end
     return check, users_of
 end
 
--- A worker has one queue for slow hashes, whoever asks.
-local owner, checker, user_finder
+-- All callers share one checker, so that a worker has a single queue for slow hashes.
+local current_pdk, checker, user_finder
 
---- @treturn function function(rule, r) gives a status; with 401 a challenge; and with 200 of basic
---   authentication the user as its third result
--- @treturn function function(rule, r) gives the stored hashes by user, or nil if they are missing
+--- @treturn function check(conf, r) returns an HTTP status, the challenge for a 401, and the user name if Basic authentication has
+-- succeeded
+-- @treturn function users_of(conf, r) returns the password hashes by user, or nil if the list is missing
 function _M.checker(pdk)
-    if owner ~= pdk then
-        owner = pdk
+    if current_pdk ~= pdk then
+        current_pdk = pdk
         checker, user_finder = new_checker(pdk)
     end
     return checker, user_finder

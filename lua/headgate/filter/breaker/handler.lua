@@ -1,16 +1,18 @@
---- Stops sending requests to a backend of which too many fail (breaker.Filter). After a pause, one
--- trial request decides whether the others may follow. All workers share the state.
+--- The circuit breaker (breaker.Filter in Go). If too many requests to a backend fail, the circuit opens, and the backend gets no more
+-- requests. After a pause, one trial request is let through; if it succeeds, the circuit closes.
+--
+-- All workers share the state in conf.store. docs/internals/pdk.md describes the hooks and the request object `r`.
 local ceil, floor, match, max = math.ceil, math.floor, string.match, math.max
 
 local _M = {}
 
--- The request goes on as if the backend had no endpoints, so default-backend and error pages can
--- still answer.
+-- An upstream ID that does not exist. With it, a rejected request continues as if its backend had no endpoints, so the default backend
+-- or an error page can still respond.
 local NO_UPSTREAM = "breaker is open"
 local CLIENT_CLOSED, SERVER_ERROR, UNAVAILABLE = 499, 500, 503
--- The window moves in this many steps. One number holds the requests of a step, and its failures
--- times FAILURE.
-local STEPS, FAILURE = 5, 2 ^ 27
+-- The sliding window consists of BUCKETS time buckets. Each bucket packs two counters into one number, so one atomic increment updates
+-- both: requests + failures * FAILURE_UNIT.
+local BUCKETS, FAILURE_UNIT = 5, 2 ^ 27
 -- An open breaker that gets no request for this long is forgotten.
 local IDLE_SECONDS = 86400
 
@@ -22,7 +24,8 @@ function _M.new(pdk)
     local ngx = ngx
     local hooks = {}
 
-    --- What is constant for one backend.
+    --- Return the store keys and metrics of a backend's circuit. The key `open` holds the time at which the circuit opened, and the key
+    -- `trial` is the lock for the trial request.
     local function circuit_of(conf, id)
         local circuit = conf.circuits[id]
         if not circuit then
@@ -37,33 +40,33 @@ function _M.new(pdk)
         return circuit
     end
 
-    local function too_many_failed(conf, circuit, step)
+    local function too_many_failed(conf, circuit, bucket)
         local requests, failures = 0, 0
-        for n = step - STEPS, step do
-            local both = conf.store:get(circuit.key .. n) or 0
-            requests, failures = requests + both % FAILURE, failures + floor(both / FAILURE)
+        for n = bucket - BUCKETS, bucket do
+            local packed = conf.store:get(circuit.key .. n) or 0
+            requests, failures = requests + packed % FAILURE_UNIT, failures + floor(packed / FAILURE_UNIT)
         end
         return requests >= conf.minRequests and failures * 100 >= requests * conf.percent
     end
 
-    local function count(conf, circuit, failed)
-        local step = floor(pdk.now() / conf.step)
-        conf.store:incr(circuit.key .. step, failed and FAILURE + 1 or 1, 0,
-            conf.step * (STEPS + 2))
-        if failed and too_many_failed(conf, circuit, step)
+    local function count_request(conf, circuit, failed)
+        local bucket = floor(pdk.now() / conf.step)
+        conf.store:incr(circuit.key .. bucket, failed and FAILURE_UNIT + 1 or 1, 0,
+            conf.step * (BUCKETS + 2))
+        if failed and too_many_failed(conf, circuit, bucket)
             and conf.store:add(circuit.open, pdk.now(), IDLE_SECONDS) then
             circuit.opened()
             ngx.log(ngx.WARN, "the breaker of policy ", conf.policy, " opens for ", circuit.id)
         end
     end
 
-    local function decide(conf, circuit, failed)
+    local function apply_trial_result(conf, circuit, failed)
         if failed then
             conf.store:set(circuit.open, pdk.now(), IDLE_SECONDS)
             return
         end
-        local step = floor(pdk.now() / conf.step)
-        for n = step - STEPS, step do
+        local bucket = floor(pdk.now() / conf.step)
+        for n = bucket - BUCKETS, bucket do
             conf.store:delete(circuit.key .. n)
         end
         conf.store:delete(circuit.open)
@@ -80,30 +83,30 @@ function _M.new(pdk)
     function hooks.build(conf)
         conf.store = pdk.store("breakers", conf.policy)
         conf.circuits, conf.pause = {}, conf.pauseMs / 1000
-        conf.step = conf.windowMs / 1000 / STEPS
+        conf.step = conf.windowMs / 1000 / BUCKETS
     end
 
     function hooks.choose(conf, r)
         local id = backend_of(r)
         local circuit = id and circuit_of(conf, id)
-        local opened = circuit and conf.store:get(circuit.open)
-        local ends = opened and opened + conf.pause -- so an edit of the pause holds at once
-        if r.explaining then
-            r:note("policy " .. conf.policy .. ": the breaker is " .. (ends and "open" or "closed"))
-            r.backend = ends and ends > pdk.now() and NO_UPSTREAM or r.backend
+        local opened_at = circuit and conf.store:get(circuit.open)
+        local pause_ends = opened_at and opened_at + conf.pause -- not stored, so a changed pause applies at once
+        if r.explaining then -- a dry run by `headgate explain`
+            r:note("policy " .. conf.policy .. ": the breaker is " .. (pause_ends and "open" or "closed"))
+            r.backend = pause_ends and pause_ends > pdk.now() and NO_UPSTREAM or r.backend
             r.no_backend_reason = r.backend == NO_UPSTREAM and "breaker-open" or nil
             return
         end
         r.breaker = circuit
-        if not ends then
+        if not pause_ends then
             return
         end
-        -- A trial that hangs, or whose worker has died, is followed by another after a pause.
-        r.breaker_trial = ends <= pdk.now() and conf.store:add(circuit.trial, true, conf.pause)
+        -- The lock expires after one pause, so a new trial can start if this request hangs or its worker dies.
+        r.breaker_trial = pause_ends <= pdk.now() and conf.store:add(circuit.trial, true, conf.pause)
         if not r.breaker_trial then
             circuit.refused()
-            r.breaker_wait = max(1, ceil(ends - pdk.now()))
-            if r.cache then -- its entries belong to the real backend
+            r.breaker_wait = max(1, ceil(pause_ends - pdk.now()))
+            if r.cache then -- keep the real backend, so that its cached responses can be served
                 return r:lack_backend("breaker-open", r.breaker_wait)
             end
             r.backend = NO_UPSTREAM
@@ -115,25 +118,25 @@ function _M.new(pdk)
         return r.breaker and r.forwarded and not r.cache_only and r.breaker.id == backend_of(r)
     end
 
-    local function record(conf, r, failed)
+    local function record_result(conf, r, failed)
         r.breaker_counted = true
         if r.breaker_trial then
-            decide(conf, r.breaker, failed)
+            apply_trial_result(conf, r.breaker, failed)
         else
-            count(conf, r.breaker, failed)
+            count_request(conf, r.breaker, failed)
         end
     end
 
-    -- Not at the end of the request: a download or a WebSocket may last for hours.
+    -- Record the result as soon as the response headers arrive, because a download or a WebSocket may last for hours.
     function hooks.header(conf, r)
         if r.breaker_wait and ngx.status == UNAVAILABLE then
             ngx.header["Retry-After"] = r.breaker_wait
         end
-        local last = reached_backend(r)
+        local last_status = reached_backend(r)
             and tonumber(match(pdk.get("upstream_status") or "", "%d+$"))
-        if last then
+        if last_status then
             -- r.status is set if an error page, perhaps of another upstream, is sent instead.
-            record(conf, r, r:real_status(r.status or last) >= SERVER_ERROR)
+            record_result(conf, r, r:real_status(r.status or last_status) >= SERVER_ERROR)
         end
         end_trial(conf, r)
     end
@@ -143,7 +146,7 @@ function _M.new(pdk)
     function hooks.log(conf, r)
         if not r.breaker_counted and ngx.status == CLIENT_CLOSED and reached_backend(r)
             and pdk.builtin.hang_detector:is_hung(r.breaker.id, pdk.get) then
-            record(conf, r, true)
+            record_result(conf, r, true)
         end
         end_trial(conf, r)
     end

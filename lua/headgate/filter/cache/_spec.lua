@@ -9,60 +9,63 @@ local zones = require "headgate.filter.cache.zones"
 describe("freshness", function()
     local NOW, POLICY = 1000000, { ttl = 300, stale = 60, staleIfError = 600 }
 
-    --- The seconds of freshness that are left, and the two times after them.
-    local function of(answer, conf)
-        answer.status, answer.age = answer.status or 200, answer.age or 0
-        local fresh_until, updating, failing = freshness.of(conf or POLICY, answer, NOW)
+    --- Return { seconds of freshness left, stale-while-revalidate, stale-if-error }, or nil if the response is not stored.
+    -- response.control is Cache-Control, `coding` is Content-Encoding, and `accepted` is the request's Accept-Encoding. Pass {} as
+    -- conf for a policy without defaults.
+    local function lifetimes(response, conf)
+        response.status, response.age = response.status or 200, response.age or 0
+        local fresh_until, updating, failing = freshness.of(conf or POLICY, response, NOW)
         return fresh_until and { fresh_until - NOW, updating, failing }
     end
 
-    it("gives the policy's times to an answer that states none", function()
-        assert.same({ 300, 60, 600 }, of({}))
-        assert.same({ 300, 60, 600 }, of({ status = 404, control = "public", age = 900 }))
-        assert.is_nil(of({ status = 302 }))
-        assert.is_nil(of({ status = 500 }))
-        assert.is_nil(of({ validator = "x" }, {}))
+    it("uses the policy's defaults for a response without a lifetime", function()
+        assert.same({ 300, 60, 600 }, lifetimes({}))
+        assert.same({ 300, 60, 600 }, lifetimes({ status = 404, control = "public", age = 900 }))
+        assert.is_nil(lifetimes({ status = 302 }))
+        assert.is_nil(lifetimes({ status = 500 }))
+        assert.is_nil(lifetimes({ validator = "x" }, {}))
     end)
 
     it("gives no ttl to the 404 of a HEAD request", function()
-        assert.is_nil(of({ status = 404, head = true }))
-        assert.same({ 10, 60, 600 }, of({ status = 404, head = true, control = "max-age=10" }))
-        assert.same({ 300, 60, 600 }, of({ head = true }))
+        assert.is_nil(lifetimes({ status = 404, head = true }))
+        assert.same({ 10, 60, 600 }, lifetimes({ status = 404, head = true, control = "max-age=10" }))
+        assert.same({ 300, 60, 600 }, lifetimes({ head = true }))
     end)
 
-    it("prefers the backend's times, less the age", function()
-        assert.same({ 10, 60, 600 }, of({ status = 302, control = "Max-Age=10" }))
-        assert.same({ 15, 60, 600 }, of({ control = 'max-age=10, s-maxage="20"', age = 5 }))
-        assert.same({ 10, 0, 0 }, of({ control = 'x="max-age=99", max-age=10' }, {}))
+    it("prefers the backend's lifetime, minus the response's age", function()
+        assert.same({ 10, 60, 600 }, lifetimes({ status = 302, control = "Max-Age=10" }))
+        assert.same({ 15, 60, 600 }, lifetimes({ control = 'max-age=10, s-maxage="20"', age = 5 }))
+        assert.same({ 10, 0, 0 }, lifetimes({ control = 'x="max-age=99", max-age=10' }, {}))
         assert.same({ 10, 1, 2 },
-            of({ control = "max-age=10,stale-while-revalidate=1, stale-if-error=2" }))
-        assert.same({ 10, 0, 0 }, of({ control = "max-age=10, must-revalidate" }))
-        assert.same({ 20, 0, 0 }, of({ expires = NOW + 20, date = NOW - 50 }, {}))
+            lifetimes({ control = "max-age=10,stale-while-revalidate=1, stale-if-error=2" }))
+        assert.same({ 10, 0, 0 }, lifetimes({ control = "max-age=10, must-revalidate" }))
+        assert.same({ 20, 0, 0 }, lifetimes({ expires = NOW + 20, date = NOW - 50 }, {}))
         assert.same({ 70, 0, 0 },
-            of({ expires = NOW + 20, date = NOW - 50, revalidated = true }, {}))
+            lifetimes({ expires = NOW + 20, date = NOW - 50, revalidated = true }, {}))
     end)
 
-    it("stores what is never fresh only to revalidate it", function()
+    it("stores an already stale response only if it can be revalidated", function()
         for _, control in ipairs({ "no-cache", "max-age=0", "max-age=x", "no-cache,max-age=9" }) do
-            assert.is_nil(of({ control = control }))
-            assert.same({ -1, 0, 0 }, of({ control = control, validator = "x" }))
+            assert.is_nil(lifetimes({ control = control }))
+            assert.same({ -1, 0, 0 }, lifetimes({ control = control, validator = "x" }))
         end
-        assert.is_nil(of({ expires = 0 }))
+        assert.is_nil(lifetimes({ expires = 0 }))
     end)
 
     it("stores nothing that is meant for one client", function()
-        for _, answer in ipairs({
+        for _, response in ipairs({
             { control = "max-age=9, Private" }, { control = 'x=", no-store, y="' },
             { cookie = "a=b" }, { vary = "Accept, *" }, { vary = "X-Forwarded-For" },
             { vary = ("x"):rep(129) }, { coding = "gzip", accepted = "br, gzip" },
         }) do
-            assert.is_nil(of(answer))
+            assert.is_nil(lifetimes(response))
         end
-        assert.truthy(of({ coding = "gzip", accepted = "gzip", vary = "Accept-Encoding" }))
+        assert.truthy(lifetimes({ coding = "gzip", accepted = "gzip", vary = "Accept-Encoding" }))
     end)
 end)
 
 describe("query", function()
+    -- Classify a URL. The extra parameter after its end makes the tests fail if query.kind reads past the given length.
     local function kind(url)
         local text = buffer.new():put(url, "&sig=beyond-the-end")
         return query.kind(text:ref(), #url)
@@ -128,8 +131,11 @@ describe("location", function()
 end)
 
 describe("store", function()
-    --- @tparam number spare bytes above the reserve of the disk
-    local function keeps(length, spare, available)
+    --- Report whether a cacheable response is stored.
+    -- @tparam number|nil length its Content-Length
+    -- @tparam number spare the free bytes beyond the disk's reserve; negative if the reserve is in use
+    -- @tparam number available all free bytes of the disk
+    local function is_stored(length, spare, available)
         local kept = false
         store.new({
             ngx = { status = 200, header = {}, time = os.time }, now = os.time,
@@ -142,19 +148,20 @@ describe("store", function()
         return kept
     end
 
-    it("leaves the reserve of the disk to small answers", function()
-        assert.is_true(keeps(2 ^ 21, 2 ^ 22, 2 ^ 30))
-        assert.is_false(keeps(2 ^ 21, -1, 2 ^ 30))
-        assert.is_true(keeps(10, -1, 2 ^ 30))
-        assert.is_true(keeps(nil, -1, 2 ^ 30))
+    it("lets only small responses use the disk's reserve", function()
+        assert.is_true(is_stored(2 ^ 21, 2 ^ 22, 2 ^ 30))
+        assert.is_false(is_stored(2 ^ 21, -1, 2 ^ 30))
+        assert.is_true(is_stored(10, -1, 2 ^ 30))
+        assert.is_true(is_stored(nil, -1, 2 ^ 30))
     end)
 
     it("stores nothing on a full disk", function()
-        assert.is_false(keeps(10, -1, 0))
-        assert.is_false(keeps(nil, -1, 0))
+        assert.is_false(is_stored(10, -1, 0))
+        assert.is_false(is_stored(nil, -1, 0))
     end)
 end)
 
+-- The cache consists of 64 nginx zones, which are divided among the Kubernetes namespaces that use it.
 describe("zones", function()
     local URLS = 2048
     local dict, now
@@ -167,26 +174,27 @@ describe("zones", function()
         return sum
     end
 
-    local function worker()
+    local function new_worker()
         return zones.new({ dict = dict, now = function() return now end, crc32 = hash })
     end
 
-    --- The number of URLs in each zone of a namespace, and the number of its zones.
-    local function spread(shares, namespace)
+    --- Map all test URLs to zones. Return the number of URLs in each zone, and the number of zones that the namespace uses.
+    local function distribute_urls(zone_map, namespace)
         local urls, count = {}, 0
         for url = 1, URLS do
-            local zone = shares:of(namespace, url)
+            local zone = zone_map:of(namespace, url)
             count, urls[zone] = count + (urls[zone] and 0 or 1), (urls[zone] or 0) + 1
         end
         return urls, count
     end
 
-    local function join(count)
-        local shares = worker()
+    -- Register the namespaces team1 to teamN through a new worker, and return that worker.
+    local function add_namespaces(count)
+        local zone_map = new_worker()
         for i = 1, count do
-            shares:of("team" .. i, 0)
+            zone_map:of("team" .. i, 0)
         end
-        return shares
+        return zone_map
     end
 
     before_each(function()
@@ -196,14 +204,14 @@ describe("zones", function()
 
     it("gives each namespace an equal number of zones of its own, in each worker", function()
         for _, count in ipairs({ 1, 2, 5, 64 }) do
-            local shares, other, owners = join(count), worker(), {}
+            local zone_map, other, owners = add_namespaces(count), new_worker(), {}
             for i = 1, count do
-                local urls, own = spread(shares, "team" .. i)
-                assert.is_true(math.abs(own - zones.COUNT / count) < 1)
-                assert.same(urls, (spread(other, "team" .. i)))
+                local urls, zone_count = distribute_urls(zone_map, "team" .. i)
+                assert.is_true(math.abs(zone_count - zones.COUNT / count) < 1)
+                assert.same(urls, (distribute_urls(other, "team" .. i)))
                 for zone, n in pairs(urls) do
                     assert.is_nil(owners[zone])
-                    assert.is_true(n < 1.5 * URLS / own)
+                    assert.is_true(n < 1.5 * URLS / zone_count)
                     owners[zone] = i
                 end
             end
@@ -211,27 +219,27 @@ describe("zones", function()
     end)
 
     it("lets more namespaces than zones share them", function()
-        assert.equal(1, select(2, spread(join(100), "team99")))
+        assert.equal(1, select(2, distribute_urls(add_namespaces(100), "team99")))
     end)
 
-    it("keeps the URLs of the zones that a namespace keeps", function()
-        local shares, before = join(1), {}
+    it("does not move a URL if its namespace still owns the URL's zone", function()
+        local zone_map, before = add_namespaces(1), {}
         for url = 1, URLS do
-            before[url] = shares:of("team1", url)
+            before[url] = zone_map:of("team1", url)
         end
-        join(2)
+        add_namespaces(2)
         now = now + 1
-        local kept, count = spread(shares, "team1")
+        local kept, count = distribute_urls(zone_map, "team1")
         assert.equal(32, count)
         for url = 1, URLS do
             assert.equal(kept[before[url]] or false,
-                shares:of("team1", url) == before[url] and kept[before[url]])
+                zone_map:of("team1", url) == before[url] and kept[before[url]])
         end
     end)
 
-    it("takes the share of a namespace that has been idle for a day", function()
-        local shares = join(2)
+    it("reassigns the zones of a namespace that has been idle for a day", function()
+        local zone_map = add_namespaces(2)
         now = now + 86400
-        assert.equal(zones.COUNT, select(2, spread(shares, "team1")))
+        assert.equal(zones.COUNT, select(2, distribute_urls(zone_map, "team1")))
     end)
 end)

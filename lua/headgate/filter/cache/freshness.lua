@@ -1,108 +1,114 @@
---- Decides whether an answer may be stored, and for how long (RFC 9111, sections 3 and 4.2, and RFC
--- 5861). It is pure.
+--- Decides whether the response cache may store a response, and for how long (RFC 9111 sections 3 and 4.2, and RFC 5861). The functions
+-- have no side effects.
 local find, gmatch, gsub, lower = string.find, string.gmatch, string.gsub, string.lower
 local match, max, min = string.match, math.max, math.min
 
 local _M = {}
 
--- These get the ttl of the policy if they state no lifetime.
-local BY_DEFAULT = {
+-- Responses with these statuses get the policy's ttl if their headers specify no lifetime.
+local CACHEABLE_BY_DEFAULT = {
     [200] = true, [203] = true, [204] = true, [301] = true, [308] = true, [404] = true,
     [410] = true,
 }
 local NOT_FOUND = 404
-local LONGEST = 2 ^ 31
--- nginx stores no longer Vary. The other bound keeps the patterns below fast.
-local MOST_VARY, MOST_CONTROL = 128, 1024
--- nginx compares the client's headers, but of these the backend gets other values.
-local REPLACED = {
+local MAX_SECONDS = 2 ^ 31
+-- nginx cannot store a longer Vary header. The limit for Cache-Control keeps the pattern matching below fast.
+local MAX_VARY_BYTES, MAX_CONTROL_BYTES = 128, 1024
+-- A response that varies on one of these is not stored. nginx selects a variant by the client's header value, but the proxy sends the
+-- backend a different value.
+local UNSAFE_VARY = {
     ["*"] = true, ["x-real-ip"] = true, ["x-forwarded-for"] = true,
     ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
 }
 
-local function seconds(text)
+local function parse_seconds(text)
     local digits = match(text or "", "^%d+$")
-    return digits and min(tonumber(digits), LONGEST)
+    return digits and min(tonumber(digits), MAX_SECONDS)
 end
 
---- The age that an answer had when it arrived.
+--- Parse an Age header into seconds. A missing or invalid header counts as 0.
 function _M.age(header)
-    return header and seconds(match(header, "^[^, ]*")) or 0
+    return header and parse_seconds(match(header, "^[^, ]*")) or 0
 end
 
---- The directives of Cache-Control, each with its seconds or 0. The first of a name counts.
-local function directives(control)
+--- Map each Cache-Control directive to its value in seconds, or to 0. If a directive is repeated, the first one counts.
+local function parse_cache_control(control)
     local found = {}
     control = gsub(control, '"(.-)"', function(quoted) return match(quoted, "^%d+$") or "" end)
     for name, value in gmatch(control, "([^,;%s=]+)=?([^,;%s]*)") do
-        found[name] = found[name] or seconds(value) or 0
+        found[name] = found[name] or parse_seconds(value) or 0
     end
     return found
 end
 
---- Can nginx tell the variants of the answer apart?
-local function varies_safely(answer)
-    local vary, by_coding = lower(answer.vary or ""), false
+--- Report whether nginx can tell the variants of a response apart. For example, a response that was compressed because of the client's
+-- Accept-Encoding must list that header in Vary.
+local function varies_safely(response)
+    local vary, varies_on_encoding = lower(response.vary or ""), false
     for name in gmatch(vary, "[^, ]+") do
-        if REPLACED[name] or find(name, "\t", 1, true) then -- nginx takes a tab for part of a name
+        if UNSAFE_VARY[name] or find(name, "\t", 1, true) then -- nginx takes a tab for part of a name
             return false
         end
-        by_coding = by_coding or name == "accept-encoding"
+        varies_on_encoding = varies_on_encoding or name == "accept-encoding"
     end
-    local coding = answer.coding and lower(answer.coding)
-    local negotiated = coding and find(lower(answer.accepted or ""), coding, 1, true)
-    return #vary <= MOST_VARY and (by_coding or not negotiated)
+    local coding = response.coding and lower(response.coding)
+    local negotiated = coding and find(lower(response.accepted or ""), coding, 1, true)
+    return #vary <= MAX_VARY_BYTES and (varies_on_encoding or not negotiated)
 end
 
---- @treturn number|nil the seconds of freshness that the answer states, counted from its age 0
-local function stated(control, answer, now)
+--- @treturn number|nil the freshness lifetime in seconds from s-maxage, max-age or Expires, before the age is subtracted
+local function explicit_lifetime(control, response, now)
     local lifetime = control["s-maxage"] or control["max-age"]
-    if lifetime or not answer.expires then
+    if lifetime or not response.expires then
         return lifetime
     end
-    local date = answer.date or now
-    return answer.expires - (answer.revalidated and date or max(date, now - answer.age))
+    local date = response.date or now
+    return response.expires - (response.revalidated and date or max(date, now - response.age))
 end
 
---- A client that gets 404 for HEAD is usually about to create the resource, as in "docker push". It
--- may do so through another edge host, which cannot invalidate the entry on this one.
-local function gets_ttl(answer)
-    return BY_DEFAULT[answer.status] and not (answer.head and answer.status == NOT_FOUND)
+--- Report whether the policy's ttl applies. It does not apply to a 404 for HEAD, because that client is usually about to create the
+-- resource, as in "docker push". The upload may go through another gateway host, which cannot invalidate this host's cache.
+local function gets_default_ttl(response)
+    return CACHEABLE_BY_DEFAULT[response.status] and not (response.head and response.status == NOT_FOUND)
 end
 
---- @tparam table conf ttl, stale, staleIfError, in seconds
--- @tparam table answer status; age; and if it has them: control (Cache-Control), vary, coding
---   (Content-Encoding), accepted (the request's Accept-Encoding), cookie, validator, expires and
---   date (in seconds since 1970; an invalid Expires is 0); revalidated: the backend has just
---   confirmed it; head: the client has sent HEAD
--- @tparam number now
--- @return[1] until when it is fresh, and for how many more seconds it may be served while it is
---   updated, and while the backend fails
--- @return[2] nil if it must not be stored
-function _M.of(conf, answer, now)
-    local text = lower(answer.control or "")
-    -- What forbids sharing counts wherever it stands, even in a header that is malformed.
-    if answer.cookie or #text > MOST_CONTROL or find(text, "private", 1, true)
-        or find(text, "no-store", 1, true) or not varies_safely(answer) then
+--- Compute how long a response may be cached.
+-- @tparam table conf the policy's defaults in seconds: ttl, stale and staleIfError
+-- @tparam table response status and age, and optionally:
+--   control, vary, coding, cookie: the headers Cache-Control, Vary, Content-Encoding and Set-Cookie
+--   accepted: the request's Accept-Encoding
+--   validator: ETag or Last-Modified
+--   expires, date: in Unix seconds; an invalid Expires is 0
+--   revalidated: true if the backend has just confirmed the cached response
+--   head: true if the request method is HEAD
+-- @tparam number now Unix seconds
+-- @return[1] the time until which the response is fresh, and the seconds of stale-while-revalidate and of stale-if-error
+-- @return[2] nil if the response must not be stored
+function _M.of(conf, response, now)
+    local text = lower(response.control or "")
+    -- Search for "private" and "no-store" as plain text, so that they also count in a malformed header.
+    if response.cookie or #text > MAX_CONTROL_BYTES or find(text, "private", 1, true)
+        or find(text, "no-store", 1, true) or not varies_safely(response) then
         return nil
     end
-    local control, unchecked = directives(text), not find(text, "no-cache", 1, true)
-    local lifetime = stated(control, answer, now)
-    local age = lifetime and answer.age or 0
-    lifetime = unchecked and (lifetime or gets_ttl(answer) and conf.ttl) or 0
-    local updating, failing = 0, 0
-    if unchecked and not control["must-revalidate"] and not control["proxy-revalidate"] then
-        updating = control["stale-while-revalidate"] or lifetime > 0 and conf.stale or 0
-        failing = control["stale-if-error"] or lifetime > 0 and conf.staleIfError or 0
+    local control, reusable = parse_cache_control(text), not find(text, "no-cache", 1, true)
+    local lifetime = explicit_lifetime(control, response, now)
+    local age = lifetime and response.age or 0
+    lifetime = reusable and (lifetime or gets_default_ttl(response) and conf.ttl) or 0
+    local stale_updating, stale_on_error = 0, 0
+    if reusable and not control["must-revalidate"] and not control["proxy-revalidate"] then
+        stale_updating = control["stale-while-revalidate"] or lifetime > 0 and conf.stale or 0
+        stale_on_error = control["stale-if-error"] or lifetime > 0 and conf.staleIfError or 0
     end
-    local left = lifetime - age
-    if left <= 0 and left + max(updating, failing) <= 0
-        and not (answer.validator and answer.status == 200 and (answer.control or answer.expires))
+    local remaining = lifetime - age
+    -- A response that is already too stale to serve is only worth storing if it can be revalidated.
+    if remaining <= 0 and remaining + max(stale_updating, stale_on_error) <= 0
+        and not (response.validator and response.status == 200 and (response.control or response.expires))
     then
         return nil
     end
-    -- nginx serves an entry up to and including that second, and stores none that has 0.
-    return max(1, now + (left > 0 and left or left - 1)), updating, failing
+    -- nginx treats the last second as still fresh, so subtract one for a stale response. The time 0 would mean "do not store".
+    return max(1, now + (remaining > 0 and remaining or remaining - 1)), stale_updating, stale_on_error
 end
 
 return _M

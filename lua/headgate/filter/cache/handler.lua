@@ -1,5 +1,7 @@
---- Answers from nginx's response cache (cache.Filter). nginx looks an entry up after all filters
--- have run, so every check applies to every hit.
+--- The response cache filter (cache.Filter in Go). It computes the cache key and drives nginx's proxy_cache. nginx looks the key up
+-- after all filters have run, so access control also applies to cache hits.
+--
+-- docs/internals/pdk.md describes the hooks and the request object `r`.
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -11,23 +13,23 @@ local zones = require "headgate.filter.cache.zones"
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, FIRST_ERROR = 502, 503, 400
--- The values of $upstream_cache_status, and whether the backend was spared or has failed.
+-- Maps each value of $upstream_cache_status to whether nginx serves the entry without a successful response from the backend.
 local FROM_CACHE = {
     HIT = true, STALE = true, UPDATING = true,
     MISS = false, EXPIRED = false, REVALIDATED = false, BYPASS = false,
 }
-local SAFE = { GET = true, HEAD = true, OPTIONS = true, TRACE = true }
-local POINTING_HEADERS = { "Location", "Content-Location" }
+local SAFE_METHODS = { GET = true, HEAD = true, OPTIONS = true, TRACE = true }
+local LOCATION_HEADERS = { "Location", "Content-Location" }
 
 local packed = ffi.new("uint32_t[1]")
 
---- The key of a URL in the dict. To write the hash in digits would cost more than the lookup.
-local function name_of(namespace, hash)
+--- Return the shared dict key for a URL's hash. The hash is packed as 4 bytes, because formatting it would cost more than the lookup.
+local function url_key(namespace, hash)
     packed[0] = hash
     return ffi.string(packed, ffi.sizeof(packed)) .. namespace
 end
 
---- The headers of a request with its withheld credentials, by which a check may tell users apart.
+--- Return the request headers, including credentials that were removed to hide them from the backend. These may identify the user.
 local function sent_headers(r)
     local all = headers.all(r)
     if r.withheld then
@@ -38,9 +40,8 @@ local function sent_headers(r)
     return all
 end
 
---- Make a function that adds up the counts of counters for a second, so that hits need not take the
--- lock of the metrics.
-local function new_batch(later)
+--- Return a function that increments a metric counter. Increments are batched for a second, so cache hits need not take the metrics lock.
+local function new_batched_counter(later)
     local pending, scheduled = {}, false
     local function flush()
         local counts = pending
@@ -57,60 +58,69 @@ end
 
 function _M.new(pdk)
     local ngx, get, cache, dict = ngx, pdk.get, pdk.builtin.cache, ngx.shared.headgate_cache
-    if not cache then -- nginx.conf has no cache, and so no profile for a route with one
+    if not cache then -- the cache is disabled in nginx.conf, so no route can use this filter
         return {}
     end
     local keys = key.new(pdk, cache.crc32)
-    local shares = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 })
+    local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 })
     local entries = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
-    local hooks, count = {}, new_batch(pdk.later)
+    local hooks, count = {}, new_batched_counter(pdk.later)
 
-    local function updated(c)
-        local result = get("upstream_cache_status")
-        if FROM_CACHE[result] == false then
-            entries.answered(c, result)
+    local function on_background_update(lookup)
+        local cache_status = get("upstream_cache_status")
+        if FROM_CACHE[cache_status] == false then
+            entries.answered(lookup, cache_status)
         end
     end
 
     function hooks.build(pushed, route)
-        local conf = { namespace = route.made_by[2], count = {}, updated = updated }
+        -- made_by[2] is the Kubernetes namespace of the route.
+        local conf = { namespace = route.made_by[2], count = {}, updated = on_background_update }
         for name, value in pairs(pushed) do
             conf[name] = value
         end
-        for result in pairs(FROM_CACHE) do
-            conf.count[result] = pdk.counter("cache_requests_total", conf.policy, result)
+        for cache_status in pairs(FROM_CACHE) do
+            conf.count[cache_status] = pdk.counter("cache_requests_total", conf.policy, cache_status)
         end
         key.prepare(conf, route, ngx.sha1_bin)
         return conf
     end
 
+    -- Create the request's cache state, which other functions call `lookup`:
+    --   before    the client's headers before any filter changed them, if the key needs them
+    --   replaced  the set of statuses that the route replaces with error pages
+    --   url       identifies the URL
+    --   variant   identifies this variant of the URL
+    --   only      true if no backend is available, so only the cache can respond
+    --   id        the ID of the upstream, set once nginx is told to look up the key
+    --   withheld  true while that upstream is held back from the balancer
     function hooks.arrived(conf, r)
-        r.cache = { -- with all fields of a hit, so that it never grows
+        r.cache = { -- set every field now, so the table is never resized on a hit
             conf = conf, before = conf.compares and sent_headers(r), replaced = false,
             url = false, variant = false, only = false, id = false, withheld = false,
         }
     end
 
-    --- @treturn boolean true if nginx is to look the request up
-    local function look_up(conf, r, c)
+    --- @treturn boolean true if nginx should look the request up; false if it bypasses the cache
+    local function start_lookup(conf, r, lookup)
         local method, hash = get("request_method"), keys.locate(r)
-        c.url, c.only = name_of(conf.namespace, hash), r.cache_only
+        lookup.url, lookup.only = url_key(conf.namespace, hash), r.cache_only
         if method ~= "GET" and method ~= "HEAD" then
-            c.unsafe = not SAFE[method]
+            lookup.unsafe = not SAFE_METHODS[method]
             return false
         end
-        -- What another route has made of the request is unknown here.
+        -- A request that was rewritten to this route (r.restarted) bypasses the cache, because the first route's changes are unknown.
         local variant = r.body_length() == 0 and not r.restarted and cache.works()
-            and keys.complete(conf, r, cache.backend(), c.before)
+            and keys.complete(conf, r, cache.backend(), lookup.before)
         if not variant then
             return false
         end
-        c.variant, c.replaced = variant == "" and c.url or variant, r.intercepts
-        local admitted, generation = entries.admits(c)
-        if admitted then
-            cache.begin(c, shares:of(conf.namespace, hash), keys.finish(generation))
+        lookup.variant, lookup.replaced = variant == "" and lookup.url or variant, r.intercepts
+        local use_cache, generation = entries.admits(lookup)
+        if use_cache then
+            cache.begin(lookup, zone_map:of(conf.namespace, hash), keys.finish(generation))
         end
-        return admitted
+        return use_cache
     end
 
     function hooks.ready(conf, r)
@@ -118,7 +128,7 @@ function _M.new(pdk)
             return r:note("answers to GET and HEAD may come from the cache (policy " .. conf.policy
                 .. "), unless the request has cookies, credentials or a signature that no "
                 .. "check has verified")
-        elseif not look_up(conf, r, r.cache) then
+        elseif not start_lookup(conf, r, r.cache) then
             ngx.var.hg_cache = "off" -- a snippet may have brought the request from another route
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
         end
@@ -134,12 +144,12 @@ function _M.new(pdk)
     local function invalidate_written(conf, r)
         entries.invalidate(r.cache.url)
         r:after_filters(function() -- another filter may still rewrite the headers
-            for _, name in ipairs(POINTING_HEADERS) do
+            for _, name in ipairs(LOCATION_HEADERS) do
                 local reference = ngx.header[name]
                 local target = type(reference) == "string"
                     and location.resolve(reference, get("headgate_host") or "", get("request_uri"))
                 if target then
-                    entries.invalidate(name_of(conf.namespace, keys.hash_of(r, target)))
+                    entries.invalidate(url_key(conf.namespace, keys.hash_of(r, target)))
                 end
             end
         end)
@@ -147,38 +157,39 @@ function _M.new(pdk)
 
     --- Handle the response of a backend. nginx needs buffering to store it. Any other response is
     -- passed on as it would be without a cache, so that streams are not held back.
-    local function from_backend(conf, r, result)
-        local c, stored = r.cache, false
-        if c.variant and (result or not c.id) then
-            stored = entries.answered(c, result)
-        elseif c.unsafe and ngx.status < FIRST_ERROR then
+    local function handle_backend_response(conf, r, cache_status)
+        local lookup, stored = r.cache, false
+        if lookup.variant and (cache_status or not lookup.id) then
+            stored = entries.answered(lookup, cache_status)
+        elseif lookup.unsafe and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end
-        if not stored and not conf.buffered and result ~= "REVALIDATED" and cache.works() then
+        if not stored and not conf.buffered and cache_status ~= "REVALIDATED" and cache.works() then
             cache.stream()
         end
     end
 
     function hooks.received(conf, r)
-        local c = r.cache
-        local result = c.id and get("upstream_cache_status") or nil
-        cache.resume(c)
-        if FROM_CACHE[result] then
-            cache.restore_status(c)
+        local lookup = r.cache
+        local cache_status = lookup.id and get("upstream_cache_status") or nil
+        cache.resume(lookup)
+        if FROM_CACHE[cache_status] then
+            cache.restore_status(lookup)
             local stored_for = math.max(0, ngx.time() - cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
-        elseif c.only then
-            if result and ngx.status == BAD_GATEWAY then -- TLS to the server that says 503 failed
+        elseif lookup.only then
+            -- On a miss without a backend, nginx is sent to a stand-in server that responds with 503. A 502 means that TLS to it failed.
+            if cache_status and ngx.status == BAD_GATEWAY then
                 ngx.status = UNAVAILABLE
                 r:set_reason(r.no_backend_reason)
             end
             ngx.header["Retry-After"] = r.retry_after
         else
-            from_backend(conf, r, result)
+            handle_backend_response(conf, r, cache_status)
         end
-        result = result or c.id and "MISS" or "BYPASS"
-        ngx.header["X-Cache-Status"] = result
-        count(conf.count[result])
+        cache_status = cache_status or lookup.id and "MISS" or "BYPASS"
+        ngx.header["X-Cache-Status"] = cache_status
+        count(conf.count[cache_status])
     end
 
     function hooks.log(_, r)

@@ -1,6 +1,5 @@
---- Writes the key of a request, or finds that it must not use the cache. Two requests get the same
--- key only if the backend would be asked the same, for the same user. docs/design/0034-cache.md
--- gives the reasons.
+--- Builds the response cache key for a request `r`, or decides that the request must bypass the cache. Two requests get the same key
+-- only if the backend would receive equivalent requests from the same user. docs/design/0034-cache.md explains the design.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -18,16 +17,25 @@ local function set_of(words)
     return set
 end
 
--- These filters change nothing that the backend gets, and know no users. Any other one may.
-local NEUTRAL = set_of [[
+-- These filters neither change the request to the backend nor identify a user. Any other filter may do both.
+local NEUTRAL_FILTERS = set_of [[
     breaker cache canary clients cors delivery error_pages inspection limits maintenance mirror
     pages policy_limits redirect response_headers response_rewrite
 ]]
--- These differ from request to request, and name nobody.
+-- These headers change with every request and do not identify a user, so they are left out of the key.
 local VOLATILE = set_of [[
     cache-control if-modified-since if-none-match if-range pragma priority range referer
     traceparent tracestate x-request-id
 ]]
+-- Each request header has a class. The code compares classes by order.
+--   ORDINARY          is not part of the key, unless the policy lists it in keyHeaders
+--   KEYED             is part of the key
+--   FORWARDED         comes from a trusted proxy, and is hashed into the key
+--   CREDENTIAL        is hashed into the key if the user is authenticated, and otherwise bypasses the cache
+--   COOKIE            normally bypasses the cache, unless the policy ignores all its cookies
+--   RANGE, CONDITION  bypass the cache if both are present
+--   FORBIDDEN         always bypasses the cache
+--   CLUSTER           bypasses the cache if it selects a cluster for testing
 local ORDINARY, KEYED, FORWARDED, CREDENTIAL, COOKIE = 0, 1, 2, 3, 4
 local RANGE, CONDITION, FORBIDDEN, CLUSTER = 5, 6, 7, 8
 local CLASSES = {
@@ -41,67 +49,72 @@ for name in pairs(set_of [[
 ]]) do
     CLASSES[name] = FORBIDDEN
 end
--- The key has what the backend gets in place of these, unless that names nobody.
+-- The proxy overwrites these headers. Where the new value matters, such as the scheme, the key already contains it.
 for name in pairs(set_of [[
     content-length x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme
     x-request-id x-scheme
 ]]) do
     CLASSES[name] = ORDINARY
 end
--- A trusted proxy may name the user or the URL in its headers, so they join the key. Those with one
--- of these patterns only give the client's address.
-local ADDRESSES = { "ip$", "%-ipv%d$", "%-for$", "%-for%-original$", "%-addr$", "%-address$" }
--- A header with one of these in its name is taken for a credential.
+-- A trusted proxy may identify the user or the URL in its headers, so those headers are part of the key. Headers that match these
+-- patterns are the exception, because they only carry the client IP.
+local CLIENT_IP_PATTERNS = { "ip$", "%-ipv%d$", "%-for$", "%-for%-original$", "%-addr$", "%-address$" }
+-- A header whose name contains one of these words is treated as a credential.
 local SECRET_WORDS = {
     "auth", "token", "key", "secret", "session", "jwt", "assertion", "signature", "credential",
     "password", "client-cert", "ssl-client", "remote-user", "forwarded-user", "x-user",
 }
--- Clients choose the names of headers, so what is remembered of them is bounded.
-local MOST_NAMES, LONGEST_NAME = 1024, 127
-local ANY_LENGTH, LONGEST_KEY, DIGEST_BYTES = 2 ^ 28, 1024, 16
+-- The classes are cached by header name. Clients choose the names, so that cache must be bounded.
+local MAX_CACHED_NAMES, MAX_NAME_BYTES = 1024, 127
+local ANY_LENGTH, MAX_KEY_BYTES, DIGEST_BYTES = 2 ^ 28, 1024, 16
 local NONE = {}
 
-local classes, class_count = {}, 0
+local class_cache, class_count = {}, 0
 
-local function names_address(name)
-    for _, pattern in ipairs(ADDRESSES) do
+local function is_client_ip_header(name)
+    for _, pattern in ipairs(CLIENT_IP_PATTERNS) do
         if find(name, pattern) then
             return true
         end
     end
 end
 
---- @tparam function reserved pdk.reserved
+--- Find and cache the class of a header.
+-- @tparam function reserved reports whether a header name is reserved for proxies, such as X-Forwarded-For
 local function classify(name, reserved)
     local dashed = gsub(name, "_", "-")
     local class = CLASSES[dashed]
     for _, word in ipairs(SECRET_WORDS) do
         class = class or find(dashed, word, 1, true) and CREDENTIAL
     end
-    class = class or reserved(dashed) and not names_address(dashed) and FORWARDED
-    class_count = class_count % MOST_NAMES + 1
+    class = class or reserved(dashed) and not is_client_ip_header(dashed) and FORWARDED
+    class_count = class_count % MAX_CACHED_NAMES + 1
     if class_count == 1 then
-        classes = {}
+        class_cache = {}
     end
-    classes[name] = class or ORDINARY
-    return classes[name]
+    class_cache[name] = class or ORDINARY
+    return class_cache[name]
 end
 
---- Add what the keys of a route need to its settings.
+--- Precompute a route's part of the key (conf.route), and these flags:
+--   compares     a filter may change headers, so they are compared before and after the filters
+--   rewrites     the path or query may be rewritten
+--   asks_server  the route uses an external authentication server
+--   has_users    the route uses password authentication
 -- @tparam function digest ngx.sha1_bin
 function _M.prepare(conf, route, digest)
-    local steps = route.steps
+    local filters = route.steps
     conf.keyed = set_of(concat(conf.keyHeaders or NONE, " "))
     conf.ignored, conf.prefixes, conf.credentials = {}, {}, route.credentials or NONE
     for _, name in ipairs(conf.ignoreCookies or NONE) do
         conf.ignored[name], conf.prefixes[#conf.prefixes + 1] = true, match(name, "^(.*)%*$")
     end
-    for name in pairs(steps) do
-        conf.compares = conf.compares or not NEUTRAL[name]
+    for name in pairs(filters) do
+        conf.compares = conf.compares or not NEUTRAL_FILTERS[name]
     end
     conf.rewrites = conf.compares or route.rewrite ~= nil
-    conf.asks_server = steps.ext_authz or steps.auth and steps.auth.external
-    conf.has_users = steps.auth and steps.auth.password
+    conf.asks_server = filters.ext_authz or filters.auth and filters.auth.external
+    conf.has_users = filters.auth and filters.auth.password
     conf.digest, conf.digests = digest, {}
     conf.route = concat({
         conf.policy, conf.version or 0, conf.ttl or 0, conf.stale or 0, conf.staleIfError or 0,
@@ -110,8 +123,8 @@ function _M.prepare(conf, route, digest)
     }, "\n")
 end
 
---- nginx hashes a key three times, so what is constant for a backend of a route is kept short.
-local function digest_of(conf, backend)
+--- Shorten the constant part of the key for a route and backend to a digest, because nginx hashes each key three times.
+local function route_digest(conf, backend)
     conf.digests[backend] = conf.digest(conf.route .. "\n" .. backend):sub(1, DIGEST_BYTES)
     return conf.digests[backend]
 end
@@ -129,41 +142,43 @@ local function ignores_cookies(conf, line)
     return true
 end
 
-local function put(out, text)
+-- Append a text with its length, so that two adjacent fields cannot be confused.
+local function put_field(out, text)
     out:put(#text, " ", text)
 end
 
-local function one_line(name, values)
+local function joined_value(name, values)
     return headers.joined(name, values) or ""
 end
 
---- Add the headers that filters have set or removed. With everything, add those of the client, too.
--- @treturn table the set of the names
-local function put_changes(out, before, after, everything)
+--- Append the headers that filters have set or removed. With include_all, also append the client's unchanged headers.
+-- @treturn table the set of the appended header names
+local function put_changes(out, before, after, include_all)
     local added, names = {}, {}
     for _, side in ipairs({ before, after }) do
         for name in pairs(side) do
             if not added[name] and not VOLATILE[name]
-                and (everything or one_line(name, before[name]) ~= one_line(name, after[name])) then
+                and (include_all or joined_value(name, before[name]) ~= joined_value(name, after[name])) then
                 added[name], names[#names + 1] = true, name
             end
         end
     end
     table.sort(names)
     for _, name in ipairs(names) do
-        put(out, name)
-        put(out, one_line(name, after[name]))
-        put(out, everything and one_line(name, before[name]) or "")
+        put_field(out, name)
+        put_field(out, joined_value(name, after[name]))
+        put_field(out, include_all and joined_value(name, before[name]) or "")
     end
     return added
 end
 
---- @tparam table pdk
+--- @tparam table pdk the proxy's services for filters
 -- @tparam function crc32 takes a string.buffer
--- @treturn table locate(), and then complete() and finish(), for one request without yielding
+-- @treturn table the key builder. For each request, call locate, complete and finish in this order. Do not yield in between, because
+-- all requests share the buffers.
 function _M.new(pdk, crc32)
     local get = pdk.get
-    -- The key is written to the disk, so what may be secret joins it as a keyed hash.
+    -- nginx writes the key to disk. Sensitive parts are collected in `secret`, and only their keyed hash is added to the key.
     local key, secret = buffer.new(), buffer.new()
     local self = {}
 
@@ -184,108 +199,109 @@ function _M.new(pdk, crc32)
         return crc32(put_origin(r):put(target, "\n"))
     end
 
-    --- Add who the user is, and what filters have made of the request.
-    -- @treturn table|nil the set of the headers that this covers; nil if no key is safe
-    local function put_user(conf, r, before, vouched)
-        put(secret, r.identity or "")
-        local password = conf.has_users and one_line("authorization", before.authorization) or ""
+    --- Append the user's identity, and the changes that filters have made to the headers.
+    -- @treturn table|nil the set of headers that are now in the key; nil if the request must bypass the cache
+    local function put_user(conf, r, before, external_auth)
+        put_field(secret, r.identity or "")
+        local password = conf.has_users and joined_value("authorization", before.authorization) or ""
         if find(password:lower(), "^digest") then -- it differs with each request
             return nil
         end
-        put(secret, password)
-        put(secret, vouched and get("remote_addr") or "")
+        put_field(secret, password)
+        put_field(secret, external_auth and get("remote_addr") or "")
         local after = headers.all(r)
-        -- A filter may set the value that the client has sent, which no comparison finds.
+        -- Comparing headers misses a filter that sets the same value as the client, so also append all headers that filters wrote.
         for _, name in ipairs(r.cache.written or NONE) do
-            put(secret, VOLATILE[name] and "" or name .. ":" .. one_line(name, after[name]))
+            put_field(secret, VOLATILE[name] and "" or name .. ":" .. joined_value(name, after[name]))
         end
-        return put_changes(secret, before, after, vouched)
+        return put_changes(secret, before, after, external_auth)
     end
 
-    --- Add the headers that belong into the key.
-    -- @treturn boolean false if one of them forbids the cache
-    local function put_headers(conf, r, covered, known, vouched)
+    --- Append the request headers according to their classes, except for the headers in `covered`.
+    -- @treturn boolean false if the request must bypass the cache
+    local function put_headers(conf, r, covered, authenticated, external_auth)
         local list, n = r.header_list()
         local ranged, conditional = false, false
         for i = 0, n - 1 do
             local value = list[i].value
-            local name = ffi.string(list[i].key.data, math.min(list[i].key.len, LONGEST_NAME))
+            local name = ffi.string(list[i].key.data, math.min(list[i].key.len, MAX_NAME_BYTES))
             local keyed = conf.keyed[name]
-            local class = conf.credentials[name] and CREDENTIAL or classes[name]
+            local class = conf.credentials[name] and CREDENTIAL or class_cache[name]
                 or classify(name, pdk.reserved)
             if class >= FORBIDDEN then
-                -- The response of a cluster under test is not for other clients, nor the reverse.
+                -- Requests that test a specific cluster must not share responses with normal requests.
                 if class == FORBIDDEN or keyed or pdk.builtin.tests_cluster() then
                     return false
                 end
             elseif class == RANGE or class == CONDITION then
                 ranged, conditional = ranged or class == RANGE, conditional or class == CONDITION
             elseif class == COOKIE and not keyed then
-                if not vouched and not ignores_cookies(conf, ffi.string(value.data, value.len)) then
+                if not external_auth and not ignores_cookies(conf, ffi.string(value.data, value.len)) then
                     return false
                 end
             elseif (keyed or class ~= ORDINARY) and not covered[name] then
-                if class == CREDENTIAL and not keyed and not known then
+                if class == CREDENTIAL and not keyed and not authenticated then
                     return false
                 end
                 local out = class > KEYED and secret or key
                 out:put(name, ":", value.len, " "):putcdata(value.data, value.len)
             end
         end
-        -- nginx would pass both on, and take the backend's 304 for a revalidation of its entry.
+        -- With both headers, nginx would forward the client's condition, and mistake the backend's 304 for a revalidation of its own
+        -- entry.
         return not (ranged and conditional)
     end
 
-    --- A signature in the query forbids the cache. So does a credential, unless the user is known.
-    local function allows_query(conf, before, known)
+    --- A signature in the query bypasses the cache. A credential in the query does too, unless the user is authenticated.
+    local function allows_query(conf, before, authenticated)
         local kind = query.kind(key:ref(), #key - 1) -- so far, the key is the URL
         return kind == query.PLAIN
-            or kind == query.CREDENTIAL and (known or conf.has_users and before.authorization)
+            or kind == query.CREDENTIAL and (authenticated or conf.has_users and before.authorization)
     end
 
-    --- Add all else that the answer may depend on.
-    -- @tparam table|nil before the headers as the client sent them, if conf.compares
-    -- @treturn string|nil tells the variants of the URL apart; nil if the cache must not be used
+    --- Append everything besides the URL that the response may depend on.
+    -- @tparam table|nil before the headers as the client sent them, if conf.compares is set
+    -- @return an ID for this variant of the URL, or "" for the plain variant; nil if the request must bypass the cache
     function self.complete(conf, r, backend, before)
-        -- An authentication server may know the user by any header, or by the address.
-        local vouched = conf.asks_server or r.external
-        local known = vouched or r.identity
-        if not allows_query(conf, before, known) then
+        -- An external authentication server may identify the user by any header, or by the client IP.
+        local external_auth = conf.asks_server or r.external
+        local authenticated = external_auth or r.identity
+        if not allows_query(conf, before, authenticated) then
             return nil
         end
-        key:put(conf.digests[backend] or digest_of(conf, backend), r.host.id or "", "\n")
-        local common, covered = #key, NONE
+        key:put(conf.digests[backend] or route_digest(conf, backend), r.host.id or "", "\n")
+        local common_length, covered = #key, NONE
         secret:reset()
         if r.listener == "forwarded" then
-            put(key, get("headgate_best_host") or "")
-            put(key, get("headgate_port") or "")
+            put_field(key, get("headgate_best_host") or "")
+            put_field(key, get("headgate_port") or "")
         end
         if r.listener ~= "http" then
             r.append(secret, "ssl_client_fingerprint", ANY_LENGTH)
         end
         if conf.rewrites then
-            put(key, get("uri"))
-            put(key, get("args") or "")
-            put(key, match(get("hg_pool"), "/.*") or "")
+            put_field(key, get("uri"))
+            put_field(key, get("args") or "")
+            put_field(key, match(get("hg_pool"), "/.*") or "")
         end
         if before then
-            covered = not r.unnamed and put_user(conf, r, before, vouched)
+            covered = not r.unnamed and put_user(conf, r, before, external_auth)
         end
-        if not covered or not put_headers(conf, r, covered, known, vouched) then
+        if not covered or not put_headers(conf, r, covered, authenticated, external_auth) then
             return nil
         end
         if #secret > 0 then
             key:put("\n", pdk.sign(secret))
         end
-        return #key > common and crc32(key) or ""
+        return #key > common_length and crc32(key) or ""
     end
 
-    --- @tparam number|nil generation of the URL
-    -- @return the key, a string or a string.buffer
+    --- @tparam number|nil generation a number that changes whenever the URL is invalidated
+    -- @return the key, as a string or a string.buffer
     function self.finish(generation)
         key:put("\n", generation or "")
-        -- The query of a user's request may hold the credential.
-        return #secret == 0 and #key <= LONGEST_KEY and key or pdk.sign(key)
+        -- Hash the whole key if it is too long, or if it is specific to a user, because the query may then contain a credential.
+        return #secret == 0 and #key <= MAX_KEY_BYTES and key or pdk.sign(key)
     end
 
     return self

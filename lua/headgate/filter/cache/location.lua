@@ -4,12 +4,12 @@ local _M = {}
 
 local DEFAULT_PORTS = { [":80"] = true, [":443"] = true }
 
-local function normal_authority(authority)
+local function normalize_authority(authority)
     local port = authority:match(":%d+$")
     return (DEFAULT_PORTS[port] and authority:sub(1, -#port - 1) or authority):lower()
 end
 
---- RFC 3986, section 5.2.4.
+--- Remove "." and ".." from a path (RFC 3986, section 5.2.4).
 local function without_dot_segments(path)
     local kept, last = {}, nil
     for segment in path:gmatch("/([^/]*)") do
@@ -34,9 +34,9 @@ end
 -- @treturn string|nil a path and query; nil if the reference points to another host
 function _M.resolve(reference, authority, target)
     reference = reference:match("^[^#]*"):gsub("^[Hh][Tt][Tt][Pp][Ss]?://", "//")
-    local named, rest = reference:match("^//([^/?]*)(.*)")
-    if named then
-        if normal_authority(named) ~= normal_authority(authority) then
+    local named_authority, rest = reference:match("^//([^/?]*)(.*)")
+    if named_authority then
+        if normalize_authority(named_authority) ~= normalize_authority(authority) then
             return nil
         end
         reference = rest:sub(1, 1) == "/" and rest or "/" .. rest
@@ -44,11 +44,11 @@ function _M.resolve(reference, authority, target)
         return nil
     end
     local path, query = reference:match("^([^?]*)(.*)")
-    local own_path = target:match("^[^?]*")
+    local request_path = target:match("^[^?]*")
     if path == "" then
-        return query == "" and target or own_path .. query
+        return query == "" and target or request_path .. query
     elseif path:sub(1, 1) ~= "/" then
-        path = (own_path:match("^.*/") or "/") .. path
+        path = (request_path:match("^.*/") or "/") .. path
     end
     return without_dot_segments(path) .. query
 end

@@ -1,6 +1,5 @@
---- Finds signatures and credentials in the query string, by the names of its parameters. The
--- backend checks them, so the cache must not answer in its place: a presigned S3 link, for example,
--- would keep working after it has expired.
+--- Detects signatures and credentials in a query string by their parameter names. Only the backend can validate them, so the response
+-- cache must not serve such requests. Otherwise a presigned S3 link, for example, would keep working after it has expired.
 local ffi = require "ffi"
 
 local C, find = ffi.C, string.find
@@ -25,11 +24,11 @@ local CREDENTIALS = {
     "token$", "key$", "secret$", "password$", "credential$", "jwt$", "auth$", "authorization$",
     "session$", "session[_-]?id$", "ticket$",
 }
--- Clients choose the names, so a worker remembers only a limited number of them.
-local MOST_NAMES, LONGEST_NAME = 1024, 127
+-- Each worker caches the kind of each parameter name. Clients choose the names, so that cache is bounded.
+local MAX_CACHED_NAMES, MAX_NAME_BYTES = 1024, 127
 local QUESTION_MARK, AMPERSAND, EQUALS = ("?&="):byte(1, 3)
 
-local kinds, remembered = {}, 0
+local kinds, cached_count = {}, 0
 
 local function matches_any(name, patterns)
     for _, pattern in ipairs(patterns) do
@@ -44,26 +43,26 @@ local function from_hex(digits)
     return string.char(tonumber(digits, 16))
 end
 
-local function classify(written)
-    local decoded = written:gsub("%%(%x%x)", from_hex):lower()
-    local name = decoded:match("^.*%w") or "" -- as in "__token__" or "user[key]"
-    if remembered == MOST_NAMES then
-        kinds, remembered = {}, 0
+local function classify(raw_name)
+    local decoded = raw_name:gsub("%%(%x%x)", from_hex):lower()
+    local name = decoded:match("^.*%w") or "" -- drop trailing punctuation, as in "__token__" or "user[key]"
+    if cached_count == MAX_CACHED_NAMES then
+        kinds, cached_count = {}, 0
     end
-    remembered = remembered + 1
-    kinds[written] = matches_any(name, SIGNATURES) and _M.SIGNATURE
+    cached_count = cached_count + 1
+    kinds[raw_name] = matches_any(name, SIGNATURES) and _M.SIGNATURE
         or matches_any(name, CREDENTIALS) and _M.CREDENTIAL or _M.PLAIN
-    return kinds[written]
+    return kinds[raw_name]
 end
 
---- @return a pointer to the first such byte between two pointers, or else the second pointer
+--- @return a pointer to the first occurrence of `byte` between the pointers `from` and `to`; `to` if there is none
 local function next_byte(from, to, byte)
     local found = C.headgate_find_byte(from, byte, to - from)
     return found ~= nil and found or to
 end
 
---- Read the query in place, because a long URL is expensive as a Lua string.
--- @param url points to the bytes of a URL
+--- Classify the query of a URL. It is read in place, because creating a Lua string for a long URL is expensive.
+-- @param url a pointer to the bytes of the URL
 -- @tparam number length
 -- @treturn number the strictest kind among its parameters
 function _M.kind(url, length)
@@ -71,14 +70,14 @@ function _M.kind(url, length)
     if separator == nil then
         return _M.PLAIN
     end
-    local strictest, finish = _M.PLAIN, url + length
+    local strictest, url_end = _M.PLAIN, url + length
     repeat
         local start = separator + 1
-        separator = next_byte(start, finish, AMPERSAND)
+        separator = next_byte(start, url_end, AMPERSAND)
         local name_length = tonumber(next_byte(start, separator, EQUALS) - start)
-        local name = ffi.string(start, math.min(name_length, LONGEST_NAME))
+        local name = ffi.string(start, math.min(name_length, MAX_NAME_BYTES))
         strictest = math.max(strictest, kinds[name] or classify(name))
-    until separator == finish
+    until separator == url_end
     return strictest
 end
 

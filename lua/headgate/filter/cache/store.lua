@@ -1,5 +1,5 @@
---- Decides what becomes of an answer of the backend, and remembers the URLs whose entries are
--- outdated, or whose answers cannot be stored.
+--- Decides whether nginx stores a backend's response in the cache. It also tracks the URLs that were invalidated, and the URLs that
+-- bypass the cache because their responses cannot be stored.
 local freshness = require "headgate.filter.cache.freshness"
 local memory = require "headgate.pdk.memory"
 local ZONES = require("headgate.filter.cache.zones").COUNT
@@ -9,17 +9,17 @@ local concat, find, floor, match = table.concat, string.find, math.floor, string
 local _M = {}
 
 local OK, PARTIAL_CONTENT, NOT_MODIFIED, FIRST_ERROR = 200, 206, 304, 400
--- Other errors say nothing about the resource, so they leave its entry alone.
-local GONE = { [401] = true, [403] = true, [404] = true, [410] = true }
--- Requests for a missing entry wait for the first one's answer, and look only twice a second. So
--- a key whose answer was not stored goes past the cache for this long.
+-- These errors invalidate an expired entry. Other errors say nothing about the resource, so the entry is kept.
+local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = true }
+-- On a miss, concurrent requests wait for the first response, and nginx polls for it only twice a second. To avoid that delay, a key
+-- with an uncacheable response bypasses the cache for this long ("hit-for-pass").
 local PASS_SECONDS = 60
--- A URL whose answer had to be aborted goes past it for this long.
+-- If a download was aborted because it outgrew the cache, its URL bypasses the cache for this long.
 local BAN_SECONDS = 86400
--- Smaller answers may use the reserve of the disk.
-local SMALL = 1024 * 1024
--- With less room nothing is stored: nginx closes the client's connection if it cannot write.
-local LEAST_ROOM = 64 * SMALL
+-- Part of the disk is kept in reserve. Responses up to this size may use that reserve.
+local SMALL_BYTES = 1024 * 1024
+-- With less free disk space than this, nothing is stored, because nginx closes the client's connection if a write fails.
+local MIN_FREE_BYTES = 64 * SMALL_BYTES
 -- A response without a length is a live stream if its Content-Type matches one of these patterns.
 local STREAM_TYPES = {
     "^text/event%-stream", "^multipart/x%-mixed", "ndjson", "jsonl", "json%-seq", "stream%+json",
@@ -35,61 +35,72 @@ local function is_stream(content_type)
     return false
 end
 
---- @tparam table o ngx; get; now: monotonic seconds; dict: shared; cache: pdk.builtin.cache
--- @treturn table its functions take the state c of a request: conf; url, its name in the dict;
---   variant, the name of its key; replaced, the set of statuses that have error pages
-function _M.new(o)
-    local ngx, get, dict, cache = o.ngx, o.get, o.dict, o.cache
-    local largest, longest_download = cache.space / ZONES / 4, cache.space / ZONES * 4
-    local passed = memory.new(o.now)
+--- @tparam table deps
+--   ngx: the nginx API
+--   get(name): reads an nginx variable
+--   now(): returns monotonic seconds
+--   dict: a dict that all workers share
+--   cache: access to nginx's cache; cache.space is its size, which is divided into ZONES equal zones
+-- @treturn table functions that take `lookup`, the cache state of a request:
+--   conf: the route's cache settings
+--   url: the URL's key in the dict
+--   variant: identifies this variant of the URL
+--   only: true if no backend is available, so only the cache can respond
+--   replaced: the set of statuses that the route replaces with error pages
+function _M.new(deps)
+    local ngx, get, dict, cache = deps.ngx, deps.get, deps.dict, deps.cache
+    local max_entry_bytes, max_download_bytes = cache.space / ZONES / 4, cache.space / ZONES * 4
+    local bypassed = memory.new(deps.now)
     local self = {}
 
-    local function pass(c, seconds)
-        passed:set(c.variant, 0, true, seconds, 0)
+    local function bypass_for(lookup, seconds)
+        bypassed:set(lookup.variant, 0, true, seconds, 0)
     end
 
-    --- Give the URL a new generation, which is part of its keys. It begins at the time, so that no
-    -- number is used again after the dict has evicted it.
+    --- Invalidate a URL by incrementing its generation, a number that is part of its cache keys. The counter starts at the current
+    -- time, so no number is reused after the dict has evicted the counter.
     function self.invalidate(url)
         dict:incr(url, 1, floor(ngx.now() * 1000))
     end
 
     --- @treturn boolean whether the request should use the cache
     -- @treturn number|nil the generation of its URL
-    function self.admits(c)
-        local generation, banned_until = dict:get(c.url)
+    function self.admits(lookup)
+        -- The end of a ban is stored in the flags of the dict entry.
+        local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
-        return c.only or not banned and not passed:get(c.variant, 0), generation
+        return lookup.only or not banned and not bypassed:get(lookup.variant, 0), generation
     end
 
-    local function may_grow(c, bytes)
-        if bytes <= longest_download and (bytes <= SMALL or cache.free() > 0) then
+    -- Called while a response of unknown length is downloaded. If it gets too large, ban its URL, and return false to abort it.
+    local function may_grow(lookup, bytes)
+        if bytes <= max_download_bytes and (bytes <= SMALL_BYTES or cache.free() > 0) then
             return true
         end
-        dict:set(c.url, floor(ngx.now() * 1000), 0, ngx.time() + BAN_SECONDS)
+        dict:set(lookup.url, floor(ngx.now() * 1000), 0, ngx.time() + BAN_SECONDS)
         ngx.log(ngx.ERR, "an answer without a length has outgrown the cache of policy ",
-            c.conf.policy, " and was aborted; its URL is not cached for a day; have the backend ",
+            lookup.conf.policy, " and was aborted; its URL is not cached for a day; have the backend ",
             "send Content-Length or Cache-Control: no-store")
         return false
     end
 
-    --- All lines of a header. Before nginx 1.23 the variable has only the first, and filters may
-    -- have changed the response.
-    local function lines(name, variable)
-        local first, now = get(variable), ngx.header[name]
-        now = type(now) == "table" and concat(now, ", ") or now
-        if not first or not now or now:sub(1, #first) == first then
-            return now or first
+    --- Return all values of a response header, joined by commas. Two sources are merged: before nginx 1.23 the variable has only the
+    -- first value, and filters may have changed ngx.header.
+    local function full_header(name, variable)
+        local first, current = get(variable), ngx.header[name]
+        current = type(current) == "table" and concat(current, ", ") or current
+        if not first or not current or current:sub(1, #first) == first then
+            return current or first
         end
-        return first .. ", " .. now
+        return first .. ", " .. current
     end
 
-    local function read(status, revalidated)
+    local function describe_response(status, revalidated)
         local expires, date = get("upstream_http_expires"), get("upstream_http_date")
         return {
             status = status, revalidated = revalidated, head = get("request_method") == "HEAD",
-            control = lines("Cache-Control", "upstream_http_cache_control"),
-            vary = lines("Vary", "upstream_http_vary"), cookie = get("upstream_http_set_cookie"),
+            control = full_header("Cache-Control", "upstream_http_cache_control"),
+            vary = full_header("Vary", "upstream_http_vary"), cookie = get("upstream_http_set_cookie"),
             coding = get("upstream_http_content_encoding"), accepted = get("http_accept_encoding"),
             validator = get("upstream_http_etag") or get("upstream_http_last_modified"),
             expires = expires and (ngx.parse_http_time(expires) or 0),
@@ -98,54 +109,54 @@ function _M.new(o)
         }
     end
 
-    local function fits(length)
-        local spare, room = cache.free()
-        if room < LEAST_ROOM then
+    local function has_space_for(length)
+        local above_reserve, free_bytes = cache.free()
+        if free_bytes < MIN_FREE_BYTES then
             return false
         elseif length then
-            return length <= largest and (length <= SMALL or spare > length)
+            return length <= max_entry_bytes and (length <= SMALL_BYTES or above_reserve > length)
         end
         return not is_stream((get("upstream_http_content_type") or ""):lower())
             and (get("upstream_http_x_accel_buffering") or ""):lower() ~= "no"
     end
 
-    --- The status of the answer before nginx has applied the client's conditions.
-    local function status_of(revalidated)
+    --- Return the response's status before nginx turned it into a 304 for a conditional request.
+    local function original_status(revalidated)
         local status = ngx.status
-        local made_here = status == NOT_MODIFIED
+        local generated_by_nginx = status == NOT_MODIFIED
             and (revalidated or not match(get("upstream_status") or "", "304$"))
-        return made_here and OK or status
+        return generated_by_nginx and OK or status
     end
 
-    --- In the header filter of an answer that the backend has sent or confirmed.
-    -- @tparam string|nil result $upstream_cache_status; nil if the request went past the cache
+    --- Decide whether to store a response that the backend has sent or revalidated. Call this in the header filter.
+    -- @tparam string|nil cache_status $upstream_cache_status; nil if the request bypassed the cache
     -- @treturn boolean|nil true if nginx stores the response
-    function self.answered(c, result)
-        local revalidated = result == "REVALIDATED"
-        local status = status_of(revalidated)
+    function self.answered(lookup, cache_status)
+        local revalidated = cache_status == "REVALIDATED"
+        local status = original_status(revalidated)
         if status == PARTIAL_CONTENT then
-            local whole = tonumber(match(get("upstream_http_content_range") or "", "/(%d+)$"))
-            if whole and whole > largest then
-                pass(c, PASS_SECONDS)
+            local total_bytes = tonumber(match(get("upstream_http_content_range") or "", "/(%d+)$"))
+            if total_bytes and total_bytes > max_entry_bytes then
+                bypass_for(lookup, PASS_SECONDS)
             end
             return
         elseif status < OK or status == NOT_MODIFIED then
             return
         end
-        local answer = read(status, revalidated)
+        local response = describe_response(status, revalidated)
         local length = tonumber(get("upstream_http_content_length"))
-        local fresh_until, updating, failing = freshness.of(c.conf, answer, ngx.time())
-        if fresh_until and fits(length) and not (c.replaced and c.replaced[status]) then
-            if not result then
-                pass(c, 0)
-            elseif length or revalidated or cache.watch(c, may_grow) then
-                cache.keep(fresh_until, updating, failing, answer.vary)
+        local fresh_until, stale_updating, stale_on_error = freshness.of(lookup.conf, response, ngx.time())
+        if fresh_until and has_space_for(length) and not (lookup.replaced and lookup.replaced[status]) then
+            if not cache_status then
+                bypass_for(lookup, 0) -- the response is cacheable again, so end the bypass
+            elseif length or revalidated or cache.watch(lookup, may_grow) then
+                cache.keep(fresh_until, stale_updating, stale_on_error, response.vary)
                 return true
             end
-        elseif status < FIRST_ERROR or GONE[status] then
-            pass(c, PASS_SECONDS)
-            if result == "EXPIRED" then
-                self.invalidate(c.url)
+        elseif status < FIRST_ERROR or INVALIDATING_ERRORS[status] then
+            bypass_for(lookup, PASS_SECONDS)
+            if cache_status == "EXPIRED" then
+                self.invalidate(lookup.url)
             end
         end
     end

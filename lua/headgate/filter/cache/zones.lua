@@ -1,97 +1,106 @@
---- Deals the zones of the cache out to the namespaces that use it, in equal numbers. nginx bounds
--- each zone by itself, so a namespace can evict only its own entries. The workers share the list
--- of namespaces, and each computes the same deal from it.
+--- Divides the response cache evenly among the Kubernetes namespaces that use it. The cache consists of 64 nginx zones, and nginx
+-- limits the size of each zone separately, so a namespace can evict only its own entries. The workers share a list of the active
+-- namespaces, and each worker computes the same assignment from that list.
 local floor, format, gmatch = math.floor, string.format, string.gmatch
 
 local _M = {}
 local mt = { __index = _M }
 
---- As in gateway/nginxconf. It is a power of two, so each odd step visits all zones.
+--- The number of zones. It must match gateway/nginxconf, which declares them.
 _M.COUNT = 64
+-- A preference order is a first zone and an odd step. COUNT is a power of two, so any odd step visits all zones.
 local COUNT, ORDERS = _M.COUNT, _M.COUNT * _M.COUNT / 2
+-- Zone names are padded with up to 31 underscores, exactly as in nginx.conf.
 local NAME_LENGTHS = 32
-local LIST = "all" -- the keys of URLs are longer
--- A namespace renews its place in the list each hour, and loses it after a day without requests.
-local RENEWED, KEPT = 3600, 86400
+-- The dict key of the list, whose entries are "NAMESPACE=TIME". It cannot collide with the keys of URLs, which are longer.
+local LIST_KEY = "all"
+-- A namespace renews its entry in the list every hour, and is removed after a day without requests.
+local RENEW_AFTER, EXPIRE_AFTER = 3600, 86400
 
---- The i-th zone in the order of preference of a number.
-local function preferred(number, i)
-    return (number + i * (2 * floor(number % ORDERS / COUNT) + 1)) % COUNT
+--- Return the i-th zone in the preference order that a hash selects.
+local function preferred_zone(hash, i)
+    return (hash + i * (2 * floor(hash % ORDERS / COUNT) + 1)) % COUNT
 end
 
---- Let the namespaces take turns in picking the free zone that they like best, so that most zones
--- keep their owner when one comes or goes. Those that get none share their favourite.
--- @treturn table by namespace, the set of its zones
-local function deal(names, crc32)
-    local sets, taken, left = {}, {}, COUNT
+--- Assign the zones round-robin: each namespace takes the first free zone in its preference order. So most zones keep their owner when
+-- a namespace comes or goes. If no zone is left, a namespace shares its first choice.
+-- @treturn table maps each namespace to its set of zones
+local function assign_zones(names, crc32)
+    local sets, taken, free = {}, {}, COUNT
     for _, name in ipairs(names) do
         sets[name] = {}
     end
     for turn = 0, math.max(COUNT, #names) - 1 do
         local name = names[turn % #names + 1]
-        local number, i = crc32(name), 0
-        while left > 0 and taken[preferred(number, i)] do
+        local hash, i = crc32(name), 0
+        while free > 0 and taken[preferred_zone(hash, i)] do
             i = i + 1
         end
-        local zone = preferred(number, i)
-        sets[name][zone], taken[zone], left = true, true, left - 1
+        local zone = preferred_zone(hash, i)
+        sets[name][zone], taken[zone], free = true, true, free - 1
     end
     return sets
 end
 
---- @tparam table o dict: shared; now: function() monotonic seconds; crc32: function(string)
-function _M.new(o)
-    return setmetatable({ dict = o.dict, now = o.now, crc32 = o.crc32, used = {}, read = -1 }, mt)
+--- @tparam table deps
+--   dict: a dict that all workers share
+--   now(): returns monotonic seconds
+--   crc32(text): hashes a string
+function _M.new(deps)
+    -- `used` maps namespaces to the time of their last renewal, and `read` is when this worker last read the list.
+    return setmetatable({ dict = deps.dict, now = deps.now, crc32 = deps.crc32, used = {}, read = -1 }, mt)
 end
 
---- Read the list, and join it. If two workers write at once, the loser joins again a second later.
-local function update(self, namespace, now)
-    local text, used, names = self.dict:get(LIST) or "", {}, {}
+--- Read the shared list, add or renew the namespace, and recompute the assignment. If two workers write at the same time, one update is
+-- lost, and that worker repeats it a second later.
+local function sync_namespaces(self, namespace, now)
+    local text, used, names = self.dict:get(LIST_KEY) or "", {}, {}
     self.read = now
-    if text == self.text and now - (self.used[namespace] or -RENEWED) < RENEWED then
+    if text == self.text and now - (self.used[namespace] or -RENEW_AFTER) < RENEW_AFTER then
         return
     end
-    for name, at in gmatch(text, "(%S+)=(%d+)") do
-        used[name] = now - tonumber(at) < KEPT and tonumber(at) or nil
+    for name, renewed_at in gmatch(text, "(%S+)=(%d+)") do
+        used[name] = now - tonumber(renewed_at) < EXPIRE_AFTER and tonumber(renewed_at) or nil
     end
-    local joins = now - (used[namespace] or -RENEWED) >= RENEWED
-    used[namespace] = joins and floor(now) or used[namespace]
+    local must_renew = now - (used[namespace] or -RENEW_AFTER) >= RENEW_AFTER
+    used[namespace] = must_renew and floor(now) or used[namespace]
     for name in pairs(used) do
         names[#names + 1] = name
     end
     table.sort(names)
-    if joins then
+    if must_renew then
         local entries = {}
         for i, name in ipairs(names) do
             entries[i] = format("%s=%d", name, used[name])
         end
         text = table.concat(entries, " ")
-        self.dict:set(LIST, text)
+        self.dict:set(LIST_KEY, text)
     end
-    self.text, self.used, self.sets, self.chosen = text, used, deal(names, self.crc32), {}
+    self.text, self.used, self.sets, self.chosen = text, used, assign_zones(names, self.crc32), {}
 end
 
-local function choose(self, namespace, order)
+-- Find the first zone in a URL's preference order that belongs to the namespace, and cache its name.
+local function choose_zone(self, namespace, order)
     local set, i = self.sets[namespace], 0
-    while not set[preferred(order, i)] do
+    while not set[preferred_zone(order, i)] do
         i = i + 1
     end
-    local zone = preferred(order, i)
+    local zone = preferred_zone(order, i)
     self.chosen[namespace] = self.chosen[namespace] or {}
     self.chosen[namespace][order] = format("cache%02d", zone) .. ("_"):rep(zone % NAME_LENGTHS)
     return self.chosen[namespace][order]
 end
 
---- @tparam number hash of the URL
--- @treturn string the name of its zone. It changes only if the namespace loses that zone, or gains
---   one that the URL prefers
+--- @tparam number hash the hash of the URL
+-- @treturn string the name of the URL's zone. It changes only if the namespace loses that zone, or gains a zone that comes earlier in
+-- the URL's preference order.
 function _M:of(namespace, hash)
     local now = self.now()
-    if now - self.read >= 1 or now - (self.used[namespace] or -RENEWED) >= RENEWED then
-        update(self, namespace, now)
+    if now - self.read >= 1 or now - (self.used[namespace] or -RENEW_AFTER) >= RENEW_AFTER then
+        sync_namespaces(self, namespace, now)
     end
     local chosen, order = self.chosen[namespace], hash % ORDERS
-    return chosen and chosen[order] or choose(self, namespace, order)
+    return chosen and chosen[order] or choose_zone(self, namespace, order)
 end
 
 return _M
