@@ -21,40 +21,42 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// edgePolicies are the policies of the snapshot, and who names them.
+// edgePolicies holds the resolved EdgePolicies of the snapshot, and the objects that reference them ("users").
 type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
-	// users also has the keys of policies that do not exist.
+	// users maps a policy to the objects that reference it. It includes references to policies that do not exist.
 	users map[snapshot.Key]map[*core.Entry]struct{}
-	// targets has edgepolicy.Policy.Closes by namespace and name. It is empty unless somebody has written targetRefs.
+	// targets holds the objects that invalid policies select with targetRefs, by the policy's namespace and name. It is usually empty.
 	targets map[string]map[string][]snapshot.PolicyTarget
-	// sizes are those of the values that policies share, by namespace and name.
+	// sizes caches the size in bytes of each key set, page and IP list that policies use, by namespace and name of the value.
 	sizes map[string]map[string]int64
-	// mismatches caches what foreign.Objects.Verify has said.
+	// mismatches caches the results of foreign.Objects.Verify.
 	mismatches map[claim.Fingerprints]string
 	// unread says why the cluster's policies cannot be read, or is "".
 	unread   string
 	statuses []*edgepolicy.Status
-	stale    map[snapshot.Key]struct{} // statuses
+	stale    map[snapshot.Key]struct{} // the policies whose status must be computed again
 }
 
 // resolvedPolicy is a policy with its Secrets, ConfigMaps and URLs.
 type resolvedPolicy struct {
 	newest *edgepolicy.Policy
 	status edgepolicy.Status
-	// noRoom closes the policy unless it is the zero value.
+	// quotaProblem is set if the policy exceeds the memory quota of its namespace. Its routes then fail closed.
 	noRoom problem.Problem
-	// blocks are those of status.Served.
+	// blocks holds the resolved sections of the served version, such as "authenticate" or "cache".
 	blocks []edgepolicy.Block
-	// shared and clients are pushed for the routes that use the policy. out has all else that it needs.
+	// shared (keys, pages) and clients (IP lists) are sent to the proxy only if a route uses the policy. out holds the policy's other
+	// dependencies.
 	shared  map[string]*model.Shared
 	clients map[model.ClientsID]*model.Clients
 	out     *routing.Output
-	// providers are among shared. They are fetched while no route uses the policy, too, so that its status says whether it will work.
+	// providers are the identity providers among shared. They are fetched even if no route uses the policy, so that its status shows
+	// whether it will work.
 	providers map[string]*model.Shared
 }
 
-// strength assumes the strictest check for a policy that cannot be served, which is nil.
+// strength returns how strongly the policy restricts access. p is nil for an unusable policy, which counts as the strictest.
 func (p *resolvedPolicy) strength() claim.Strength {
 	if p == nil {
 		return claim.Selects
@@ -62,7 +64,7 @@ func (p *resolvedPolicy) strength() claim.Strength {
 	return p.status.Served.Strength
 }
 
-// sameForUsers reports whether the paths of its users would come out the same. Both may be nil.
+// hasSameEffect reports whether both policies would produce the same routes. Either may be nil.
 func (p *resolvedPolicy) sameForUsers(o *resolvedPolicy) bool {
 	if p == nil || o == nil {
 		return p == o
@@ -70,18 +72,18 @@ func (p *resolvedPolicy) sameForUsers(o *resolvedPolicy) bool {
 	return p.status.Served == o.status.Served && slices.Equal(p.newest.ShareWith, o.newest.ShareWith) && reflect.DeepEqual(p.blocks, o.blocks)
 }
 
-// MarkAll does so for all.
+// MarkAll marks all policies to be resolved again.
 func (st *Stage) MarkAll() {
 	for key := range st.policies.byKey {
 		st.Inputs.MarkPolicy(key)
 	}
 }
 
-// TakePolicies marks the policies that differ from those of the last snapshot.
+// MarkChangedPolicies marks the policies that differ from the previous snapshot, so that Resolve processes them.
 func (st *Stage) TakePolicies(s *snapshot.Snapshot) {
 	snapshot.EachChange(st.Inputs.Last.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
-	if len(st.policies.byKey) == 0 { // what was remembered over a restart may be gone
+	if len(st.policies.byKey) == 0 { // A policy that was restored after a restart may have been deleted meanwhile.
 		for key := range st.lastPolicies {
 			st.Inputs.MarkPolicy(key)
 		}
@@ -104,7 +106,8 @@ func (st *Stage) TakePolicies(s *snapshot.Snapshot) {
 
 func keyOfPolicy(o *snapshot.EdgePolicy) snapshot.Key { return o.Key }
 
-// Resolve resolves the policies that a change reaches, and has their users settled again if that makes a difference.
+// Resolve looks up the Secrets, ConfigMaps and URLs of each policy that a change affects. If the result differs, the objects that use
+// the policy are marked for re-evaluation.
 func (st *Stage) Resolve() {
 	if len(st.policies.byKey) > 0 {
 		st.routing.EachDependent(func(u core.Unit) {
@@ -145,7 +148,7 @@ func (st *Stage) Resolve() {
 	}
 }
 
-// resolvePolicy returns nil for a policy that does not exist.
+// resolvePolicy parses a policy, chooses the version to serve, and resolves its references. It returns nil if the policy does not exist.
 func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolvedPolicy, []problem.Problem) {
 	list := st.Inputs.Last.EdgePolicies
 	at, found := slices.BinarySearchFunc(list, key, (*snapshot.EdgePolicy).Compare)
@@ -155,7 +158,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolve
 	}
 	p := &resolvedPolicy{status: edgepolicy.Status{Object: list[at]}}
 	if last != nil {
-		p.noRoom = last.noRoom // until sharePolicies
+		p.noRoom = last.noRoom // enforceMemoryQuota updates this later.
 	}
 	if last != nil && last.newest.EdgePolicy == list[at] {
 		p.newest = last.newest
@@ -183,7 +186,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolve
 	return p, append(problems, h.Problems...)
 }
 
-// choosePolicyVersion returns nil if no version can be served.
+// choosePolicyVersion returns the newest version if it is valid, or else the last good version if that is a safe substitute, or nil.
 func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Policy {
 	switch last := st.lastPolicies[newest.Key]; {
 	case !newest.Invalid:
@@ -195,9 +198,10 @@ func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Poli
 	return nil
 }
 
-// resolveBlocks closes the policy if a check cannot be resolved, and leaves out any other such block. It goes on after an error, so
-// that all named objects are watched and reported.
+// resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, the whole policy fails closed;
+// any other block is only left out. It continues after an error, so that all referenced objects are watched and all problems reported.
 func resolveBlocks(h *routing.Builder, p *resolvedPolicy) {
+	// Filters are resolved in the context of a path. A policy has none, so use a placeholder.
 	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &p.newest.Meta, Object: policyDialect{}}}
 	noPath := &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}}
 	env := h.Env(&routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}, nil)
@@ -230,6 +234,7 @@ func resolveBlocks(h *routing.Builder, p *resolvedPolicy) {
 	}
 }
 
+// resolveFilters resolves every filter, even after an error, and returns the first error.
 func resolveAll(env *filter.Env, asked []filter.Filter) (resolved []filter.Filter, first error) {
 	for _, f := range asked {
 		if resolver, is := f.(filter.Resolver); is {
@@ -261,7 +266,7 @@ func firstError(problems []problem.Problem) problem.Problem {
 	return problem.Problem{}
 }
 
-// SetUser replaces the policies that an entry is a user of.
+// SetUsedPolicies records which policies an object references, replacing the previous list.
 func (st *Stage) SetUser(e *core.Entry, keys []snapshot.Key) {
 	p := &st.policies
 	for _, key := range e.Policies {
@@ -281,7 +286,7 @@ func (st *Stage) SetUser(e *core.Entry, keys []snapshot.Key) {
 	e.Policies = keys
 }
 
-// Statuses gives Result.Policies.
+// Statuses returns the status of every policy, sorted by key. An unchanged status keeps its pointer.
 func (st *Stage) Statuses() []*edgepolicy.Status {
 	p := &st.policies
 	changes := map[snapshot.Key]*edgepolicy.Status{}
@@ -311,7 +316,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 	return p.statuses
 }
 
-// Kept lists the last good versions that have a successor.
+// Kept returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
 func (st *Stage) Kept() (kept []*snapshot.EdgePolicy) {
 	for key, last := range st.lastPolicies {
 		if now := st.policies.byKey[key]; now == nil || now.newest != last {
@@ -330,7 +335,8 @@ func (st *Stage) Remember(kept []*snapshot.EdgePolicy) {
 	}
 }
 
-// policyDialect is the dialect and the claim.Object of a policy, which has neither hosts nor paths.
+// policyDialect is a stub that lets the route builder process a policy, which has neither hosts nor paths. It also implements
+// claim.Object, and reports all problems at the field "spec".
 type policyDialect struct{}
 
 func (policyDialect) Finish(*routing.ClaimedPath, *model.Route) string { return "" }
@@ -353,14 +359,14 @@ func (policyDialect) Setting(name string) claim.Setting {
 	return claim.Setting{Name: name, Title: name, Field: "spec"}
 }
 
-// TakePlugins has the policies resolved again if a plugin has changed.
+// MarkIfPluginsChanged marks all policies to be resolved again if a plugin has changed.
 func (st *Stage) TakePlugins(s *snapshot.Snapshot) {
 	if !slices.Equal(st.Inputs.Last.Plugins, s.Plugins) {
 		st.MarkAll()
 	}
 }
 
-// noteProviders finds the identity providers that a policy has shared, and their state.
+// recordProviders collects the policy's identity providers, and records their state in its status.
 func (p *resolvedPolicy) noteProviders(problems []problem.Problem) {
 	for name, s := range p.shared {
 		if value, is := s.Value.(provider.Provider); is && value.Fetch != nil {
@@ -377,7 +383,7 @@ func (p *resolvedPolicy) noteProviders(problems []problem.Problem) {
 	}
 }
 
-// noteSessionCheck copies into the status how the policy's logins check their sessions.
+// recordSessionCheck records in the status how the policy validates login sessions.
 func (p *resolvedPolicy) noteSessionCheck() {
 	for _, block := range p.blocks {
 		for _, f := range block.Filters {

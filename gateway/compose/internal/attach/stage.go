@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stage holds the resolved EdgePolicies.
+// Stage is the build stage that resolves EdgePolicies and attaches them to routes. It keeps its results between builds.
 type Stage struct {
 	*core.State
 	routing *routing.Stage
@@ -21,9 +21,9 @@ type Stage struct {
 	// lastPolicies has the newest valid version of each policy.
 	lastPolicies map[snapshot.Key]*edgepolicy.Policy
 	providers    collection.Catalog[string, model.Shared]
-	// edits are empty unless followOldGateway is set.
+	// edits tracks changes to the objects of the gateway that headgate replaces. It is empty unless followOldGateway is configured.
 	edits foreign.Edits
-	// loginDomains has an entry for each policy with a cookieDomain.
+	// loginDomains holds the domains of the session cookies of each policy that sets cookieDomain.
 	loginDomains map[snapshot.Key][]model.HostName
 }
 
@@ -47,6 +47,7 @@ func (st *Stage) Inherit(from *Stage) {
 // Providers returns the identity providers whose keys the daemon must fetch, sorted.
 func (st *Stage) Providers() []*model.Shared { return st.providers.Sorted() }
 
+// valuesOf returns the data that the proxy needs for a policy: shared values such as keys and pages, and IP lists.
 func (st *Stage) valuesOf(policy snapshot.Key) (map[string]*model.Shared, map[model.ClientsID]*model.Clients) {
 	p := st.policies.byKey[policy]
 	return p.shared, p.clients

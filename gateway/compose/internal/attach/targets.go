@@ -15,7 +15,7 @@ import (
 // such as targetRefs. An EdgePolicy with such a field is invalid, and its targets are treated as if they referenced it, so they
 // fail closed. A policy can target only objects of its own namespace.
 
-// setTargets records the targets of a policy, which is nil if it was deleted.
+// setTargets records the targets of a policy. p is nil if the policy was deleted.
 func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	var targets []snapshot.PolicyTarget
 	if p != nil {
@@ -34,7 +34,7 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	st.unsettleTargets(key.Namespace)
 }
 
-// takeTargetedParents looks at targets again if a Gateway or ListenerSet has changed: a selector may now match its labels.
+// recheckTargetsIfGatewaysChanged re-evaluates targets if a Gateway or ListenerSet has changed, because a selector may now match it.
 func (st *Stage) takeTargetedParents(s *snapshot.Snapshot) {
 	for namespace := range st.policies.targets {
 		if last := st.Inputs.Last; !slices.Equal(last.Gateways, s.Gateways) || !slices.Equal(last.ListenerSets, s.ListenerSets) {
@@ -43,7 +43,8 @@ func (st *Stage) takeTargetedParents(s *snapshot.Snapshot) {
 	}
 }
 
-// unsettleTargets marks the objects of a namespace, and all routes, since they may attach to one of its Gateways.
+// reevaluateTargets marks the objects of a namespace for re-evaluation. It also marks all Gateway API objects (Derived), because
+// routes from any namespace may attach to a targeted Gateway.
 func (st *Stage) unsettleTargets(namespace string) {
 	for key, e := range st.Inputs.Entries {
 		if key.Namespace == namespace || e.Parsed.Derived {
@@ -62,7 +63,8 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	for _, service := range backendServices(v.Claim) {
 		c.Policies = append(c.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, "")...)
 	}
-	byListener := map[model.ListenerID][]claim.PolicyRef{} // hosts share their paths only if they share this list
+	// All hosts of a listener must get the same slice, so that they can later share one copy of their paths.
+	byListener := map[model.ListenerID][]claim.PolicyRef{}
 	onListener := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
 		if _, known := byListener[id]; !known && id != "" {
 			byListener[id] = append(slices.Clip(referenced), st.policiesTargetingListener(id)...)
@@ -82,7 +84,7 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	return &targeted
 }
 
-// backendServices lists the Services that the paths of a claim send requests to.
+// backendServices lists the Services that the paths of an object send requests to.
 func backendServices(c *claim.Claim) (services []snapshot.Key) {
 	add := func(backend claim.Backend) {
 		services = collection.AppendChanged(services, snapshot.Key{Namespace: cmp.Or(backend.Namespace, c.Meta.Namespace), Name: backend.Service})
@@ -98,7 +100,7 @@ func backendServices(c *claim.Claim) (services []snapshot.Key) {
 	return collection.SortedUnique(services, snapshot.Key.Compare)
 }
 
-// policiesTargetingListener also looks at the Gateway of a ListenerSet.
+// policiesTargetingListener returns the policies that target a listener. For a ListenerSet, that includes the policies of its Gateway.
 func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRef {
 	source, listener := id.Owner()
 	owner := versions.KeyOfSource(source)
@@ -119,6 +121,7 @@ func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRe
 // other listeners are left out.
 func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []claim.PolicyRef) {
 	matches := func(t snapshot.PolicyTarget) bool {
+		// A target without a kind matches every kind except Service.
 		switch {
 		case t.Kind != object.Kind && (t.Kind != "" || object.Kind == "Service"),
 			t.Namespace != "" && t.Namespace != object.Namespace,

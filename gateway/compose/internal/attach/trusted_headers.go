@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/edgepolicy"
 )
 
-// identityHeadersOfPath also counts policies that are broken at the moment, because the backend still trusts their headers.
+// identityHeadersOfPath returns the headers in which the path's authentication tells the backend who the user is. It includes policies
+// that are currently invalid, because the backend still trusts their headers.
 func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 	all := routing.IdentityHeadersOf(p.Filters.List)
 	for _, key := range p.Filters.OfPolicies().Policies {
@@ -37,7 +38,8 @@ func (st *Stage) TrustedHeaders(e *core.Entry) (all map[core.TrustedHeader]struc
 		return nil
 	}
 	for _, v := range slices.Compact([]*versions.Version{e.Served, e.Newest}) {
-		var global []core.IdentityHeader // an Ingress has globalAuth among its own filters
+		// Add the headers of the configuration's globalAuth for Gateway API routes. An Ingress already has globalAuth among its filters.
+		var global []core.IdentityHeader
 		if v.HasRules() {
 			global = routing.IdentityHeadersOf(st.Restrictions.Checks)
 		}

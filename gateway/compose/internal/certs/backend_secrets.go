@@ -9,10 +9,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ErrNoSecret is the error of ReadPeerSecret for a Secret that does not exist.
+// ErrNoSecret is returned by ReadBackendSecret if the Secret does not exist.
 var ErrNoSecret = errors.New("there is no such Secret")
 
-// ReadPeerSecret gives the newest good version of a Secret of proxy-ssl-secret, or nil, and what is wrong with the present one.
+// ReadBackendSecret returns the last good version of a Secret for TLS to backends (the proxy-ssl-secret annotation), or nil. If the
+// current version is missing or invalid, it also returns an error.
 func (st *Stage) ReadPeerSecret(key snapshot.Key) (*KeptSecret, error) {
 	src := st.Inputs.Secrets[key]
 	last := st.lastPeerSecrets[key]
@@ -25,6 +26,7 @@ func (st *Stage) ReadPeerSecret(key snapshot.Key) (*KeptSecret, error) {
 		return last, parsed.Err
 	}
 	next := *parsed.Value
+	// If ca.crt was removed, remember the last version that had it, for routes that must verify their backend.
 	if len(next.CA) == 0 {
 		next.Verified = last.WithCA()
 	}
@@ -32,7 +34,7 @@ func (st *Stage) ReadPeerSecret(key snapshot.Key) (*KeptSecret, error) {
 	return &next, nil
 }
 
-// parsePeerSecret reads tls.crt with tls.key, ca.crt, or all three.
+// parseBackendSecret parses a client certificate (tls.crt and tls.key), a CA (ca.crt), or both.
 func parsePeerSecret(s *snapshot.Secret) (_ *KeptSecret, err error) {
 	out := &KeptSecret{Key: s.Key}
 	if len(s.Data["tls.crt"]) > 0 || len(s.Data["tls.key"]) > 0 {
@@ -51,7 +53,8 @@ func parsePeerSecret(s *snapshot.Secret) (_ *KeptSecret, err error) {
 	return out, err
 }
 
-// restorePeerSecret reads a stored version again, and returns nil if it is invalid. One that comes out the same keeps its pointer.
+// restoreBackendSecret validates a Secret that was stored before a restart, and returns nil if it is invalid. If parsing changes
+// nothing, it returns the same pointer.
 func restorePeerSecret(k *KeptSecret) *KeptSecret {
 	secret, err := parsePeerSecret(k.secret())
 	if err != nil {
@@ -63,7 +66,7 @@ func restorePeerSecret(k *KeptSecret) *KeptSecret {
 	return collection.ReuseIfEqual(k, secret)
 }
 
-// ForgetUnused drops the last good versions of Secrets that no host names any more.
+// ForgetUnused drops the last good versions of the Secrets that are no longer referenced.
 func (st *Stage) ForgetUnused() {
 	maps.DeleteFunc(st.lastPeerSecrets, func(key snapshot.Key, _ *KeptSecret) bool { return st.PeerSecretUsers[key] == 0 })
 	st.peerSecrets.ForgetUnused(st.PeerSecretUsers)

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Cache holds what was read of the newest version of each Secret.
+// Cache holds the result of parsing the newest version of each Secret.
 type Cache[T any] map[snapshot.Key]*Parsed[T]
 
 // Parsed is the result of parsing one version of a Secret.
@@ -19,7 +19,7 @@ type Parsed[T any] struct {
 	Err   error
 }
 
-// Of calls parse once for each version.
+// GetOrParse returns the cached result for this version of the Secret, and calls parse if there is none.
 func (p Cache[T]) Of(src *snapshot.Secret, parse func(*snapshot.Secret) (T, error)) *Parsed[T] {
 	if known := p[src.Key]; known == nil || known.src != src {
 		value, err := parse(src)
@@ -33,11 +33,11 @@ func (p Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
 	maps.DeleteFunc(p, func(key snapshot.Key, _ *Parsed[T]) bool { return users[key] == 0 })
 }
 
-// manySecrets is the number of changed Secrets from which it pays to parse them on several cores.
+// parallelThreshold is the number of changed Secrets at which parsing them in parallel becomes worthwhile.
 const manySecrets = 64
 
-// ParseAhead parses the changed TLS Secrets that claims name, on all cores. It only fills the cache of Read, so the
-// result of a build does not depend on it. With 5,000 certificates, parsing is more than a third of a first build.
+// ParseAhead parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses, so it
+// does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
 func (st *Stage) ParseAhead() {
 	if len(st.Inputs.DirtySecrets) < manySecrets {
 		return

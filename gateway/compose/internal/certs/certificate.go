@@ -13,11 +13,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Certificate is what a TLS Secret holds. Of the parsed leaf only this is kept: at 5,000 certificates the rest takes 8 MB.
+// Certificate is a parsed TLS Secret. It keeps only a few fields of the x509 leaf, which saves 8 MB with 5,000 certificates.
 type Certificate struct {
 	Model *model.Certificate
-	Names []string // whom it is made for, as it says it
-	// Unnamed reports that it is made for IP addresses alone; names is the common name then, which does not count.
+	Names []string // the DNS names of the certificate, or its common name if it has none
+	// IPOnly is set if all alternative names are IP addresses. Names then holds the common name, which must not match any host.
 	Unnamed bool
 	// Algorithm is the type of its key: "RSA", "ECDSA" or "Ed25519".
 	Algorithm string
@@ -25,8 +25,7 @@ type Certificate struct {
 	staging bool
 }
 
-// Parse reads a TLS Secret. The error names the key of the Secret and what to write, and never
-// holds any of its bytes.
+// Parse parses a TLS Secret. An error says which entry is wrong and how to fix it, and never quotes the Secret's contents.
 func Parse(s *snapshot.Secret) (*Certificate, error) {
 	if !core.ReadsSecretType(s.Type) {
 		return nil, fmt.Errorf("the Secret has type %q; write type %s", s.Type, core.TLSSecretType)
@@ -39,6 +38,7 @@ func Parse(s *snapshot.Secret) (*Certificate, error) {
 	out := &Certificate{Names: leaf.DNSNames, Algorithm: leaf.PublicKeyAlgorithm.String(), Model: &model.Certificate{
 		ID: ID(s.Key), Chain: pair.Chain, Key: pair.Key, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
 	}}
+	// headgate's ACME client marks the certificates that it got from a staging CA.
 	_, marked := s.Data[claim.StagingMark]
 	out.staging = marked && s.Namespace == claim.IssuedNamespace || pki.FromStaging(leaf)
 	if len(out.Names) == 0 {
@@ -51,8 +51,8 @@ func Parse(s *snapshot.Secret) (*Certificate, error) {
 // ID returns the name that the certificate of a Secret has in the model.
 func ID(key snapshot.Key) model.CertificateID { return model.CertificateID(key.String()) }
 
-// Covers reports whether the certificate is made for a host. The common name counts only where there are no
-// alternative names, as in ingress-nginx.
+// Covers reports whether the certificate is valid for a hostname. As in ingress-nginx, the common name counts only if there are no
+// subject alternative names.
 func (c *Certificate) Covers(name model.HostName) bool {
 	if name == model.AnyHost || c.Unnamed {
 		return false
@@ -69,7 +69,7 @@ func (c *Certificate) Covers(name model.HostName) bool {
 	return false
 }
 
-// ShownNames says for whom the certificate is made, for a message.
+// FormatNames lists the first few names of the certificate, for use in a message.
 func (c *Certificate) ShownNames() string {
 	const most = 5
 	text := strings.Join(c.Names[:min(most, len(c.Names))], ", ")
@@ -79,8 +79,8 @@ func (c *Certificate) ShownNames() string {
 	return problem.Quote(text)
 }
 
-// Missing returns problem.Problem.Missing for a Secret without a usable certificate. parseErr is nil if the Secret does
-// not exist. One without tls.crt also counts as missing, because cert-manager may be about to fill it.
+// Missing returns a reference to the Secret if it counts as missing, for the Missing field of a problem. Pass a nil parseErr if the
+// Secret does not exist. A Secret without tls.crt also counts as missing, because cert-manager may be about to fill it.
 func Missing(key snapshot.Key, parseErr error) problem.Ref {
 	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
 		return problem.Ref{Kind: "Secret", Key: key}
@@ -92,22 +92,22 @@ func Missing(key snapshot.Key, parseErr error) problem.Ref {
 func KeyOf(id model.CertificateID) snapshot.Key {
 	namespace, name, found := strings.Cut(string(id), "/")
 	if !found {
-		// No API server gives a Secret without a namespace, but it is no reason to die.
+		// Secrets from an API server always have a namespace, but tolerate an ID without one.
 		namespace = ""
 		name = string(id)
 	}
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
-// maxChoiceBytes bounds the names of one certificate, so that a listener fits into one pushed object.
+// maxNamesBytes limits the total size of a certificate's names, so that a listener fits into one record of the proxy's state.
 const maxChoiceBytes = 8 << 10
 
-// Named adds what the proxy needs to choose between several certificates: the host names and the type of key.
+// Named returns the data that the proxy needs to choose between several certificates: the hostnames and the key type.
 func (c *Certificate) Named() model.NamedCertificate {
 	named := model.NamedCertificate{ID: c.Model.ID, Key: c.Algorithm}
 	size := 0
 	for _, text := range c.Names {
-		size += len(text) + len(`"",`)
+		size += len(text) + len(`"",`) // the size as an element of a JSON array
 		if name, err := model.ParseHostName(text); err == nil && name != model.AnyHost && size <= maxChoiceBytes {
 			named.Names = append(named.Names, name)
 		}

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Standing says how well a certificate serves its clients at the time of the build. A higher value is better.
+// Rank says how usable a certificate is at the time of the build. A higher value is better.
 type Standing uint8
 
 const (
@@ -34,25 +34,25 @@ const expiringTime = 5 * time.Minute
 
 // Choice is the result of Choose.
 type Choice struct {
-	// Key is the Secret to serve. It is empty if Standing is Absent.
+	// Key is the Secret to serve. It is empty if Rank is Absent.
 	Key      snapshot.Key
 	Standing Standing
-	// Certificate is nil if Standing is Absent or Unknown.
+	// Certificate is nil if Rank is Absent or Unknown.
 	Certificate *Certificate
-	// AnyStored reports whether Choose has seen a certificate from ACME's store, even one that has lost.
+	// AnyStored is set if Choose has seen a matching certificate that headgate's ACME client has stored, even if it chose another one.
 	AnyStored bool
 	// Seen are the candidates that Choose has read. The caller must choose again when one of them changes.
 	Seen []snapshot.Key
 }
 
-// Stored reports whether the chosen certificate is from ACME's store.
+// Stored reports whether the chosen certificate was obtained and stored by headgate's ACME client.
 func (c Choice) Stored() bool { return c.Key.Namespace == claim.IssuedNamespace }
 
 // Choose picks the certificate for a host. It is the only place that compares certificates, for Ingresses and Gateways alike.
 //
-// The candidate with the best Standing wins, and among equals the first. So the order of the candidates expresses a preference, but
-// a preferred certificate never displaces one that works better. For example, a host prefers its certificate from ACME to its Secret,
-// and still gets the Secret once the former has expired.
+// The candidate with the best Rank wins, and the earlier candidate wins a tie. The order of the candidates therefore expresses a
+// preference, but a preferred certificate never displaces one that works better. For example, a host prefers its ACME certificate to
+// its Secret, but falls back to the Secret when the ACME certificate expires.
 func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 	var best Choice
 	for i, key := range candidates {
@@ -79,7 +79,7 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 	return best
 }
 
-// StandingOf judges a certificate at the time of the build.
+// RankOf returns the Rank of a certificate at the time of the build.
 func (st *Stage) StandingOf(c *Certificate) Standing { return c.standingAt(st.now) }
 
 func (c *Certificate) standingAt(now time.Time) Standing {
@@ -99,8 +99,8 @@ func (c *Certificate) expiringFrom() time.Time {
 	return c.Model.NotAfter.Add(-min(expiringTime, lifetime/10))
 }
 
-// Replaced explains why the certificate in a Secret has lost against another one. It returns nothing if the Secret has no certificate,
-// or one that clients still accept.
+// ReplacementWarnings explains why another certificate is served instead of the one in a Secret. It returns nothing if the Secret has
+// no certificate, or if clients would still accept it.
 func (st *Stage) Replaced(key snapshot.Key) []problem.Problem {
 	cert, _ := st.Read(key) // a broken Secret is reported by the object that references it
 	if cert == nil {
@@ -132,7 +132,7 @@ func (st *Stage) secretWarning(key snapshot.Key, reason problem.Reason, message 
 	return []problem.Problem{problem.New(secret, "data[tls.crt]", reason, message).AsWarning()}
 }
 
-// NotRenewed is the start of a warning about a stored certificate that is served although no order keeps it up to date.
+// NotRenewed returns the first part of the warning about an ACME certificate that is still served, but is no longer renewed.
 func (c Choice) NotRenewed(host model.HostName) string {
 	return fmt.Sprintf("%s is served with the stored certificate for %s, which expires at %s and is not renewed for this object",
 		host, c.Key.Name, c.Certificate.Model.NotAfter.UTC().Format(time.RFC3339))

@@ -6,12 +6,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Authority is what one version of a Secret holds to verify clients. There is no last good version: it could admit a client
-// that has been revoked since.
+// Authority holds the CAs and revocation lists that verify client certificates. Unlike a server certificate, it never falls back to
+// the last good version of its Secret, because that could admit a client that has since been revoked.
 type Authority struct {
 	Secret  *snapshot.Secret
-	CA, CRL string // PEM, written again
-	Hash    string // of both
+	CA, CRL string // normalized PEM
+	Hash    string // a hash of CA and CRL
 }
 
 // ParseAuthority reads ca.crt and ca.crl of a Secret.

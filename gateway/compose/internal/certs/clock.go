@@ -2,11 +2,12 @@ package certs
 
 import "time"
 
-// Advance sets the time of the build. It marks each Secret whose certificate has become valid or has run out since the previous
-// build, as if the Secret had changed. The hosts and listeners that depend on it then choose their certificates again.
+// Advance sets the time of the build. If a certificate has become valid, is about to expire or has expired since the previous build,
+// its Secret is marked as changed. The hosts and listeners that use it then choose their certificates again.
 func (st *Stage) Advance(now time.Time) {
 	before := st.now
 	st.now = now
+	// No certificate changes its state in the steady period, from steadyFrom to steadyUntil, so there is nothing to do within it.
 	if !now.Before(st.steadyFrom) && (st.steadyUntil.IsZero() || now.Before(st.steadyUntil)) && !before.IsZero() {
 		return
 	}
@@ -15,17 +16,17 @@ func (st *Stage) Advance(now time.Time) {
 	for key, cert := range st.lastCertificates {
 		st.watch(cert)
 		for _, moment := range cert.turningPoints() {
-			if before.Before(moment) != now.Before(moment) {
+			if before.Before(moment) != now.Before(moment) { // The moment lies between the two builds.
 				st.Inputs.DirtySecrets[key] = struct{}{}
 			}
 		}
 	}
 }
 
-// NextChange returns the next moment at which the Standing of a certificate changes, or the zero time if there is none.
+// NextChange returns the next time at which a certificate changes its state, or the zero time if there is none.
 func (st *Stage) NextChange() time.Time { return st.steadyUntil }
 
-// watch shortens the steady period so that it contains no turning point of a certificate.
+// narrowSteadyPeriod shortens the steady period around now, so that the certificate does not change its state within it.
 func (st *Stage) watch(cert *Certificate) {
 	for _, moment := range cert.turningPoints() {
 		switch {
@@ -39,7 +40,7 @@ func (st *Stage) watch(cert *Certificate) {
 	}
 }
 
-// turningPoints are the moments from which the certificate is valid, about to expire, and expired.
+// transitionTimes returns the times at which the certificate becomes valid, is about to expire, and has expired.
 func (c *Certificate) turningPoints() [3]time.Time {
 	return [3]time.Time{c.Model.NotBefore, c.expiringFrom(), c.Model.NotAfter.Add(time.Nanosecond)}
 }

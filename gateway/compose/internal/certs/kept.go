@@ -9,17 +9,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// KeptSecret is the last good version of a Secret for TLS, in PEM. It is never changed once it is made.
+// KeptSecret is the last good version of a TLS Secret, in PEM format. The daemon stores it across restarts. It is immutable.
 type KeptSecret struct {
 	snapshot.Key
 	Certificate []byte   `json:"Certificate,omitempty"`
 	PrivateKey  KeptData `json:"PrivateKey,omitempty"`
 	CA          []byte   `json:"CA,omitempty"`
-	// Verified is the newest version before that had authorities, for one that has none any more.
+	// Verified is set only if this version has no CA. It is the most recent earlier version that had one.
 	Verified *KeptSecret `json:"Verified,omitempty"`
 }
 
-// secret returns a Secret that holds the parts, so that they can be read again.
+// toSecret converts the stored data back into a Secret, so that it can be parsed again.
 func (k *KeptSecret) secret() *snapshot.Secret {
 	data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}
 	return &snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: core.TLSSecretType, Data: data}
@@ -29,7 +29,7 @@ func (k *KeptSecret) same(o *KeptSecret) bool {
 	return bytes.Equal(k.Certificate, o.Certificate) && bytes.Equal(k.CA, o.CA) && bytes.Equal(k.PrivateKey, o.PrivateKey)
 }
 
-// WithCA gives the newest version that has authorities, or nil.
+// WithCA returns the newest version that has a CA, or nil.
 func (k *KeptSecret) WithCA() *KeptSecret {
 	if k == nil || len(k.CA) > 0 {
 		return k
@@ -42,7 +42,7 @@ func SortedSecrets(secrets map[snapshot.Key]*KeptSecret) []*KeptSecret {
 	return slices.SortedFunc(maps.Values(secrets), func(a, b *KeptSecret) int { return a.Compare(b.Key) })
 }
 
-// KeptData is a private key. It is written in the clear by JSON, and by nothing else.
+// KeptData is a private key. It is redacted when it is printed; only its JSON encoding contains the key.
 type KeptData []byte
 
 // String implements fmt.Stringer.

@@ -14,7 +14,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Read parses a Secret once per version.
+// Read returns the certificate in a Secret, and parses each version only once. If the Secret is invalid, it returns the last good
+// certificate (or nil) together with the error. If the Secret does not exist, it returns nil, nil.
 func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 	src := st.Inputs.Secrets[key]
 	if src == nil {
@@ -29,14 +30,14 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		return last, nil
 	}
 	if last != nil && reflect.DeepEqual(last, parsed.Value) {
-		parsed.Value = last // the pointer stays when only metadata changed
+		parsed.Value = last // Keep the pointer if only the Secret's metadata changed.
 	}
 	st.watch(parsed.Value)
 	st.lastCertificates[key] = parsed.Value
 	return parsed.Value, nil
 }
 
-// Collect collects the certificates that hosts use, and reports which are broken or out of time.
+// Collect lists the certificates in use, and reports those that are invalid, expired or not valid yet.
 func (st *Stage) Collect() {
 	st.chooseDefault()
 	for key := range st.Inputs.DirtySecrets {
@@ -46,7 +47,7 @@ func (st *Stage) Collect() {
 	if !st.certificatesChanged {
 		return
 	}
-	st.certificates = st.certificates[:0:0]
+	st.certificates = st.certificates[:0:0] // Capacity 0 forces a new array, because the previous model still uses the old one.
 	var problems []problem.Problem
 	for key := range st.certificateUsers {
 		c, p := st.serveCertificate(key)
@@ -59,7 +60,7 @@ func (st *Stage) Collect() {
 	st.certificatesChanged = false
 }
 
-// serveCertificate gives what stands in the model for a Secret that exists.
+// certificateForModel returns the model's entry for an existing Secret, and the Secret's problems.
 func (st *Stage) serveCertificate(key snapshot.Key) (*model.Certificate, []problem.Problem) {
 	cert, err := st.Read(key)
 	src := st.Inputs.Secrets[key]
@@ -72,7 +73,8 @@ func (st *Stage) serveCertificate(key snapshot.Key) (*model.Certificate, []probl
 	return cert.Model, st.timeProblems(key, cert, "it is still served")
 }
 
-// placeholder gives the stand-in for a broken Secret, the same one each time.
+// placeholder returns the entry for an invalid Secret, which tells the proxy to keep the certificate that it has. The entry is cached,
+// so that its pointer does not change.
 func (st *Stage) placeholder(key snapshot.Key) *model.Certificate {
 	if st.placeholders[key] == nil {
 		st.placeholders[key] = &model.Certificate{ID: ID(key), Keep: true}
@@ -80,7 +82,7 @@ func (st *Stage) placeholder(key snapshot.Key) *model.Certificate {
 	return st.placeholders[key]
 }
 
-// chooseDefault makes sure that the configured default certificates exist.
+// resolveDefaultCertificates computes the model's settings, and leaves out each default certificate whose Secret is missing.
 func (st *Stage) chooseDefault() {
 	st.settings = st.Options.Settings
 	st.settings.DefaultProfile = st.DefaultProfile
@@ -91,7 +93,8 @@ func (st *Stage) chooseDefault() {
 	}
 }
 
-// existingDefault returns the default certificate of a class, or "" if its Secret is missing.
+// existingDefault returns the default certificate of an ingress class, and counts it as in use. If its Secret is missing, it records a
+// warning and returns "".
 func (st *Stage) existingDefault(class model.ClassName) model.CertificateID {
 	wanted := st.Options.Settings.DefaultCertificateOf(class)
 	if wanted == "" {
@@ -138,14 +141,14 @@ func (st *Stage) rememberCertificates(kept []*KeptSecret) {
 	}
 }
 
-// ForgetDeletedCertificates is for Secrets that were deleted before the first snapshot.
+// ForgetDeletedCertificates drops the restored certificates whose Secrets were deleted while the daemon was not running.
 func (st *Stage) ForgetDeletedCertificates() {
 	if len(st.Inputs.Last.Secrets) == 0 {
 		maps.DeleteFunc(st.lastCertificates, func(key snapshot.Key, _ *Certificate) bool { return st.Inputs.Secrets[key] == nil })
 	}
 }
 
-// CountUsers changes the number of users of a Secret. Only certificates with users are in the model.
+// CountUsers adds delta to the reference count of a Secret. Only referenced certificates are included in the model.
 func (st *Stage) CountUsers(key snapshot.Key, change int) {
 	before := st.certificateUsers[key]
 	after := before + change

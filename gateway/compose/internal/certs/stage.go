@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stage holds the parsed Secrets and their last good versions.
+// Stage is the build stage that parses TLS Secrets. It keeps the last good version of each, for use while the Secret is invalid.
 type Stage struct {
 	*core.State
 
@@ -18,17 +18,18 @@ type Stage struct {
 	lastCertificates map[snapshot.Key]*Certificate
 	// certificateUsers counts the hosts and listeners that serve each Secret. The default certificate counts as one user.
 	certificateUsers map[snapshot.Key]int
-	hasDefault       map[model.ClassName]bool // the default certificate of a class is counted among the users
-	// placeholders stands in the model for broken Secrets, and tells the proxy to keep the certificate that it has.
+	hasDefault       map[model.ClassName]bool // the ingress classes whose default certificate is counted in certificateUsers
+	// placeholders holds the model's entries for invalid Secrets. Each tells the proxy to keep the certificate that it has.
 	placeholders        map[snapshot.Key]*model.Certificate
 	certificates        []*model.Certificate
 	certificatesChanged bool
 	settings            model.Settings
 
-	// now is the time of the build. Between steadyFrom and steadyUntil, no certificate changes its Standing. A zero time sets no bound.
+	// now is the time of the build. Between steadyFrom and steadyUntil, no certificate becomes valid, nears its expiry or expires. A zero
+	// time means that the period is unbounded on that side.
 	now, steadyFrom, steadyUntil time.Time
 
-	// peerSecrets are those for TLS to backends, and lastPeerSecrets their newest valid versions.
+	// backendSecrets caches the Secrets for TLS to backends. lastBackendSecrets holds their last good versions.
 	peerSecrets     Cache[*KeptSecret]
 	lastPeerSecrets map[snapshot.Key]*KeptSecret
 	// PeerSecretUsers counts the users of each Secret that is read by name: for TLS to backends, or for authentication.

@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// Catalog holds values that several routes share, by the hash of their content, and counts their users.
+// Catalog is a reference-counted set of values that several routes share, such as IP lists. The key is a hash of the value.
 type Catalog[K cmp.Ordered, T any] struct {
 	parts map[K]*T
 	users map[K]int
-	list  []*T // nil when it must be made again
+	list  []*T // the cached result of Sorted, or nil if it is stale
 }
 
-// Use adds a user to each of the parts.
+// Use increments the reference count of each value, and adds the values that are new.
 func (c *Catalog[K, T]) Use(used map[K]*T) {
 	for id, part := range used {
 		if c.users[id] == 0 {
@@ -24,7 +24,7 @@ func (c *Catalog[K, T]) Use(used map[K]*T) {
 	}
 }
 
-// Release undoes Use, and drops the parts that have no user left.
+// Release undoes Use, and removes the values that are no longer referenced.
 func (c *Catalog[K, T]) Release(used map[K]*T) {
 	for id := range used {
 		c.users[id]--
@@ -36,7 +36,7 @@ func (c *Catalog[K, T]) Release(used map[K]*T) {
 	}
 }
 
-// Sorted gives the parts in use by their hash. The slice is not changed later.
+// Sorted returns the values, sorted by key. The Catalog never modifies a slice that it has returned.
 func (c *Catalog[K, T]) Sorted() []*T {
 	if c.list == nil && len(c.parts) > 0 {
 		for _, id := range slices.Sorted(maps.Keys(c.parts)) {
@@ -46,7 +46,7 @@ func (c *Catalog[K, T]) Sorted() []*T {
 	return c.list
 }
 
-// Get returns a part that is in use, or nil.
+// Get returns the value for a key, or nil.
 func (c *Catalog[K, T]) Get(id K) *T { return c.parts[id] }
 
 // NewCatalog returns an empty Catalog.

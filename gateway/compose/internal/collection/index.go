@@ -2,8 +2,8 @@ package collection
 
 import "slices"
 
-// Index leads from an input to the outputs that were made from it. Nearly all lead to one output, so a
-// short sorted slice is a quarter of what a set would take.
+// Index maps an input to the outputs that depend on it, for example a Service to the hosts that route to it. Most inputs have a single
+// output, so the outputs are stored in a sorted slice, which needs a quarter of the memory of a set.
 type Index[From comparable, To ordered[To]] map[From][]To
 
 // Add records that an output was made from an input.

@@ -6,13 +6,14 @@ import (
 	"slices"
 )
 
-// SortedUnique gives a copy that holds each value once, and no spare memory.
+// SortedUnique sorts and deduplicates the list in place, and returns a copy that does not hold on to the list's spare capacity.
 func SortedUnique[T comparable](list []T, compare func(a, b T) int) []T {
 	slices.SortFunc(list, compare)
-	return slices.Clone(slices.Compact(list)) // comparable values that compare as equal are equal
+	return slices.Clone(slices.Compact(list)) // This assumes that compare returns 0 only for values that are ==.
 }
 
-// AppendChanged appends a value unless the list ends with it: neighbouring paths mostly have the same backend.
+// AppendChanged appends a value unless it equals the last element. This cheaply avoids most duplicates when equal values are adjacent,
+// like the backends of an Ingress's paths.
 func AppendChanged[T comparable](list []T, value T) []T {
 	if len(list) > 0 && list[len(list)-1] == value {
 		return list
@@ -20,8 +21,8 @@ func AppendChanged[T comparable](list []T, value T) []T {
 	return append(list, value)
 }
 
-// Merge gives the sorted list with changes applied: nil takes a value out. The list itself, which an
-// earlier model may hold, stays as it is.
+// Merge returns a sorted list with the changes applied. A nil value in changes deletes its key. The original list is not modified,
+// because the result of an earlier build may still use it.
 func Merge[K ordered[K], T any](list []*T, changes map[K]*T, key func(*T) K) []*T {
 	if len(changes) == 0 {
 		return list
@@ -31,7 +32,8 @@ func Merge[K ordered[K], T any](list []*T, changes map[K]*T, key func(*T) K) []*
 		func(k K) (*T, bool) { return changes[k], changes[k] != nil })
 }
 
-// MergeSorted copies a sorted list, and replaces or removes the value of each of the sorted keys, as next says.
+// MergeSorted returns an updated copy of a sorted list. For each of the sorted keys, next returns the value to insert or replace, or
+// false to delete the key.
 func MergeSorted[K, V any](list []V, keys []K, compare func(V, K) int, next func(K) (V, bool)) []V {
 	out := make([]V, 0, len(list)+len(keys))
 	for _, k := range keys {
@@ -53,7 +55,7 @@ type ordered[T any] interface {
 	Compare(T) int
 }
 
-// ReuseIfEqual keeps the pointer of what has not changed.
+// ReuseIfEqual returns before if it deeply equals next, and otherwise next. Callers can then detect changes by comparing pointers.
 func ReuseIfEqual[T any](before, next *T) *T {
 	if reflect.DeepEqual(before, next) {
 		return before

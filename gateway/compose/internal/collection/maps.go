@@ -17,14 +17,14 @@ func PutOrDelete[K comparable, T any](m map[K]*T, key K, value *T) {
 	m[key] = value
 }
 
-// Reset replaces a map that has entries. A cleared one would keep the size of the first build, and each later build would walk it.
+// Reset empties a map by replacing it. clear would keep the map's largest size, which makes every later iteration slow.
 func Reset[K comparable, V any](m *map[K]V) {
 	if len(*m) > 0 {
 		*m = map[K]V{}
 	}
 }
 
-// Mark adds an element to a set, or removes it.
+// Mark adds an element to a set if present is true, and otherwise removes it.
 func Mark[T comparable](set map[T]struct{}, one T, in bool) { //nolint:revive // flag-parameter: in or out
 	if in {
 		set[one] = struct{}{}
@@ -33,7 +33,7 @@ func Mark[T comparable](set map[T]struct{}, one T, in bool) { //nolint:revive //
 	}
 }
 
-// Reserve replaces an empty map with one that has room for so many entries.
+// Reserve preallocates a map for the given number of entries, if the map is still empty.
 func Reserve[K comparable, V any](m *map[K]V, entries int) {
 	if len(*m) == 0 {
 		*m = make(map[K]V, entries)

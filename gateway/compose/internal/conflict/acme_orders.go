@@ -12,11 +12,15 @@ import (
 	"headgate/gateway/problem"
 )
 
-// ListOrders makes Result.Orders. The CA's check passes wherever the name leads to us, so the first order for a name is up to the
-// namespace that owns it, on whichever address. Later ones are not: else an older object could take the name and let its certificate end.
+// ListOrders decides for which hostnames to order ACME certificates.
+//
+// The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace that
+// owns a hostname, on any address, may order its first certificate. Renewals are not restricted, because an older object could
+// otherwise take over the hostname and let its certificate expire.
 func (st *Stage) ListOrders(touched []model.HostKey) {
 	o := &st.Orders
 	out := &st.placement.Gateways
+	// Ownership can be contested only if there are Gateway listeners. In that case, any changed host or Secret can affect the list.
 	contested := len(out.Sites) > 0 && len(out.Orders)+len(o.OfHosts) > 0
 	if !o.Stale && (!contested && !o.Contested || len(touched)+len(st.Inputs.DirtySecrets) == 0) {
 		return
@@ -53,8 +57,9 @@ func (st *Stage) ListOrders(touched []model.HostKey) {
 	st.AllProblems.Set("orders", "", slices.Compact(refused))
 }
 
-// otherOwner returns the oldest Ingress or route that serves a name without a certificate, unless the order is of its namespace, or of a
-// Gateway to which that namespace has given the name.
+// conflictingOwner returns the object that blocks an order, or nil. That is the oldest Ingress or route that serves the hostname,
+// provided that no certificate has been issued yet. It does not block an order from its own namespace, or from a Gateway to which its
+// namespace has attached a route for the hostname.
 func (st *Stage) otherOwner(order placement.ListenerOrder, routed []model.HostKey) *versions.Version {
 	if order.Name.Wildcard() || st.Inputs.ListsSecret(claim.IssuedKey(order.Name)) || order.Listener == "" && len(routed) == 0 {
 		return nil

@@ -15,9 +15,12 @@ import (
 	"headgate/gateway/model"
 )
 
+// A solver is the temporary Ingress that cert-manager creates to respond to an ACME HTTP-01 challenge. If a Gateway serves the
+// hostname, the challenge would never reach that Ingress. This file therefore copies the solver's route to the Gateway's HTTP
+// listeners. Each nameContest works on one hostname, c.name.
 const (
 	challengePort = 80
-	// These bound the copies of routes, which no namespace is charged for.
+	// The copied routes do not count towards any namespace's quota, so their number is limited for each hostname.
 	maxSolverListeners = 4
 	maxSolvers         = 16
 )
@@ -26,7 +29,7 @@ func (c *nameContest) pathsOf(e *core.Entry) *claim.Host {
 	return e.Served.Host(model.HostKey{Name: c.name})
 }
 
-// placeSolvers adds the solvers of the name to the listeners that get its challenges.
+// placeSolvers adds the solvers for the hostname to the listeners that receive its challenges.
 func (c *nameContest) placeSolvers() {
 	last := c.solverHosts[c.name]
 	var next map[model.ListenerID]*model.Host
@@ -55,13 +58,14 @@ func (c *nameContest) placeSolvers() {
 	}
 }
 
-// listenerOn returns the listener of a port that gets the name, or "". It reports nothing.
+// listenerOn returns the listener that serves the hostname on a port, or "". It uses a temporary contest, so no problems are recorded.
 func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 	id, _ := (&nameContest{Stage: c.Stage, name: c.name}).amongGateways(port)
 	return id
 }
 
-// withSolvers returns the host of a listener with the solvers that it admits, or nil without any. It returns last if that is the same.
+// withSolvers returns the listener's virtual host with the permitted solvers added, or nil if there are none. If the result equals
+// last, it returns last.
 func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
 	var own, added []*model.Route
 	if r := c.rules.Hosts[c.name.On(id)]; r != nil {
@@ -84,12 +88,13 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 	return collection.ReuseIfEqual(last, &model.Host{Name: c.name, Listener: id, Routes: append(added, own...)})
 }
 
-// solverRoute returns the route of the Ingress, with its own checks, for exactly that path. It is nil if the path has none that
-// can be moved.
+// solverRoute returns a copy of the Ingress's route that matches exactly the challenge path, and keeps its access checks. It returns
+// nil if there is no such route, if the route rewrites the path, or if the newest version of the Ingress has removed it.
 func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
 	rewrites := func(f model.Inline) bool { _, is := f.(model.RewritePath); return is }
 	for _, r := range c.ingresses.Hosts[shared(c.name)].Host.Routes {
-		// Another Ingress of the host may have made a regular expression of the path.
+		// use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after "/.well-known",
+		// because the dot may be escaped.
 		same := r.Match.Path.Value == path ||
 			r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
 		if same && versions.KeyOfSource(r.Source) == e.Served.Key() && !r.Withdrawn && !slices.ContainsFunc(r.Inline, rewrites) {
@@ -101,7 +106,7 @@ func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
 	return nil
 }
 
-// hasExactRule reports whether a route of the listener has that very path for the name. It keeps it.
+// hasExactRule reports whether a route on the listener already matches exactly this path. Such a route wins over the solver.
 func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bool {
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
 		r := c.rules.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
@@ -112,8 +117,9 @@ func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bo
 	return false
 }
 
-// solverNamespaces are those of the routes that serve the name on a listener, or over TLS on its Gateway, and that of the Gateway.
-// Without such a route there are none. A route that is confined to other paths does not count for its own namespace.
+// solverNamespaces returns the namespaces whose solvers may be added to a listener. These are the namespaces of the routes that serve
+// the hostname, either on this listener or on a TLS listener of the same Gateway, plus the Gateway's namespace. The result is empty if
+// there is no such route. A route's namespace is left out if the challenge path is not delegated to it.
 func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	if id == "" {
 		return nil
@@ -137,7 +143,7 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	return namespaces
 }
 
-// servingRoutes returns the routes of a listener that have the most specific host name for the name, and that host name.
+// servingRoutes returns the routes on a listener whose hostname pattern matches c.name most specifically, and that pattern.
 func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Version, host model.HostName) {
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
 		host = urlmatch.HostOfServerName(pattern)
@@ -154,8 +160,9 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 	return nil, model.AnyHost
 }
 
-// pastSolvers returns the Ingress that competes with a listener for the name: the oldest that is more than a solver which the listener
-// admits, or the one that the solvers have displaced. Without one, it returns nil and keeps the name for the listener.
+// competingIngress returns the Ingress that competes with a listener for the hostname, ignoring the solvers that the listener permits.
+// That is the oldest other Ingress, or the alias or wildcard Ingress that the solvers have displaced. If there is no competitor, it
+// assigns the hostname to the listener and returns nil.
 func (c *nameContest) pastSolvers(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
 	if _, has := c.ingresses.SolverNames[c.name]; !has || id == "" {
 		return oldest
@@ -190,7 +197,8 @@ func (c *nameContest) isMoreThanSolver(e *core.Entry) bool {
 	return asked.Fallback != nil || slices.ContainsFunc(asked.Paths, func(p claim.Path) bool { return !urlmatch.IsSolver(p) })
 }
 
-// displaced returns the Ingress that would serve the name if none had a rule for it, or nil. alias is set if it has that very name as one.
+// displacedIngress returns the Ingress that would serve the hostname through an alias or a wildcard if no Ingress had a rule for it,
+// or nil. alias is set if the Ingress lists exactly this hostname as an alias.
 func (c *nameContest) displaced() (v *versions.Version, alias *core.AliasClaim) {
 	for _, a := range c.Inputs.ByAlias[shared(c.name)] {
 		if c.ingresses.RefuseAlias(a) == "" {

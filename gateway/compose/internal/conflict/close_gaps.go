@@ -18,7 +18,14 @@ import (
 	"headgate/gateway/problem"
 )
 
-// closedHost is a host with its gaps closed, and what it was made from.
+// A protection gap arises when a route hides a protected rule: it gets that rule's requests, but lacks its access checks. For example,
+// an HTTPRoute requires a login for /admin, but an older, public Ingress wins the hostname. This file closes such gaps by rejecting
+// the affected requests with 503.
+//
+// A "wider" host matches more hostnames, as *.example.com does compared with shop.example.com. A rule is "withdrawn" if it exists only
+// in the last good version of an invalid object.
+//
+// closedHost caches a host with its gaps closed, together with the inputs from which it was computed.
 type closedHost struct {
 	from   []*model.Host
 	rivals []core.HostConflict
@@ -26,14 +33,15 @@ type closedHost struct {
 	gaps   []protection.Gap
 }
 
-// CloseGaps is the last step for hosts. It compares what each is about to serve with the protected rules that it hides, and closes the
-// difference.
+// CloseGaps is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and rejects
+// the requests that would bypass a check.
 func (st *Stage) CloseGaps(touched []model.HostKey) {
 	g := &st.Gaps
 	if !g.Changed && len(touched)+len(st.ChangedHosts) == 0 {
 		return
 	}
 	g.Changed = false
+	// Collect the hosts that may have gaps, each with the hostname conflicts that it has won.
 	watched := map[model.HostKey][]core.HostConflict{}
 	for key := range g.Suspects {
 		watched[key] = nil
@@ -41,17 +49,18 @@ func (st *Stage) CloseGaps(touched []model.HostKey) {
 	for _, rivals := range g.Conflicts {
 		for _, r := range rivals {
 			if _, suspect := g.Suspects[r.Winner]; !suspect && !r.Withdrawn && r.Verified == "" && !st.hasOwnChecks(r.Loser) {
-				continue // as for most hosts during a migration
+				continue // The loser protects nothing. This is the common case during a migration.
 			}
 			watched[r.Winner] = append(watched[r.Winner], r)
 			for _, wider := range st.widerHosts(r.Winner) {
-				if r.Winner.Listener != "" { // the other requests of a rule's host go on to wider ones
+				if r.Winner.Listener != "" { // On a Gateway listener, unmatched requests fall through to wider hosts.
 					r.Name = r.Winner.Name
 					watched[wider.Key()] = append(watched[wider.Key()], r)
 				}
 			}
 		}
 	}
+	// Restore the hosts that no longer need checking.
 	for key := range st.closedHosts {
 		if _, still := watched[key]; !still || st.builtHost(key) == nil {
 			delete(st.closedHosts, key)
@@ -66,7 +75,7 @@ func (st *Stage) CloseGaps(touched []model.HostKey) {
 	}
 }
 
-// hasOwnChecks reports whether a route of a host has more checks than those of the configuration.
+// hasOwnChecks reports whether any route of a host has access checks beyond the global ones from the configuration.
 func (st *Stage) hasOwnChecks(key model.HostKey) bool {
 	if r := st.rules.Hosts[key]; r != nil {
 		return r.Protected > 0
@@ -85,7 +94,7 @@ func (st *Stage) builtHost(key model.HostKey) *model.Host {
 	return st.ingressHost(key).Host
 }
 
-// ingressHost returns what was built for a host of Ingresses, and the zero value for any other.
+// ingressHost returns the build result for a host of Ingresses. It returns the zero value for any other host.
 func (st *Stage) ingressHost(key model.HostKey) ingresshost.Built {
 	if out := st.ingresses.Hosts[key]; out != nil {
 		return *out
@@ -93,13 +102,14 @@ func (st *Stage) ingressHost(key model.HostKey) ingresshost.Built {
 	return ingresshost.Built{}
 }
 
-// widerHosts lists the hosts that would get the requests for a name without it, in that order.
+// widerHosts lists the hosts that would get a host's requests if it did not exist, the most specific first.
 func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 	name := key.Name
 	listener := key.Listener
 	_, parent, _ := strings.Cut(string(name), ".")
 	for pattern := range model.ServerNamePatterns(string(name)) {
 		wider := urlmatch.HostOfServerName(pattern)
+		// The wildcard of an Ingress matches exactly one label.
 		if wider == name || listener == "" && wider != model.AnyHost && (name.Wildcard() || string(wider) != "*."+parent) {
 			continue
 		}
@@ -110,6 +120,7 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 	return hosts
 }
 
+// closeHost finds and closes the gaps of one host. It reuses the previous result if the inputs have not changed.
 func (st *Stage) closeHost(host *model.Host, rivals []core.HostConflict) {
 	slices.SortFunc(rivals, func(x, y core.HostConflict) int {
 		return cmp.Or(x.Winner.Compare(y.Winner), x.Loser.Compare(y.Loser), cmp.Compare(x.Port, y.Port),
@@ -138,10 +149,10 @@ func (st *Stage) closeHost(host *model.Host, rivals []core.HostConflict) {
 	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, next.gaps))
 }
 
-// hiddenBy lists all that a host may hide.
+// hiddenRules lists all rules whose requests a host may be getting.
 func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []core.HostConflict) (all []protection.Hidden) {
 	lost := protection.RulesOf(host.Key(), cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{}).Routes)
-	for i := range lost { // each by itself, for they may have one path
+	for i := range lost { // Add each lost rule separately, because several may have the same path.
 		if lost[i].Match.Vague {
 			all = append(all, protection.InvalidRegex(lost[i].Route))
 			continue
@@ -152,7 +163,7 @@ func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []c
 	if slices.ContainsFunc(served, withdrawn) {
 		rules := slices.DeleteFunc(slices.Clone(served), withdrawn)
 		wider := st.widerHosts(host.Key())
-		// A request tries all wider hosts of a listener, but only one host of Ingresses.
+		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only one host is tried.
 		for ; len(wider) > 0 && (host.Listener != "" || len(rules) == 0); wider = wider[1:] {
 			for _, r := range slices.DeleteFunc(protection.RulesOf(wider[0].Key(), wider[0].Routes), withdrawn) {
 				r.Place = len(served)
@@ -175,7 +186,8 @@ func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []c
 	return append(all, st.stringPrefixes(host, "")...)
 }
 
-// stringPrefixes lists the further paths of a host that the old gateway protects. name limits them to one hostname, unless it is "".
+// stringPrefixes lists the additional paths that Traefik protected before a migration: its prefix /admin also matches /admin.php. A
+// non-empty name limits the result to that hostname.
 func (st *Stage) stringPrefixes(host *model.Host, name model.HostName) (all []protection.Hidden) {
 	for _, r := range host.Routes {
 		if st.GuardsStringPrefix(r) {
@@ -187,7 +199,8 @@ func (st *Stage) stringPrefixes(host *model.Host, name model.HostName) (all []pr
 	return all
 }
 
-// hiddenByConflict returns the rules of the loser of a conflict. host is the winner, or a wider host that gets what the winner leaves.
+// hiddenByConflict returns the rules of the host that lost a conflict. host is the winner, or a wider host that gets the requests that
+// the winner does not match.
 func (st *Stage) hiddenByConflict(host, loser *model.Host, r core.HostConflict) protection.Hidden {
 	h := protection.Hidden{Rules: protection.RulesOf(r.Loser, loser.Routes), Name: r.Name, Port: r.Port, Why: protection.ByConflict}
 	for _, wider := range st.behindLoser(r) {
@@ -198,6 +211,7 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, r core.HostConflict) 
 	} else if r.Verified != "" && r.Verified == r.Winner.Listener {
 		h.Why = protection.ByRight
 	}
+	// If the loser's listener verifies client certificates, that counts as a check of each of its rules.
 	for i := 0; r.Verified != "" && r.Verified == r.Loser.Listener && i < len(h.Rules); i++ {
 		h.Rules[i].Route = new(*h.Rules[i].Route)
 		h.Rules[i].Checks += "client certificate"
@@ -211,8 +225,8 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, r core.HostConflict) 
 	return h
 }
 
-// behindLoser lists the wider hosts of a listener that has lost a hostname only to a last good version. They would get some of its
-// requests, too.
+// widerHostsOfLoser applies when a listener lost a hostname only because of an invalid object's last good version. It returns the
+// listener's wider hosts, which would also have received some of the requests.
 func (st *Stage) behindLoser(r core.HostConflict) []*model.Host {
 	if !r.Withdrawn || r.Loser.Listener == "" {
 		return nil
@@ -220,7 +234,8 @@ func (st *Stage) behindLoser(r core.HostConflict) []*model.Host {
 	return st.widerHosts(r.Loser)
 }
 
-// withClosings returns the host itself if nothing is closed.
+// withClosings returns a copy of the host in which the affected routes reject all requests (Whole) or some requests (Closings). It
+// returns the host itself if there is nothing to reject.
 func (st *Stage) withClosings(host *model.Host, c protection.Findings) *model.Host {
 	if len(c.Closings)+len(c.Whole) == 0 {
 		return host
@@ -238,7 +253,8 @@ func (st *Stage) withClosings(host *model.Host, c protection.Findings) *model.Ho
 			closed.Routes[i].Closings = c.Closings[r]
 		}
 	}
-	// The host of a listener is pushed in pages, that of Ingresses in one record.
+	// A host of Ingresses must fit into one record of the proxy's state, whereas a listener's host can be split. If the closings make the
+	// record too large, reject all requests of those routes instead.
 	if len(c.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
 		for r, closings := range c.Closings {
 			c.Whole[r] = closings[0].For
@@ -249,7 +265,7 @@ func (st *Stage) withClosings(host *model.Host, c protection.Findings) *model.Ho
 	return &closed
 }
 
-// gapProblems reports to both authors, once for each pair of objects.
+// gapProblems reports each gap on both objects involved, once for each pair of objects.
 func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []problem.Problem {
 	type pair struct {
 		served, protected claim.Key
@@ -287,7 +303,7 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		}
 		for _, v := range authors {
 			one := v.Problem(v.Object.RulesField(), reason, what)
-			if !g.Closed || g.Why == protection.ByWholeSegments { // then both objects are valid, and the webhook must admit them
+			if !g.Closed || g.Why == protection.ByWholeSegments { // Both objects are valid, so the admission webhook must accept them.
 				one = one.AsWarning()
 			}
 			problems[one] = struct{}{}

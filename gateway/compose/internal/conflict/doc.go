@@ -1,5 +1,6 @@
-// Package conflict is the last stage for hosts. It settles what no host can decide by itself.
+// Package conflict is the last build stage for virtual hosts. It resolves the conflicts between them.
 //
-// AssignHostNames decides who gets a host name on a port that Gateways share with Ingresses or with each other. ListOrders decides who
-// may order its certificate. CloseGaps makes requests fail closed where the winner of a conflict lacks a check that the loser has.
+// AssignHostNames decides which object gets a hostname on a port that Gateways share with Ingresses or with each other. ListOrders
+// decides which object may order the hostname's certificate. CloseGaps makes requests fail closed if the winner of a conflict lacks an
+// access check, such as a login, that the loser has.
 package conflict
