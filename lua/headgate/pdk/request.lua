@@ -1,6 +1,7 @@
---- The methods of r, the request that the hooks of filters get. docs/internals/pdk.md describes
--- them. r.phase (route/guarded.lua) and r.runner (route/filters.lua) are private.
-local admits = require("headgate.http.address_list").admits
+--- The methods of `r`, the request object that the hooks of filters receive. docs/internals/pdk.md is the full reference.
+-- r.stamp identifies the configuration version for lookups. r.explaining is true for the test requests of `headgate explain`.
+-- r.phase (route/guarded.lua) and r.runner (route/filters.lua) are private.
+local list_contains = require("headgate.http.address_list").admits
 local auth_reason = require "headgate.pdk.auth_reason"
 local exceptions = require "headgate.pdk.exceptions"
 local forwarded_host = require "headgate.http.forwarded_host"
@@ -13,7 +14,8 @@ local rewrite = require "headgate.http.rewrite"
 
 local _M = {}
 
-local function add_readers(request, o)
+local function add_read_methods(request, deps)
+    -- Return the scheme that the client used. Behind a trusted proxy, that is the forwarded scheme.
     function request:scheme()
         if self.listener ~= "forwarded" then
             return self.listener
@@ -21,36 +23,41 @@ local function add_readers(request, o)
         return self.get("headgate_scheme") == "https" and "https" or "http"
     end
 
-    --- It is never the host of X-Forwarded-Host, because checks decide by it.
+    --- Return the host that the request was routed by, with its port. X-Forwarded-Host is ignored, because access checks rely on this
+    -- value.
     function request:authority()
-        local name, written = self.get("host") or "", self.get("headgate_host") or ""
-        if name == written or name == "" then
-            return written
+        local name, sent_host = self.get("host") or "", self.get("headgate_host") or ""
+        if name == sent_host or name == "" then
+            return sent_host
         end
-        return name .. (written:match(":%d+$") or "")
+        return name .. (sent_host:match(":%d+$") or "")
     end
 
+    -- Return the first value of a header (named in lower case), and how often it was sent.
     function request.header(_, name)
-        return o.find_header(name)
+        return deps.find_header(name)
     end
 
+    -- Report whether the request body is passed to the backend without buffering.
     function request:streams()
-        return self.location_copy ~= nil or o.config.streaming[self.route.profile]
+        return self.location_copy ~= nil or deps.config.streaming[self.route.profile]
     end
 
     function request:real_status(status)
         return real_status(self.get, status)
     end
 
+    -- Report whether the client IP is in the named address list. Return nil if the list is missing.
     function request:client_in(name)
-        local list = o.clients:get(name, self.stamp)
-        return list and admits(list, self.get("binary_remote_addr"))
+        local list = deps.clients:get(name, self.stamp)
+        return list and list_contains(list, self.get("binary_remote_addr"))
     end
 
     function request:country()
-        return o.country(self.get("binary_remote_addr"))
+        return deps.country(self.get("binary_remote_addr"))
     end
 
+    -- Report whether the client matches a list of addresses and countries. Return nil if that cannot be determined.
     function request:client_among(list)
         local found = list.all or list.addresses ~= nil and self:client_in(list.addresses)
         if found ~= false or not list.countries then
@@ -60,15 +67,17 @@ local function add_readers(request, o)
         return country and list.countries:find(country, 1, true) ~= nil
     end
 
+    -- Report whether the route's IP allow-list accepts the client.
     function request:admitted()
         local name = self.route.clients
         if not name then
             return true
         end
-        local list = self.phase.clients:get(name, self.stamp) -- explain watches this lookup
-        return list and admits(list, self.get("binary_remote_addr"))
+        local list = self.phase.clients:get(name, self.stamp) -- `headgate explain` records this lookup
+        return list and list_contains(list, self.get("binary_remote_addr"))
     end
 
+    -- Report whether a policy's `except` list exempts this request. `entry` is the configuration of one of the policy's checks.
     function request:exempt(entry)
         if not entry.except then
             return false
@@ -78,12 +87,13 @@ local function add_readers(request, o)
         return self.exemptions ~= nil and self.exemptions[entry.policy] ~= nil
     end
 
-    --- The filter authenticate stores claims under the names of their policies.
+    --- Return the client's claims for a policy. The authenticate filter stores them in the request, under the name of its policy.
     function request:claims_of(entry)
         local from = self.route.claims_from
         return from and self[from[entry.policy]]
     end
 
+    -- Implements "satisfy: any": report whether the client may skip authentication because its IP address is allowed.
     function request:allowed_by_address(conf)
         if conf.any and self.by_address == nil then
             self.by_address = (conf.byAddress or self.address_allowed) and self:admitted() or false
@@ -94,22 +104,25 @@ local function add_readers(request, o)
         return self.by_address
     end
 
+    -- Return an upstream for pdk.call, or nil if it has no endpoints.
     function request:upstream(id)
-        local upstream = o.upstreams:get(id, self.stamp)
+        local upstream = deps.upstreams:get(id, self.stamp)
         return upstream and upstream.count > 0 and upstream or nil
     end
 
+    -- Return the route and the regex captures for another path on the same host, unless that path is closed (blocked).
     function request:find_route(path)
-        local route, captures = o.router:match(self.host, path)
-        if route and not o.router:closing(route, path) then
+        local route, captures = deps.router:match(self.host, path)
+        if route and not deps.router:closing(route, path) then
             return route, captures
         end
     end
 
     function request:hosts()
-        return o.router:chain(self.host)
+        return deps.router:chain(self.host)
     end
 
+    -- Return the host's routes for which the named filter serves paths itself, such as a login callback.
     function request:routes_with_paths(filter)
         local routes = {}
         for _, host in ipairs((self:hosts())) do
@@ -121,14 +134,16 @@ local function add_readers(request, o)
         return self.runner.prepared(self.host, routes)
     end
 
+    -- Switch to the newest configuration. Call this after waiting.
     function request:refresh()
-        self.stamp = o.state:stamp()
+        self.stamp = deps.state:stamp()
     end
 end
 
-local function add_changes(request, o)
-    local ngx = o.ngx
+local function add_modify_methods(request, deps)
+    local ngx = deps.ngx
 
+    -- Add a line to the output of `headgate explain`.
     function request:note(text)
         if self.explaining then
             self.phase.note(text)
@@ -149,6 +164,7 @@ local function add_changes(request, o)
         ngx.req.set_uri_args(query)
     end
 
+    -- Match the route's regex against the changed path, to update the capture groups. Report whether it still matches.
     function request:recapture()
         local pattern = self.captures[rewrite.PATTERN]
         local captures, err = self.re.match(self.path, pattern, rewrite.REGEX_OPTIONS)
@@ -160,24 +176,28 @@ local function add_changes(request, o)
         return captures ~= nil
     end
 
+    -- Keep X-Forwarded-Host from naming another host of this gateway.
     function request:pin_host()
-        forwarded_host.pin(self, o.router, ngx.var)
+        forwarded_host.pin(self, deps.router, ngx.var)
     end
 
+    -- Reserve disk space for the request body. Report whether there is enough.
     function request:reserve_body(length)
         local route = self.route
-        return not o.bodies
-            or o.bodies:enter(self.host.name, length, route.maxBody, route.profile, route)
+        return not deps.bodies
+            or deps.bodies:enter(self.host.name, length, route.maxBody, route.profile, route)
     end
 
+    -- Count the request under another backend in the metrics, for example a canary.
     function request:count_as(target)
-        if o.config.metrics then
+        if deps.config.metrics then
             target.label = target.label or label(self.host.name, target.source)
-            o.handover.set_label(target.label)
+            deps.handover.set_label(target.label)
         end
     end
 
-    --- Own paths (route/own_paths.lua) and early filters have no header hooks.
+    --- Call change() after all response header hooks, so that no filter can undo it. It is called at once if no such hooks will run,
+    -- which is the case for early filters and for paths that a filter serves itself.
     function request:after_filters(change)
         local plan = self.route.plan
         if not plan or plan.early then
@@ -187,6 +207,7 @@ local function add_changes(request, o)
         table.insert(self.last_changes, change)
     end
 
+    -- Suppress the default Strict-Transport-Security header, because the filter has set its own.
     function request:replace_hsts()
         if self.get("headgate_secure") == "1" then
             ngx.var.headgate_secure = ""
@@ -194,15 +215,17 @@ local function add_changes(request, o)
     end
 end
 
---- All of these but fail return true if they end the request, so that a hook can return that.
-local function add_answers(request, o)
-    local ngx, send_redirect = o.ngx, redirect.sender(o)
+--- Except for fail(), the methods that end the request return true. So a hook can write `return r:answer(403, "forbidden")`.
+local function add_response_methods(request, deps)
+    local ngx, send_redirect = deps.ngx, redirect.sender(deps)
 
+    -- Respond with the route's error page.
     function request:answer(status, reason, retry_after)
         self.phase.answer(status, reason, retry_after, self)
         return true
     end
 
+    -- Respond with 503. On a route with a cache, return false instead, so that a cached response can be served.
     function request:lack_backend(reason, retry_after)
         return self.phase.lack_backend(self, reason, retry_after)
     end
@@ -226,14 +249,16 @@ local function add_answers(request, o)
         return true
     end
 
-    function request:fail(reason, why)
+    -- Log an internal error and respond with 500. This does nothing in the header filter phase, where it is too late to respond.
+    function request:fail(reason, message)
         if ngx.get_phase() ~= "header_filter" then
-            self:note(why)
-            ngx.log(ngx.ERR, why)
+            self:note(message)
+            ngx.log(ngx.ERR, message)
             reasons.exit(ngx, ngx.HTTP_INTERNAL_SERVER_ERROR, reason)
         end
     end
 
+    -- Route the request again with a new path.
     function request:restart(path, carried)
         if not self.runner.leave(self, carried) then
             return false
@@ -242,45 +267,58 @@ local function add_answers(request, o)
         return true
     end
 
+    -- Run the filters' error hooks. Return true if one of them has a page for the status.
     function request:error_page(status)
         local hook = self.route.plan.error
         self.status = status
-        -- Fetching the page would overwrite what nginx knows about the failure.
-        self.reason = status >= 400 and o.settle_reason(status) or nil
+        -- Determine the failure reason now, because fetching the page overwrites nginx's information about the failure.
+        self.reason = status >= 400 and deps.settle_reason(status) or nil
         return hook and hook(self)
     end
 
+    -- In an error hook, let another upstream respond. Return false if that is not permitted.
     function request:divert(destination)
         return self.runner.divert(self, destination)
     end
 
-    --- pdk.call sends only calls that have this permit.
+    --- Decide whether a filter may send an HTTP call for this request, and store the result in the call. pdk.call sends only permitted
+    -- calls.
     function request:permit(call, purpose, destination)
         call.permitted = self.runner.permits(self, purpose, destination)
         return call.permitted
     end
 end
 
---- Make the metatable of requests.
--- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
---   handover, append, header_list, find_header, country, settle_reason, odd_headers:
---   see init/parts/filtering.lua
-function _M.metatable(o)
-    local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
-    request.append, request.header_list = o.append, o.header_list
-    request.find_header = o.find_header
-    request.odd_headers = o.odd_headers -- for pdk/headers.lua
-    add_readers(request, o)
-    add_changes(request, o)
-    add_answers(request, o)
+--- Create the metatable of requests.
+-- @tparam table deps
+--   ngx, re: the nginx API and the regex functions
+--   get, append: read an nginx variable, or append it to a buffer
+--   body: returns the length of the request body
+--   header_list, find_header: read request headers
+--   odd_headers: true if nginx accepts header names such as X_Tenant
+--   response: changes response headers
+--   config, state: the settings from nginx.conf, and the configuration from the daemon
+--   router, upstreams, clients: look up routes, upstreams and IP address lists
+--   bodies: tracks the disk space of bodies, or nil
+--   handover: passes data to the request's later phases
+--   country: returns the country of an IP address
+--   settle_reason: determines why the request has failed
+function _M.metatable(deps)
+    local request = { get = deps.get, body_length = deps.body, re = deps.re, response = deps.response }
+    request.append, request.header_list = deps.append, deps.header_list
+    request.find_header = deps.find_header
+    request.odd_headers = deps.odd_headers -- for pdk/headers.lua
+    add_read_methods(request, deps)
+    add_modify_methods(request, deps)
+    add_response_methods(request, deps)
     return { __index = request }
 end
 
---- Make the metatable of what stands in for r in a timer. It can only prepare calls of the purpose
--- "own_request", because there is no client whose request could be passed on.
-function _M.background_metatable(o)
+--- Create the metatable of the object that replaces `r` in timers. It permits only calls with the purpose "own_request",
+-- because a timer has no client request that could be forwarded.
+function _M.background_metatable(deps)
     local readers = {}
-    add_readers(readers, o)
+    add_read_methods(readers, deps)
     local function permit(_, call, purpose)
         call.permitted = purpose == "own_request"
         return call.permitted

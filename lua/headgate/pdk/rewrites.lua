@@ -1,6 +1,5 @@
---- Runs the rules of a host backwards: which paths can a client request to reach a given path of a
--- Service? exceptions.lua needs this, because a rewrite can send an exempt path and a checked one
--- to the same place.
+--- Inverts the routing rules of a host, to find the request paths that lead to a given backend path (the "target").
+-- exceptions.lua needs this, because rewrites can send a path that is exempt from a policy and a protected path to the same target.
 --
 -- Each rule is reduced to a mapping of one literal prefix to another. For example, the path
 -- "/api(/|$)(.*)" with "rewrite-target: /v1/$2" becomes { from = "/api", to = "/v1/" }. The rest of
@@ -23,9 +22,9 @@ local function literal_prefix(pattern)
     return following:find("[*+?{]") and prefix:sub(1, -2) or prefix
 end
 
---- @treturn string|nil what the rewritten paths of a route begin with; nil if it does not rewrite
--- @treturn boolean|nil true if that is the whole path
-local function replacement(route)
+--- @treturn string|nil the literal prefix of the route's rewritten paths, or nil if the route does not rewrite
+-- @treturn boolean|nil true if that prefix is the whole path
+local function rewritten_prefix(route)
     local filter = route.steps and route.steps.rewrite
     if filter and filter.path then
         return decoded_path(filter.path.to), filter.path.prefix == nil
@@ -34,7 +33,7 @@ local function replacement(route)
     end
     local literal = "/"
     for _, part in ipairs(route.rewrite) do
-        if type(part) == "number" then
+        if type(part) == "number" then -- a number stands for a capture group
             return (literal:gsub("//+", "/")), false
         end
         literal = literal .. part
@@ -45,12 +44,13 @@ local function replacement(route)
     return (literal:match("^[^?]*"):gsub("//+", "/")), true
 end
 
---- "shop/web" for the upstream "shop/web/80#hash".
+--- Return the Service of an upstream ID, for example "shop/web" for "shop/web/80#hash".
 function _M.service_of(upstream)
     return upstream:match("^[^/]*/[^/]*") or upstream
 end
 
---- The upstreams of a route. A closed route has none, but its source still names the Service.
+--- Return the upstreams of a route. A closed route, which rejects all requests because it is misconfigured, has none. Its Service is
+-- then taken from its source {kind, namespace, name, service, port}, or from its metrics label "host\nnamespace/name\nservice\n...".
 local function upstreams_of(route)
     if route.unavailable ~= true then
         return route.backends or { route.backend }
@@ -61,7 +61,7 @@ local function upstreams_of(route)
     return { namespace and namespace .. "/" .. service }
 end
 
-local function policies_of(route)
+local function policies_with_exceptions(route)
     local policies = {}
     for _, conf in pairs(route.steps or NONE) do
         for _, entry in ipairs(conf.list or NONE) do
@@ -73,7 +73,7 @@ local function policies_of(route)
     return policies
 end
 
---- Call visit(type, path, route) for each rule of a host, be it one of Ingresses or of a Gateway.
+--- Call visit(type, path, route) for each rule of a host. Hosts of Gateway listeners and of Ingresses store their rules differently.
 local function each_rule(host, visit)
     if host.listener then
         for _, rule in ipairs(host) do
@@ -85,8 +85,8 @@ local function each_rule(host, visit)
     end
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
-            for path, place in pairs(paths[kind] or NONE) do
-                visit(kind, path, host[place])
+            for path, route_index in pairs(paths[kind] or NONE) do
+                visit(kind, path, host[route_index])
             end
         end
     end
@@ -95,7 +95,7 @@ local function each_rule(host, visit)
     end
 end
 
---- The mappings of a host, by Service. They are made when an exempt request first needs them.
+--- Return the prefix mappings of a host, by Service. They are built on first use and then cached.
 local function mappings_of(host)
     if host.mappings then
         return host.mappings
@@ -103,10 +103,10 @@ local function mappings_of(host)
     local by_service = {}
     each_rule(host, function(kind, path, route)
         local from = kind == "regex" and literal_prefix(path) or path
-        local to, whole = replacement(route)
+        local to, whole = rewritten_prefix(route)
         local mapping = {
             from = from, to = (to or from):lower(), whole = whole or not to and kind == "exact",
-            rewrites = to ~= nil, policies = policies_of(route), closed = route.unavailable == true,
+            rewrites = to ~= nil, policies = policies_with_exceptions(route), closed = route.unavailable == true,
         }
         for _, upstream in ipairs(upstreams_of(route)) do
             local service = _M.service_of(upstream)
@@ -130,7 +130,7 @@ local function invert(mapping, target)
 end
 
 --- List the paths that lead to a target through rules with a policy, or through closed rules.
--- @tparam table hosts of r:hosts()
+-- @tparam table hosts the hosts whose rules can match the request, from r:hosts()
 -- @tparam string target a decoded path, as the upstream gets it
 -- @treturn table list of { path, prefix }; prefix is the part of the path that the rule spells out
 function _M.sources(hosts, policy, upstream, target)

@@ -1,4 +1,4 @@
---- The object pdk, which new() of each filter gets. docs/internals/pdk.md describes it.
+--- Builds `pdk` (plugin development kit), the API object that each filter receives in new(). docs/internals/pdk.md is the full reference.
 local client = require "headgate.upstream.client"
 local covers = require("headgate.telemetry.tracing").covers
 local filter_counters = require "headgate.telemetry.filter_counters"
@@ -12,7 +12,7 @@ local verdicts = require "headgate.telemetry.verdicts"
 
 local _M = {}
 
---- Make the keyed hash of this proxy. The key outlives reloads, as the caches of filters do.
+--- Create an HMAC function whose key all workers share. The key survives reloads, because filters use the results as shared cache keys.
 local function new_signer(ngx)
     local meta, fresh = ngx.shared.headgate_meta, random.bytes(32)
     meta:safe_add("auth key", fresh)
@@ -34,21 +34,33 @@ function _M.new_stores(ngx, counters)
     })
 end
 
---- @tparam table o ngx, get, now, random, config, state, counters, handover, group, builtin,
---   later, defer, stores, upstreams, report and, in specs, send, which replaces the HTTP client
-function _M.new(o)
-    local ngx, config = o.ngx, o.config
+--- @tparam table deps
+--   ngx: the nginx API
+--   get: reads an nginx variable
+--   now, random: return monotonic seconds and random numbers
+--   config, state: the settings from nginx.conf, and the configuration from the daemon
+--   counters, stores: counters and key-value stores that all workers share
+--   handover: its function place() identifies the current request
+--   group: sends state to the other edge hosts, or nil
+--   builtin: internals that only built-in filters use
+--   later, defer: start a timer, and register a cleanup for the end of the request
+--   upstreams: looks up upstreams
+--   report: the worker's status report
+--   send: replaces the HTTP client in tests
+function _M.new(deps)
+    local ngx, config = deps.ngx, deps.config
     local pdk = {
-        get = o.get, now = o.now, random = o.random, sign = new_signer(ngx), builtin = o.builtin,
-        trusts_headers = config.trusts_headers, group = o.group,
-        max_header_bytes = config.max_header_bytes, later = o.later, defer = o.defer,
+        get = deps.get, now = deps.now, random = deps.random, sign = new_signer(ngx), builtin = deps.builtin,
+        trusts_headers = config.trusts_headers, group = deps.group,
+        max_header_bytes = config.max_header_bytes, later = deps.later, defer = deps.defer,
     }
 
     pdk.reserved = forwarding.reserved(config.forwarding or {})
 
-    local send = o.send
-        or client.new({ tcp = ngx.socket.tcp, now = o.now, socket = config.calls_socket })
+    local send = deps.send
+        or client.new({ tcp = ngx.socket.tcp, now = deps.now, socket = config.calls_socket })
 
+    -- Send an HTTP request to an upstream.
     function pdk.call(upstream, call)
         if not call.permitted then
             return nil, "the call has no permit; see r:permit in docs/internals/pdk.md"
@@ -56,27 +68,31 @@ function _M.new(o)
         return send(upstream, call)
     end
 
-    local background_mt = request.background_metatable(o)
+    local background_mt = request.background_metatable(deps)
 
+    -- Return a substitute for the request object, for use in timers.
     function pdk.background()
-        return setmetatable({ stamp = o.state:stamp() }, background_mt)
+        return setmetatable({ stamp = deps.state:stamp() }, background_mt)
     end
 
+    -- Set the failing plugin tasks that `headgate status` shows.
     function pdk.report_tasks(failures)
-        o.report.failing_tasks = failures
+        deps.report.failing_tasks = failures
     end
 
+    -- Return a cache of configuration objects that routes share. Each object is converted by build(decoded).
     function pdk.setting(build)
-        return o.state:kind("setting", build)
+        return deps.state:kind("setting", build)
     end
 
     function pdk.store(kind, owner)
-        return o.stores:open(kind, owner)
+        return deps.stores:open(kind, owner)
     end
 
+    -- Create a limiter of concurrent requests.
     function pdk.in_flight(name)
         return in_flight.new({
-            counters = o.counters, place = o.handover.place, now = o.now, name = name,
+            counters = deps.counters, place = deps.handover.place, now = deps.now, name = name,
         })
     end
 
@@ -84,8 +100,9 @@ function _M.new(o)
         return filter_counters.new(ngx.shared.headgate_metrics, name, ...)
     end
 
+    -- Records why an access check has rejected a request, in the metrics and the access log.
     pdk.verdicts = verdicts.new({
-        ngx = ngx, now = o.now, counter = pdk.counter, has_access_log = config.access_log,
+        ngx = ngx, now = deps.now, counter = pdk.counter, has_access_log = config.access_log,
     })
 
     function pdk.traces(route)

@@ -1,6 +1,8 @@
---- Changes the path and query that the peer will get (rewrite.Path). What stays of the path
--- keeps the client's spelling, and holds no dot segment that could lead out of a new prefix.
--- Targets and paths are texts (span.lua).
+--- Rewrites the request target (path and query) that the backend receives. The part of the path that is kept retains the client's
+-- percent-encoding, and contains no ".." segment that could escape from the new prefix.
+--
+-- `raw` is the path as the client sent it, and `path` is the decoded and normalized path ($uri). To avoid copying,
+-- long values may be spans: string-like views of nginx's memory (span.lua). `r` is the request object.
 local buffer = require "string.buffer"
 
 local decode_at = require("headgate.http.text").decode_at
@@ -13,9 +15,9 @@ local gsub, match, put = string.gsub, string.match, span.put
 local _M = {}
 
 local QUESTION_MARK, SLASH = byte("?"), byte("/")
-local WHOLE = { to = "", prefix = "" }
+local KEEP_WHOLE_PATH = { to = "", prefix = "" }
 
--- The bytes that a client may send as they are, but a peer must not get so.
+-- The percent-encoding of each byte that clients may send unescaped, but that must be escaped for the backend. Other bytes map to false.
 local ESCAPES = {}
 for code = 0, 255 do
     ESCAPES[code] = find(char(code), "[%c \\\128-\255]") and escape(char(code)) or false
@@ -29,13 +31,13 @@ local function decode(text)
     return (gsub(text, "%%(%x%x)", unhex))
 end
 
-local function before(text, mark)
-    local at = text:find(mark, 1, true)
-    return at and text:sub(1, at - 1) or text
+local function text_before(text, mark)
+    local position = text:find(mark, 1, true)
+    return position and text:sub(1, position - 1) or text
 end
 
 local function path_of(target)
-    return before(before(target, "?"), "#")
+    return text_before(text_before(target, "?"), "#")
 end
 
 _M.decode = decode
@@ -45,7 +47,7 @@ function _M.decoded_path(target)
     return (gsub("/" .. decode(path_of(target)), "//+", "/"))
 end
 
---- The decoded path that nginx is about to send to the peer, whichever filter has set it.
+--- Return the decoded path that nginx is about to send to the backend, whichever filter has set it.
 function _M.final_path(r)
     local target = r.explaining and r.get("headgate_target") or ""
     if target == "" then
@@ -54,81 +56,82 @@ function _M.final_path(r)
     return target and _M.decoded_path(target) or (gsub(r.get("uri"), "//+", "/"))
 end
 
---- Has nginx resolved "." or ".." in the path of a request?
+--- Report whether nginx has resolved "." or ".." segments, by comparing the raw path with the normalized path.
 -- @param target $request_uri, or its path
 -- @param path $uri
 function _M.has_dot_segments(target, path)
     if target == path or target:byte(#path + 1) == QUESTION_MARK then
-        return false -- nothing has made it shorter
+        return false -- both paths have the same length, so no segment was removed
     end
-    local raw, at, n, last = path_of(target), 1, 0, 0
-    while at <= #raw do
-        local c, after = decode_at(raw, at)
-        if c ~= SLASH or last ~= SLASH then -- nginx merges slashes
+    local raw, position, n, previous_byte = path_of(target), 1, 0, 0
+    while position <= #raw do
+        local decoded_byte, next_position = decode_at(raw, position)
+        if decoded_byte ~= SLASH or previous_byte ~= SLASH then -- nginx merges slashes
             n = n + 1
-            if path:byte(n) ~= c then
+            if path:byte(n) ~= decoded_byte then
                 return true
             end
         end
-        at, last = after, c
+        position, previous_byte = next_position, decoded_byte
     end
     return n ~= #path
 end
 
---- Skip the first n bytes of the decoded path, and the slashes that follow them.
-local function behind(raw, n)
-    local at, last = 1, 0
-    while at <= #raw do
-        local c, after = decode_at(raw, at)
-        if n <= 0 and c ~= SLASH then
+--- Return the rest of the raw path after n decoded bytes and any slashes that follow them.
+local function skip_decoded_bytes(raw, n)
+    local position, previous_byte = 1, 0
+    while position <= #raw do
+        local decoded_byte, next_position = decode_at(raw, position)
+        if n <= 0 and decoded_byte ~= SLASH then
             break
         end
-        if c ~= SLASH or last ~= SLASH then
+        if decoded_byte ~= SLASH or previous_byte ~= SLASH then
             n = n - 1
         end
-        at, last = after, c
+        position, previous_byte = next_position, decoded_byte
     end
-    local kept = raw:sub(at)
+    local kept = raw:sub(position)
     return kept
 end
 
-local function put_escaped(out, text)
+local function append_escaped(out, text)
     local from = 1
-    for at = 1, #text do
-        local escaped = ESCAPES[text:byte(at)]
+    for position = 1, #text do
+        local escaped = ESCAPES[text:byte(position)]
         if escaped then
-            put(out, text:sub(from, at - 1)):put(escaped)
-            from = at + 1
+            put(out, text:sub(from, position - 1)):put(escaped)
+            from = position + 1
         end
     end
     put(out, text:sub(from))
 end
 
---- Append what follows the first n bytes of a path: nothing, or a text that begins with one slash.
-local function put_rest(out, raw, path, n)
+--- Append the part of the path after its first n bytes. That part is either empty or begins with one slash.
+local function append_remainder(out, raw, path, n)
     if n >= #path then
         return
     end
-    -- Servlet containers read "..;" as "..".
+    -- Java servlet containers treat "..;" as "..", so escape the semicolon.
     if path:find(";", 1, true) and path:find("/..;", 1, true) or _M.has_dot_segments(raw, path) then
         out:put((gsub(escape(tostring(path:sub(n + 1))), "/%.%.;", "/..%%3B")))
     else
-        put_escaped(out:put("/"), raw == path and raw:sub(n + 2) or behind(raw, n))
+        append_escaped(out:put("/"), raw == path and raw:sub(n + 2) or skip_decoded_bytes(raw, n))
     end
 end
 
 local out = buffer.new()
 
---- The new path, encoded, and the query.
--- @tparam table|nil change to, and prefix if the rest is kept; nil only resolves dot segments
--- @tparam string|nil query replaces that of the request
--- @return text that lasts until the next call
+--- Build the new target: the encoded path and the query.
+-- @tparam table|nil change {to = "/new"} replaces the whole path, {to = "/new", prefix = "/old"} replaces a prefix,
+--   and nil only resolves dot segments
+-- @tparam string|nil query replaces the request's query
+-- @return a string or span that is valid until the next call
 function _M.text(r, change, query)
     local get = r.get
-    change = change or WHOLE
+    change = change or KEEP_WHOLE_PATH
     out:reset():put(change.to)
     if change.prefix then
-        put_rest(out, path_of(get("request_uri", span.of)), r.path, #change.prefix)
+        append_remainder(out, path_of(get("request_uri", span.of)), r.path, #change.prefix)
     end
     if #out == 0 then
         out:put("/")
@@ -140,15 +143,16 @@ function _M.text(r, change, query)
     return span.from(out)
 end
 
---- The same as a string.
+--- Like text(), but always returns a string.
 function _M.of(r, change)
     local target = tostring(_M.text(r, change))
     return target
 end
 
-local sent = buffer.new()
+local send_buffer = buffer.new()
 
---- Have the peer asked for a result of text() or of(). The request must have its pool already.
+--- Make nginx request the given target from the backend. The target is appended to the name of the upstream block in $hg_pool,
+-- so that variable must already be set.
 function _M.send(r, target)
     if find(r.route.pool or "", "grpc", 1, true) then -- grpc_pass takes no target
         -- nginx would not encode the ";" again.
@@ -157,8 +161,8 @@ function _M.send(r, target)
     elseif r.explaining then
         ngx.var.headgate_target = tostring(target)
     else
-        local pool = before(r.get("hg_pool", span.of), "/")
-        r.phase.set("hg_pool", put(put(sent:reset(), pool), target))
+        local pool = text_before(r.get("hg_pool", span.of), "/")
+        r.phase.set("hg_pool", put(put(send_buffer:reset(), pool), target))
     end
 end
 

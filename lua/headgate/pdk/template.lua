@@ -1,4 +1,5 @@
---- Fills a text with values of the request (model.Template).
+--- Expands templates such as "https://${host}${request_uri}" with the values of a request `r` (model.Template in Go).
+-- The variables have the same names and meanings as in ingress-nginx.
 local withheld = require("headgate.pdk.credentials").withheld
 
 local concat, gmatch, huge = table.concat, string.gmatch, math.huge
@@ -8,19 +9,19 @@ local _M = {}
 local function scheme(r) return r:scheme() end
 local function authority(r) return r:authority() end
 
-local function variable(name)
+local function nginx_variable_reader(name)
     return function(r)
         local value = r.get(name)
         return value
     end
 end
 
--- Those that nginx has under another name.
+-- Template variables that are nginx variables under another name.
 local RENAMED = {
     req_id = "headgate_request_id", request_id = "headgate_request_id", server_name = "host",
 }
--- Those that nginx lacks, or has with another meaning than in ingress-nginx.
-local OWN = {
+-- Template variables that Lua computes, because our nginx lacks them or gives them another meaning than ingress-nginx does.
+local COMPUTED = {
     scheme = scheme, pass_access_scheme = scheme,
     http_host = authority, best_http_host = authority,
     escaped_request_uri = function(r)
@@ -29,36 +30,37 @@ local OWN = {
     end,
 }
 
---- A policy withholds the password, but the name of the user is no secret.
-function OWN.remote_user(r)
+--- A policy may have removed the Authorization header to hide the password. The user name is not secret, so read it from the saved header.
+function COMPUTED.remote_user(r)
     local encoded = (withheld(r, "authorization") or ""):match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
     local user = encoded and (r.phase.ngx.decode_base64(encoded) or ""):match("^([^:]*):")
     return user or r.get("remote_user")
 end
 
-for name, at in pairs({ namespace = 2, ingress_name = 3, service_name = 4, service_port = 5 }) do
-    OWN[name] = function(r) return r.route.made_by[at] end
+-- route.made_by is {kind, namespace, name, service, port}.
+for name, index in pairs({ namespace = 2, ingress_name = 3, service_name = 4, service_port = 5 }) do
+    COMPUTED[name] = function(r) return r.route.made_by[index] end
 end
 
--- The handshake may have been for another host, with other authorities. Its certificate counts
--- only where the route has checked it (filter/clientcertificate/handler.lua).
+-- Expose the client certificate only if this route has verified it (filter/clientcertificate/handler.lua).
+-- The TLS handshake may have been for another host, which trusts other CAs.
 for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do
-    local read, without = variable("ssl_client_" .. part), part == "verify" and "NONE" or ""
-    OWN["ssl_client_" .. part] = function(r) return r.client_certificate and read(r) or without end
+    local read, default_value = nginx_variable_reader("ssl_client_" .. part), part == "verify" and "NONE" or ""
+    COMPUTED["ssl_client_" .. part] = function(r) return r.client_certificate and read(r) or default_value end
 end
 
---- @treturn function function(r) gives the value of one variable, or nil
+--- Return function(r), which returns the value of the named variable or nil.
 function _M.reader(name)
-    return OWN[name] or variable(RENAMED[name] or name)
+    return COMPUTED[name] or nginx_variable_reader(RENAMED[name] or name)
 end
 
---- @treturn function gives each literal text and the name of the variable behind it, at last ""
+--- Iterate over a template as pairs of a literal text and the name of the variable that follows it. The last name is "".
 local function parts_of(text)
     return gmatch(text .. "${}", "([^$]*)%${([%w_]*)}")
 end
 
 local function variable_writer(name, escape)
-    if OWN[name] or escape then
+    if COMPUTED[name] or escape then
         local read = _M.reader(name)
         return function(out, r)
             local value = read(r) or ""
@@ -91,23 +93,24 @@ function _M.writer(text, escape, verbatim)
     end
 end
 
---- @tparam string text
--- @tparam table|nil more further variables: function(r) by name
--- @tparam function|nil escape function(value, name) is applied to the value of each variable
--- @treturn function function(r) gives the text for a request
-function _M.compile(text, more, escape)
+--- Compile a template.
+-- @tparam string text
+-- @tparam table|nil extra_variables maps additional variable names to a function(r)
+-- @tparam function|nil escape function(value, name), applied to the value of each variable
+-- @treturn function function(r), which returns the expanded text
+function _M.compile(text, extra_variables, escape)
     local parts, names, readers = {}, {}, {}
     for literal, name in parts_of(text) do
         parts[#parts + 1] = literal
         if name ~= "" then
             parts[#parts + 1], names[#names + 1] = "", name
-            readers[#names] = more and more[name] or _M.reader(name)
+            readers[#names] = extra_variables and extra_variables[name] or _M.reader(name)
         end
     end
     if #readers == 0 then
         return function() return text end
     end
-    -- Nothing in here yields, so all requests can use the same table.
+    -- The function never yields, so all requests can reuse `parts`. Its even positions receive the values of the variables.
     return function(r)
         for i = 1, #readers do
             local value = readers[i](r) or ""

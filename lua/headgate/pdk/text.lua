@@ -1,12 +1,18 @@
---- The string helpers that filters share with the router.
+--- Re-exports the router's string helpers, because filters may only require modules in pdk/.
 local redirect = require "headgate.http.redirect"
 local span = require "headgate.ffi.span"
 local text = require "headgate.http.text"
 
 return {
-    encode = text.encode, header_variable = text.header_variable, server_name = text.server_name,
-    other_ending = text.other_ending, host_name = redirect.name,
-    without_slash = redirect.without_slash, unmapped = text.unmapped,
-    in_place = span.of, join = span.join, look_up = span.look_up,
-    join_query = require("headgate.http.rewrite").join_query,
+    encode = text.encode, -- percent-encodes the characters that match a pattern
+    header_variable = text.header_variable, -- returns the name of a request header's nginx variable
+    server_name = text.server_name, -- normalizes a TLS server name
+    other_ending = text.other_ending, -- adds or removes a path's trailing slash
+    host_name = redirect.name, -- returns a Host header without its port, if it is safe for a redirect
+    without_slash = redirect.without_slash, -- removes the trailing slash of a target without a query
+    unmapped = text.unmapped, -- converts an IPv4-mapped IPv6 address to IPv4
+    in_place = span.of, -- makes a span, a string-like view of nginx's memory that avoids a copy
+    join = span.join, -- concatenates strings and spans
+    look_up = span.look_up, -- indexes a table with a string or a span
+    join_query = require("headgate.http.rewrite").join_query, -- combines two query strings
 }

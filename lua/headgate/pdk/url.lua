@@ -7,7 +7,8 @@ local byte, gsub, match = string.byte, string.gsub, string.match
 local _M = {}
 
 local SLASH = byte("/")
--- nginx has decoded these variables; the others are as the client wrote them.
+-- CAPTURES provides the regex capture groups as the variables ${1} to ${9}.
+-- DECODED is the set of variables that nginx has decoded, which must be percent-encoded for use in a URL.
 local CAPTURES, DECODED = {}, { uri = true, remote_user = true }
 for group = 1, 9 do
     DECODED[tostring(group)] = true
@@ -21,13 +22,13 @@ local function escape(value, name)
     return DECODED[name] and encode(value, "[^%w/._~!$&'()*+,;=:@-]") or value
 end
 
---- Like template.compile, with the groups of the route's regex, and with decoded values encoded.
+--- Compile a URL template to a function(r). Unlike template.compile, it supports capture groups and encodes decoded values.
 function _M.compile(text)
     return template.compile(text, CAPTURES, escape)
 end
 
---- Make a Location of a URL or a path.
--- @tparam boolean relative a path stays without scheme and host
+--- Return the Location header for a redirect to a URL or a path.
+-- @tparam boolean relative true to keep a path relative, instead of adding the request's scheme and host
 function _M.location(r, target, relative)
     if byte(target) ~= SLASH then
         return target
@@ -36,7 +37,7 @@ function _M.location(r, target, relative)
     if authority then
         return r:scheme() .. "://" .. authority .. target
     end
-    return (gsub(target, "^[/\\%c]+", "/")) -- "//" would begin another host
+    return (gsub(target, "^[/\\%c]+", "/")) -- browsers would read a leading "//" as the start of a hostname
 end
 
 return _M

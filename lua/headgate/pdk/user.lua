@@ -1,11 +1,11 @@
---- Names the client that a method of authentication has admitted, from its claims.
+--- Derives the name of an authenticated user from the user's claims, such as those of an ID token.
 local format, gsub, type = string.format, string.gsub, type
 
 local _M = {}
 
 local MAX_NAME = 256
 
---- @treturn string|nil the value as a text, unless it is empty or no text or number
+--- Return a claim as a string of limited length. Return nil unless it is a number or a non-empty string.
 local function text_of(value)
     if type(value) == "number" then
         return format("%.0f", value)

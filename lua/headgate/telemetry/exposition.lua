@@ -17,10 +17,10 @@ local ipairs = ipairs
 
 local _M = {}
 
--- One piece of output covers this many routes, upstreams or series.
-local A_PIECE = 64
+-- The output is sent in chunks of this many routes, upstreams or series.
+local ITEMS_PER_CHUNK = 64
 local BUCKETS, SERIES = metrics.BUCKETS, ffi.typeof("headgate_series")
--- Line feeds separate the parts of a route's label. In a compact line, tabs do.
+-- A route's label has fields that are separated by line feeds. The compact line separates them by tabs.
 local SEPARATORS = { ["\n"] = "\t", ["\t"] = " " }
 
 --- Write the sum of a histogram in milliseconds, which is the resolution of nginx's clock, and then
@@ -51,8 +51,8 @@ local function write_route(buf, label, series, failures)
 end
 
 --- Write the line of each route.
--- @treturn table list of { labels, series } for the upstreams that have counted something, such as
---   a retry. The dict holds them among the routes.
+-- @treturn table a list of { labels, series } for the upstreams that have counters, such as retries.
+--   They are collected here because the dict stores them together with the routes.
 local function write_routes(dict, buf, print, yield)
     local upstreams, series = {}, SERIES()
     for id = 1, dict:get("next") or 0 do
@@ -67,7 +67,7 @@ local function write_routes(dict, buf, print, yield)
                 write_route(buf, label, series, metrics.failures_text(dict, id))
             end
         end
-        if id % A_PIECE == 0 then
+        if id % ITEMS_PER_CHUNK == 0 then
             print(buf:get())
             yield()
         end
@@ -78,134 +78,139 @@ end
 
 local function write_used_upstreams(each_used, buf, print)
     local count = 0
-    each_used(function(u)
-        buf:put("#upstream\t", u.peers, "\t", u.ejected, "\t", u.down, "\t", u.panic and 1 or 0)
-        buf:put("\t", u.inFlight or "", "\t", u.upstream, "\n")
+    each_used(function(upstream_item)
+        buf:put("#upstream\t", upstream_item.peers, "\t", upstream_item.ejected, "\t", upstream_item.down, "\t", upstream_item.panic and 1 or 0)
+        buf:put("\t", upstream_item.inFlight or "", "\t", upstream_item.upstream, "\n")
         count = count + 1
-        if count % A_PIECE == 0 then
+        if count % ITEMS_PER_CHUNK == 0 then
             print(buf:get())
         end
     end)
     print(buf:get())
 end
 
--- A writer puts the lines of one item into the buffer.
+-- A writer is a function(buf, scrape, item, metric_name) that appends the lines of one item.
+-- The *_writer functions return the name of the list in `scrape` that holds the items, and a writer.
 
-local function counter(slot)
-    return "upstreams", function(buf, _, u, name)
-        local n = u.series.slot[slot - 1]
+local function upstream_counter_writer(slot)
+    return "upstreams", function(buf, _, upstream_item, name)
+        local n = upstream_item.series.slot[slot - 1]
         if n > 0 then
-            buf:put(name, "{", u.labels, "} ", n, "\n")
+            buf:put(name, "{", upstream_item.labels, "} ", n, "\n")
         end
     end
 end
 
-local function single(field)
-    return "once", function(buf, o, _, name)
-        buf:put(name, " ", o[field], "\n")
+local function single_value_writer(field)
+    return "once", function(buf, scrape, _, name)
+        buf:put(name, " ", scrape[field], "\n")
     end
 end
 
-local function of_dicts(method)
-    return "dicts", function(buf, _, d, name)
-        buf:put(name, '{dict="', d.name, '"} ', d.dict[method](d.dict), "\n")
+local function dict_writer(method)
+    return "dicts", function(buf, _, named_dict, name)
+        buf:put(name, '{dict="', named_dict.name, '"} ', named_dict.dict[method](named_dict.dict), "\n")
     end
 end
 
 local SLOT = metrics.OF_UPSTREAM
 
-local function write_refusals(buf, _, u, name)
-    local limit, queue = u.series.slot[SLOT.broken - 1], u.series.slot[SLOT.overflowed - 1]
+local function write_refusals(buf, _, upstream_item, name)
+    local limit, queue = upstream_item.series.slot[SLOT.broken - 1], upstream_item.series.slot[SLOT.overflowed - 1]
     if limit > 0 then
-        buf:put(name, "{", u.labels, ',reason="limit"} ', limit, "\n")
+        buf:put(name, "{", upstream_item.labels, ',reason="limit"} ', limit, "\n")
     end
     if queue > 0 then
-        buf:put(name, "{", u.labels, ',reason="queue"} ', queue, "\n")
+        buf:put(name, "{", upstream_item.labels, ',reason="queue"} ', queue, "\n")
     end
 end
 
-local function write_connections(buf, o, state, name)
-    local n = o.get("connections_" .. state)
+local function write_connections(buf, scrape, state, name)
+    local n = scrape.get("connections_" .. state)
     if n then -- nginx may be built without stub_status
         buf:put(name, '{state="', state, '"} ', n, "\n")
     end
 end
 
-local function counted(field)
-    return "once", function(buf, o, _, name)
-        local n = o.counted[field]
-        if n then -- likewise
+local function connection_count_writer(field)
+    return "once", function(buf, scrape, _, name)
+        local n = scrape.counted[field]
+        if n then -- nil if nginx was built without stub_status
             buf:put(name, " ", n, "\n")
         end
     end
 end
 
--- By name: the list (a field of o) that a family is written from, and the writer of an item.
+-- For each metric name: the field of `scrape` that lists the items, and the writer. The list "once" has a single dummy item.
 local WRITERS = {
-    retries_total = { counter(SLOT.retries) },
-    retries_denied_total = { counter(SLOT.refused) },
-    ejections_total = { counter(SLOT.ejections) },
-    returns_total = { counter(SLOT.returns) },
+    retries_total = { upstream_counter_writer(SLOT.retries) },
+    retries_denied_total = { upstream_counter_writer(SLOT.refused) },
+    ejections_total = { upstream_counter_writer(SLOT.ejections) },
+    returns_total = { upstream_counter_writer(SLOT.returns) },
     refusals_total = { "upstreams", write_refusals },
     connections = { "states", write_connections },
-    connections_accepted_total = { counted("accepted") },
-    connections_dropped_total = { counted("dropped") },
-    websockets = { single("websockets") },
-    workers = { single("workers") },
-    revision = { single("revision") },
-    dict_capacity_bytes = { of_dicts("capacity") },
-    dict_free_bytes = { of_dicts("free_space") },
-    metrics_dropped_total = { single("dropped") },
+    connections_accepted_total = { connection_count_writer("accepted") },
+    connections_dropped_total = { connection_count_writer("dropped") },
+    websockets = { single_value_writer("websockets") },
+    workers = { single_value_writer("workers") },
+    revision = { single_value_writer("revision") },
+    dict_capacity_bytes = { dict_writer("capacity") },
+    dict_free_bytes = { dict_writer("free_space") },
+    metrics_dropped_total = { single_value_writer("dropped") },
 }
 
 local function write_line(buf, _, line)
     buf:put(line)
 end
 
---- Write one family. One without a series is not reported at all. One without a writer is a counter
--- of a filter, or is part of the compact lines and has no series here.
-local function write_family(o, f, print, yield)
-    local name, buf = f[1], o.buf
+--- Write one metric family, given as { name, type, labels, help }. A family without series produces no output.
+-- A family that is not in WRITERS is either a filter's counter, or is already covered by the compact lines.
+local function write_family(scrape, family, print, yield)
+    local name, buf = family[1], scrape.buf
     local writer = WRITERS[match(name, "^headgate_proxy_(.*)$")]
-    local items = writer and o[writer[1]] or filter_counters.lines(o.dict, name)
+    local items = writer and scrape[writer[1]] or filter_counters.lines(scrape.dict, name)
     local write = writer and writer[2] or write_line
-    local headed = false
-    for first = 1, #items, A_PIECE do
-        for i = first, min(first + A_PIECE - 1, #items) do
-            write(buf, o, items[i], name)
+    local wrote_header = false
+    for first = 1, #items, ITEMS_PER_CHUNK do
+        for i = first, min(first + ITEMS_PER_CHUNK - 1, #items) do
+            write(buf, scrape, items[i], name)
         end
         local piece = buf:get()
         if piece ~= "" then
-            if not headed then
-                headed = true
-                piece = "# HELP " .. name .. " " .. f[4] .. "\n# TYPE " .. name .. " " .. f[2]
+            if not wrote_header then
+                wrote_header = true
+                piece = "# HELP " .. name .. " " .. family[4] .. "\n# TYPE " .. name .. " " .. family[2]
                     .. "\n" .. piece
             end
             print(piece)
         end
-        if #items > A_PIECE then
+        if #items > ITEMS_PER_CHUNK then
             yield()
         end
     end
 end
 
 --- Write all metrics.
--- @tparam table o dict: of the metrics; dicts: list of {name, dict}; get: reads variables of nginx;
---   counted: accepted and dropped connections, nil where nginx does not know;
---   each_used: function(visit) calls visit with the description of each upstream in use;
---   revision; alive: function(pid)
+-- @tparam table scrape the data sources; this function also stores intermediate results in it
+--   dict: the shared dict with the metrics
+--   dicts: a list of {name, dict}, the shared dicts whose size is reported
+--   get: reads an nginx variable
+--   counted: the numbers of accepted and dropped connections, if nginx provides them
+--   each_used: function(visit), calls visit with the description of each upstream in use
+--   revision: the current configuration revision
+--   alive: function(pid), reports whether a worker is alive
 -- @tparam function print takes a piece of text; it may yield
 -- @tparam function yield lets others run
-function _M.write(o, print, yield)
-    o.buf = buffer.new()
-    write_used_upstreams(o.each_used, o.buf, print)
-    o.upstreams = write_routes(o.dict, o.buf, print, yield)
-    o.workers, o.websockets = metrics.workers(o.dict, o.alive)
-    o.dropped = o.dict:get("dropped") or 0
-    o.states = { "active", "reading", "writing", "waiting" }
-    o.once = { true }
-    for _, f in ipairs(families) do
-        write_family(o, f, print, yield)
+function _M.write(scrape, print, yield)
+    scrape.buf = buffer.new()
+    write_used_upstreams(scrape.each_used, scrape.buf, print)
+    scrape.upstreams = write_routes(scrape.dict, scrape.buf, print, yield)
+    scrape.workers, scrape.websockets = metrics.workers(scrape.dict, scrape.alive)
+    scrape.dropped = scrape.dict:get("dropped") or 0
+    scrape.states = { "active", "reading", "writing", "waiting" }
+    scrape.once = { true }
+    for _, family in ipairs(families) do
+        write_family(scrape, family, print, yield)
     end
 end
 

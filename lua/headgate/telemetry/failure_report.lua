@@ -11,7 +11,7 @@ local _M = {}
 local MAX_GROUPS = 200
 local MAX_SAMPLES = 20
 local MAX_SAMPLES_PER_GROUP = 5
--- Clients choose the length of the texts in a sample.
+-- The strings in a sample come from clients, so they are truncated.
 local MAX_TEXT_BYTES = 200
 
 --- @tparam table deps
@@ -28,24 +28,24 @@ function _M.new(deps)
     local used_by_class = {}
     local self = {}
 
-    local function text(variable)
+    local function truncated_variable(variable)
         return (get(variable) or ""):sub(1, MAX_TEXT_BYTES)
     end
 
     local function sample(status)
         return {
             status = status,
-            method = text("request_method"),
-            host = text("host"),
+            method = truncated_variable("request_method"),
+            host = truncated_variable("host"),
             -- Queries and path parameters, such as ";jsessionid=", can hold credentials.
-            path = text("request_uri"):match("^[^?#;]*"),
-            requestID = text("headgate_request_id"),
+            path = truncated_variable("request_uri"):match("^[^?#;]*"),
+            requestID = truncated_variable("headgate_request_id"),
             endpoint = (get("headgate_failed_at") or ""):match("%S*$"),
-            client = text("remote_addr"),
+            client = truncated_variable("remote_addr"),
         }
     end
 
-    --- Beyond the limit, failures are counted in a group that has only a reason.
+    --- Return the group for the current route and a reason. After MAX_GROUPS, further routes share one overflow group for each reason.
     local function find_group(reason, used)
         local route = deps.label() or ""
         local key = reason .. " " .. route

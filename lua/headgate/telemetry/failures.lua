@@ -1,20 +1,20 @@
---- Finds the reason of a failed request. Lua code that sends an error names the reason itself
--- (reason.lua). This module deduces the others: the errors of nginx, the errors of applications,
--- and responses that have ended early.
+--- Determines why a request has failed, as a reason code such as "endpoint-timeout". Lua code that sends an error records the reason
+-- itself (reason.lua). This module infers the reason in all other cases: errors that nginx generates, errors from the application,
+-- and responses that were cut off. A "try" is one attempt to proxy the request to an endpoint.
 local reasons = require "headgate.telemetry.reason"
 
 local _M = {}
 
 local SWITCHING_PROTOCOLS = 101
 local CLIENT_CLOSED = 499
--- nginx takes a response that is not HTTP for HTTP/0.9, and gives it this status.
+-- nginx treats a response that is not valid HTTP as HTTP/0.9, and gives it this status.
 local NOT_HTTP = 9
--- A pod refuses a connection within one round trip. A later error comes from the network.
+-- A pod refuses a connection within one round trip. A connect error that takes longer than this is blamed on the network.
 local SLOWEST_REFUSAL_SECONDS = 0.9
--- A client that leaves sooner than this says nothing about the application.
+-- If a client disconnects after waiting longer than this, the backend was probably too slow.
 local LONG_WAIT_SECONDS = 1
 
--- The reasons of the statuses that nginx produces without the fault of an endpoint.
+-- The reason for each status that nginx generates when no endpoint is at fault.
 local BY_STATUS = {
     [0] = "client-closed",
     [403] = "firewall-denied",
@@ -72,7 +72,7 @@ local function last_try(get)
         end
     end
     return {
-        -- The endpoints of this try and of the earlier ones with the same result, in their order.
+        -- The endpoints of this try and of earlier tries that failed in the same way, in order.
         endpoints = table.concat(failed_alike, " "),
         -- Without an endpoint, nginx uses a Unix socket or the name of the pool.
         address = (addresses[index] or ""):match("^[%x.:%[%]]+:%d+$"),
@@ -80,7 +80,7 @@ local function last_try(get)
         seconds = number("upstream_response_time") or 0,
         connected = tonumber(connect_times[index] or "") ~= nil,
         received = received,
-        -- nginx notes no header time for a response whose status asks for a retry.
+        -- nginx records no header time for a response whose status triggers a retry.
         responded = number("upstream_header_time") ~= nil
             or received > 0 and (retry_denied or status > 0 and status ~= 502 and status ~= 504),
     }
@@ -95,8 +95,8 @@ end
 
 --- @tparam table deps
 --   ngx                nginx's table
---   get                reads a variable (ffi/variable.lua)
---   outcome            see ffi/outcome.lua
+--   get                reads an nginx variable (ffi/variable.lua)
+--   outcome            reads the state of the connections from nginx's C structs (ffi/outcome.lua)
 --   lacks_source_port  function(address) says whether no source port is left for an endpoint
 --   report             add() of failure_report.lua; false or nil to report nothing
 -- @treturn table settle and finish
@@ -151,9 +151,9 @@ function _M.new(deps)
             return "invalid-response"
         elseif status < 400 then
             return why_incomplete(status)
-        elseif status == 412 or status == 416 then -- nginx applies conditions and ranges itself
+        elseif status == 412 or status == 416 then -- nginx evaluates conditional and range requests itself
             return "application-4xx"
-        elseif status == 502 then -- such as 101 for a request that has asked for no upgrade
+        elseif status == 502 then -- for example, the endpoint sent 101 although no upgrade was requested
             return "invalid-response"
         end
         return status == CLIENT_CLOSED and "client-closed" or "fixed-response"

@@ -1,5 +1,5 @@
---- The metrics of the data plane, in the order of the answer: { name, type, labels, help }.
--- exposition.lua renders this list. The daemon and the reference read it through lua.Families.
+--- The Prometheus metrics of the proxy, in output order. Each entry is { name, type, labels, help }.
+-- exposition.lua renders this list. Go code parses this file (lua.Families) for the daemon and for the metrics reference.
 return {
     { "headgate_proxy_requests_total", "counter",
         "host, kind, ingress, service, port, method, status",

@@ -1,8 +1,8 @@
---- The counters of filters, such as the requests that a policy has refused. A series is one number
--- in the dict of the metrics, from its first count until nginx ends. Each family numbers its
--- series, so that a scrape need not search the dict.
+--- Prometheus counters that filters increment, such as the number of requests that a policy has rejected.
+-- Each series is one number in the shared metrics dict, and lives until nginx stops. Its key is the series as Prometheus writes it.
+-- The keys "<family>/1", "<family>/2" and so on list the series of a family, so that a scrape need not scan the dict.
 local families = require "headgate.telemetry.families"
-local tally = require "headgate.shared.tally"
+local increment = require "headgate.shared.tally"
 
 local _M = {}
 
@@ -13,16 +13,16 @@ for _, family in ipairs(families) do
     LABELS[family[1]] = family[3]
 end
 
---- Write the value of a label as the exposition format wants it.
+--- Escape a label value for the Prometheus text format.
 function _M.escape(value)
     return (string.gsub(value, '[\\"\n]', ESCAPES))
 end
 
---- Make the counter of one series.
--- @tparam table dict of the metrics
--- @tparam string name of a family, without "headgate_proxy_"
--- @tparam string ... the values of its labels
--- @treturn function function(amount) adds that, or one
+--- Create the counter of one series.
+-- @tparam table dict the shared metrics dict
+-- @tparam string name the metric's name, without "headgate_proxy_"
+-- @tparam string ... the label values
+-- @treturn function function(amount), which adds amount (1 by default)
 function _M.new(dict, name, ...)
     local family, values, labels = "headgate_proxy_" .. name, { ... }, {}
     for label in assert(LABELS[family], "no such metric"):gmatch("[%w_]+") do
@@ -30,15 +30,16 @@ function _M.new(dict, name, ...)
     end
     local series = #labels == 0 and family or family .. "{" .. table.concat(labels, ",") .. "}"
     return function(amount)
-        local n = tally(dict, series)
-        if n == 1 then
-            local number = tally(dict, "series of " .. family)
-            n = number and dict:safe_add(family .. "/" .. number, series)
-            if not n then
+        -- Add 1 first. The worker that sees the result 1 has created the series, and lists it under its family.
+        local counted = increment(dict, series)
+        if counted == 1 then
+            local number = increment(dict, "series of " .. family)
+            counted = number and dict:safe_add(family .. "/" .. number, series)
+            if not counted then
                 dict:delete(series)
             end
         end
-        if not n then
+        if not counted then
             dict:incr("dropped", 1)
         elseif amount and amount > 1 then
             dict:incr(series, amount - 1)

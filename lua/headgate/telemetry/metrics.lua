@@ -1,15 +1,19 @@
---- Counts requests. Each worker counts in its own tables in the log phase, and adds them to a
--- shared dict once a second. So a counter never decreases, and a killed worker loses at most a
--- second. Clients cannot create series: hosts come from routes, methods from a list, and statuses
--- are bounded per route.
+--- Collects the request metrics. Each worker counts in local tables ("entries") during the log phase, and adds them to a shared dict
+-- once a second. So a counter never decreases, and a killed worker loses at most one second of counts.
+-- Clients cannot create series: hostnames come from routes, methods come from a fixed list, and each route has a limit on statuses.
 --
--- The keys of the dict: next (the highest ID); id/<label> and label/<id>; v/<id> (all numbers of a
--- label, with a fixed size, so that nginx updates them in place); gone/<id> (since when it has no
--- route); lock; w/<number> and workers (the workers that count); dropped; free (IDs to reuse). A
--- label has one value for all its numbers, because a scrape of 10,000 hosts would otherwise make
--- 300,000 strings, which pauses LuaJIT for 30 to 60 ms.
+-- A "label" is one string that identifies a route or an upstream (see _M.label). Each label gets a numeric ID. The dict's keys are:
+--   next                    the highest ID
+--   free                    a list of IDs that can be reused
+--   id/<label>, label/<id>  the mapping between labels and IDs
+--   v/<id>                  all counters of a label as one fixed-size struct, which nginx updates in place
+--   f/<id>                  a route's failures, such as "no-route=3 forbidden=1"
+--   gone/<id>               the time at which the route was found to be deleted
+--   lock                    the number of the worker that is adding its counts
+--   workers, w/<number>     the highest worker number, and each worker's PID and open WebSockets
+--   dropped                 the number of updates that were lost because the dict was full
 --
--- A route that has had failures also has the key f/<id>, with a text like "no-route=3 forbidden=1".
+-- With a key for each counter, a scrape of 10,000 hosts would create 300,000 strings, and pause LuaJIT for 30 to 60 ms.
 local ffi = require "ffi"
 local new_table = require "table.new"
 
@@ -21,36 +25,38 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 local mt = { __index = _M }
 
---- Upper bounds of the histograms' buckets, in seconds; one more holds the rest.
+--- The upper bounds of the histogram buckets, in seconds. An additional bucket holds larger values.
 _M.BOUNDS = { 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10 }
---- Methods that are told apart, by number.
+--- The methods that get their own series. A method is stored as its index in this list.
 _M.METHODS = {
     "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "OTHER",
 }
--- The slots of a route.
+-- The positions ("slots") of a route's counters: bytes received, bytes sent, and the histograms of the request duration and the
+-- upstream duration. Each histogram is a sum followed by its buckets.
 local BUCKETS = #_M.BOUNDS + 1
 local RECEIVED, SENT, DURATION = 1, 2, 3
 local UPSTREAM = DURATION + BUCKETS + 1
 local SLOTS = UPSTREAM + BUCKETS
--- Of an entry: label, changed, codes, failures.
+-- The number of named fields in an entry: label, changed, codes and failures.
 local ENTRY_FIELDS = 4
 _M.RECEIVED, _M.SENT, _M.DURATION, _M.UPSTREAM, _M.BUCKETS = RECEIVED, SENT, DURATION, UPSTREAM,
     BUCKETS
---- The slots of an upstream, by the names of peers:take_counts().
+--- The slots of an upstream's counters, keyed by the names that peers:take_counts() uses.
 _M.OF_UPSTREAM = {
     retries = 1, refused = 2, ejections = 3, returns = 4, broken = 5, overflowed = 6,
 }
---- The label of an upstream begins with this; that of a route with the name of a host.
+--- The prefix of an upstream's label. A route's label begins with a hostname instead.
 _M.UPSTREAM_LABEL = "\1"
 
 local TUNNEL = 101
 local RADIX = 16 -- a code is status * RADIX + method
 _M.RADIX = RADIX
---- A peer may invent statuses. This many codes of a route get their own series; the rest share one.
+--- A backend can send arbitrary statuses. Only this many codes of a route get their own series, and the remaining codes share one.
 _M.MAX_CODES = 64
 local OTHER = _M.MAX_CODES
 
--- With its key it fits into 1 KiB of the dict. FORMAT changes with it.
+-- The value of v/<id>. count[k] is the number of requests with code[k]. With its key, the struct fits into 1 KiB of the dict.
+-- Increase FORMAT whenever the struct changes.
 ffi.cdef [[
 typedef struct {
     double slot[28];
@@ -62,16 +68,16 @@ local FORMAT = 1
 local BYTES = ffi.sizeof("headgate_series")
 local scratch = ffi.new("headgate_series")
 local LOCK_SECONDS = 1
--- A timer waits a millisecond between two attempts to lock; an exiting worker does not wait.
-local TRIES = 20000
+-- In a timer, the worker sleeps for a millisecond between attempts to lock. An exiting worker retries without sleeping.
+local LOCK_ATTEMPTS = 20000
 local ENTRIES_PER_YIELD = 100
--- For each, the sweep may have to decode a host.
+-- The sweep yields more often, because it may have to decode a host's configuration for each label.
 local SWEPT_PER_YIELD = 10
-local WORKER_SECONDS = 10
+local WORKER_TTL_SECONDS = 10
 local SWEEP_SECONDS = 60
---- The series of a deleted route are reported this long, so that a scrape sees the last of them.
+--- The series of a deleted route are kept for this long, so that a scrape still sees their final values.
 _M.GONE_SECONDS = 300
--- Idle entries are freed periodically, because their number follows the busiest second.
+-- The pool of unused entries is emptied after this many flushes. Otherwise it would stay as large as in the busiest second.
 local RENEW_FLUSHES = 600
 
 local method_number = {}
@@ -80,25 +86,25 @@ for i, name in ipairs(_M.METHODS) do
 end
 local OTHER_METHOD = #_M.METHODS
 
---- The number of the bucket of a time. Not a loop: LuaJIT compiles one that is left early badly.
-local function bucket(t)
-    if t <= 0.005 then return 1 end
-    if t <= 0.01 then return 2 end
-    if t <= 0.025 then return 3 end
-    if t <= 0.05 then return 4 end
-    if t <= 0.1 then return 5 end
-    if t <= 0.25 then return 6 end
-    if t <= 0.5 then return 7 end
-    if t <= 1 then return 8 end
-    if t <= 2.5 then return 9 end
-    if t <= 5 then return 10 end
-    if t <= 10 then return 11 end
+--- Return the histogram bucket of a duration. This is unrolled, because LuaJIT compiles loops with an early exit poorly.
+local function bucket(seconds)
+    if seconds <= 0.005 then return 1 end
+    if seconds <= 0.01 then return 2 end
+    if seconds <= 0.025 then return 3 end
+    if seconds <= 0.05 then return 4 end
+    if seconds <= 0.1 then return 5 end
+    if seconds <= 0.25 then return 6 end
+    if seconds <= 0.5 then return 7 end
+    if seconds <= 1 then return 8 end
+    if seconds <= 2.5 then return 9 end
+    if seconds <= 5 then return 10 end
+    if seconds <= 10 then return 11 end
     return 12
 end
 _M.bucket = bucket
 
---- The label of a route. No part of it can hold a line feed that came from an object: names of
--- hosts, Ingresses, Services and ports have none; one that had is cut.
+--- Return the label of a route, such as "shop.example.com\nshop/web\nweb\n80".
+-- Valid names contain no line feed. If one occurs anyway, it is replaced by a space.
 -- @tparam string host
 -- @tparam table|nil source {kind, namespace, name, service, port}; nil: the host alone
 function _M.label(host, source)
@@ -111,31 +117,37 @@ function _M.label(host, source)
     local name = source[3] and source[3] ~= "" and source[2] .. "/" .. source[3] or ""
     local label = format("%s\n%s\n%s\n%s", plain(host), plain(name), plain(source[4]),
         plain(source[5]))
-    -- The kind Ingress is implied, so that counters of releases without kinds carry on.
+    -- Omit the kind for Ingresses, so that the counters of older releases, which had no kind, continue after an upgrade.
     if name == "" or source[1] == "Ingress" then
         return label
     end
     return label .. "\n" .. plain(source[1])
 end
 
---- The worker sets pid when it starts.
--- @tparam table o dict; get: reads variables of nginx; numbers: see variable.lua; handover: see
---   handover.lua; fields: see request_fields.lua;
---   now: the time of day; age: function() seconds since the current request began;
---   yield; peers: see peers.lua, or nil; exists: function(label) reports whether its route or
---   upstream is still pushed; traffic: see traffic.lua, or nil
-function _M.new(o)
+--- Create a worker's collector. The worker sets the field pid when it starts.
+-- @tparam table deps
+--   dict: the shared metrics dict
+--   get, numbers: read nginx variables as strings and as numbers
+--   fields: reads values directly from nginx's request struct
+--   handover: provides the current request's route label and identity
+--   now: returns the wall-clock time
+--   age: returns the seconds since the current request began
+--   yield: lets other requests run
+--   peers: provides the counters of upstreams, or nil
+--   exists: function(label), reports whether the route or upstream is still configured
+--   traffic: receives each second's counts (traffic.lua), or nil
+function _M.new(deps)
     return setmetatable({
-        dict = o.dict, get = o.get, whole = o.numbers.whole, seconds = o.numbers.seconds,
-        filled = o.numbers.filled, handover = o.handover, now = o.now, age = o.age,
-        bytes_sent = o.fields.bytes_sent, response_time = o.fields.response_time,
-        yield = o.yield, peers = o.peers, exists = o.exists, traffic = o.traffic,
+        dict = deps.dict, get = deps.get, whole = deps.numbers.whole, seconds = deps.numbers.seconds,
+        filled = deps.numbers.filled, handover = deps.handover, now = deps.now, age = deps.age,
+        bytes_sent = deps.fields.bytes_sent, response_time = deps.fields.response_time,
+        yield = deps.yield, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
         entries = {}, idle = {}, changed = {}, count_changed = 0, spare = {},
         open = 0, upgraded = {}, flushes = 0, leaving = false,
     }, mt)
 end
 
---- Make the keys that must be there however full the dict becomes. In the master.
+--- Create the keys that must exist even when the dict is full. The master process calls this.
 function _M.prepare(dict)
     if dict:get("format") ~= FORMAT then
         dict:flush_all()
@@ -148,106 +160,104 @@ function _M.prepare(dict)
 end
 
 local function new_entry(slots)
-    local e = new_table(slots, ENTRY_FIELDS)
-    e.label, e.changed, e.codes = "", false, {}
+    local entry = new_table(slots, ENTRY_FIELDS)
+    entry.label, entry.changed, entry.codes = "", false, {}
     for i = 1, slots do
-        e[i] = 0
+        entry[i] = 0
     end
-    return e
+    return entry
 end
 
---- An entry for a route that has none: one that is not in use, or a new one. (An entry for each of
--- 10,000 hosts, for ever, took 6 MiB of a worker.)
-local function entry_of(self, label)
+--- Assign an entry to a label, reusing one from the pool if possible. Permanent entries for 10,000 hosts took 6 MiB per worker.
+local function acquire_entry(self, label)
     local idle = self.idle
     local n = #idle
-    local e = idle[n]
-    if e then
+    local entry = idle[n]
+    if entry then
         idle[n] = nil
     else
-        e = new_entry(SLOTS)
+        entry = new_entry(SLOTS)
     end
-    e.label = label
-    self.entries[label] = e
-    return e
+    entry.label = label
+    self.entries[label] = entry
+    return entry
 end
 
 --- Recycle an entry whose counts were added to the dict.
-local function recycle(self, e)
-    self.entries[e.label] = nil
-    if #e == SLOTS then
-        self.idle[#self.idle + 1] = e
+local function recycle(self, entry)
+    self.entries[entry.label] = nil
+    if #entry == SLOTS then
+        self.idle[#self.idle + 1] = entry
     end
 end
 
-local function mark(self, e)
-    if not e.changed then
-        e.changed = true
+local function mark_changed(self, entry)
+    if not entry.changed then
+        entry.changed = true
         local n = self.count_changed + 1
         self.count_changed = n
-        self.changed[n] = e
+        self.changed[n] = entry
     end
 end
 
---- The time that the last peer took. Where several were tried, the variable has a list ("0.001,
--- 0.002 : 0.003").
-local function last_time(self)
-    local t = self.response_time() or self.seconds("upstream_response_time")
-    local all = not t and self.get("upstream_response_time")
-    return t or all and tonumber(match(all, "([%d.]+)%s*$") or "")
+--- Return the response time of the last endpoint that was tried. After retries, nginx's variable is a list like "0.001, 0.002 : 0.003".
+local function last_upstream_time(self)
+    local seconds = self.response_time() or self.seconds("upstream_response_time")
+    local all = not seconds and self.get("upstream_response_time")
+    return seconds or all and tonumber(match(all, "([%d.]+)%s*$") or "")
 end
 
---- A request goes to a peer, for the first time: count it if it asked for another protocol.
+--- Call this when a request is first sent to a backend. It counts open protocol upgrades, such as WebSockets.
 function _M:opened()
     if self.filled("headgate_upgrade") then
         self.open, self.upgraded[self.handover.place()] = self.open + 1, true
     end
 end
 
-local function closed(self)
-    local at = self.handover.place()
-    if self.upgraded[at] then
-        self.open, self.upgraded[at] = self.open - 1, nil
+local function untrack_upgrade(self)
+    local request_key = self.handover.place()
+    if self.upgraded[request_key] then
+        self.open, self.upgraded[request_key] = self.open - 1, nil
     end
 end
 
---- A request ended (log phase).
+--- Count a finished request. Call this in the log phase.
 -- @tparam number status
 -- @tparam string|nil reason why the request has failed
 function _M:count(status, reason)
-    local get, whole = self.get, self.whole
+    local get, get_integer = self.get, self.whole
     local label = self.handover.label() or ""
-    local e = self.entries[label] or entry_of(self, label)
-    mark(self, e)
+    local entry = self.entries[label] or acquire_entry(self, label)
+    mark_changed(self, entry)
     if reason then
-        e.failures = e.failures or {}
-        e.failures[reason] = (e.failures[reason] or 0) + 1
+        entry.failures = entry.failures or {}
+        entry.failures[reason] = (entry.failures[reason] or 0) + 1
     end
-    local codes = e.codes
+    local codes = entry.codes
     local code = status * RADIX + (method_number[get("request_method")] or OTHER_METHOD)
     codes[code] = (codes[code] or 0) + 1
-    e[RECEIVED] = e[RECEIVED] + (whole("request_length") or 0)
-    e[SENT] = e[SENT] + (self.bytes_sent() or whole("bytes_sent") or 0)
+    entry[RECEIVED] = entry[RECEIVED] + (get_integer("request_length") or 0)
+    entry[SENT] = entry[SENT] + (self.bytes_sent() or get_integer("bytes_sent") or 0)
     if status ~= TUNNEL then
         -- The wall clock may be set back, but a counter must not decrease.
-        local t = math.max(0, self.age())
-        local b = DURATION + bucket(t)
-        e[DURATION], e[b] = e[DURATION] + t, e[b] + 1
-        t = last_time(self)
-        if t then
-            b = UPSTREAM + bucket(t)
-            e[UPSTREAM], e[b] = e[UPSTREAM] + t, e[b] + 1
+        local seconds = math.max(0, self.age())
+        local bucket_slot = DURATION + bucket(seconds)
+        entry[DURATION], entry[bucket_slot] = entry[DURATION] + seconds, entry[bucket_slot] + 1
+        seconds = last_upstream_time(self)
+        if seconds then
+            bucket_slot = UPSTREAM + bucket(seconds)
+            entry[UPSTREAM], entry[bucket_slot] = entry[UPSTREAM] + seconds, entry[bucket_slot] + 1
         end
     end
     if self.open > 0 then
-        closed(self)
+        untrack_upgrade(self)
     end
     if self.leaving then
         self:flush(function() end)
     end
 end
 
--- From the worker to the dict
+-- Flushing the worker's entries to the shared dict
 
 local function new_id(dict, label)
     local id = dict:rpop("free") or dict:incr("next", 1)
@@ -263,9 +273,8 @@ local function new_id(dict, label)
     return err == "exists" and dict:get("id/" .. label) or nil
 end
 
---- Read the numbers of a label.
--- @tparam cdata series headgate_series
--- @treturn boolean false when there are none: then they are 0
+--- Read the counters of a label into `series`, a headgate_series struct.
+-- @treturn boolean false if there are none, in which case the struct is zeroed
 function _M.read(dict, id, series)
     if dict_bytes.get(dict, "v/" .. id, series, BYTES) then
         return true
@@ -276,8 +285,8 @@ end
 
 local function add_code(series, code, n)
     for k = 0, OTHER - 1 do
-        local have = series.code[k]
-        if have == code or have == 0 then
+        local stored_code = series.code[k]
+        if stored_code == code or stored_code == 0 then
             series.code[k] = code
             series.count[k] = series.count[k] + n
             return
@@ -309,46 +318,46 @@ end
 
 --- Add an entry to the dict; the worker holds the lock.
 -- @treturn boolean false when it was lost, because the dict is full
-local function add_entry(self, e)
+local function add_entry(self, entry)
     local dict = self.dict
-    local id = dict:get("id/" .. e.label) or new_id(dict, e.label)
+    local id = dict:get("id/" .. entry.label) or new_id(dict, entry.label)
     if not id then
         return false
     end
     _M.read(dict, id, scratch)
-    for i = 1, #e do
-        scratch.slot[i - 1] = scratch.slot[i - 1] + e[i]
+    for i = 1, #entry do
+        scratch.slot[i - 1] = scratch.slot[i - 1] + entry[i]
     end
-    for code, n in pairs(e.codes) do
+    for code, n in pairs(entry.codes) do
         if n > 0 then
             add_code(scratch, code, n)
         end
     end
     return dict_bytes.safe_set(dict, "v/" .. id, scratch, BYTES)
-        and (not e.failures or add_failures(dict, id, e.failures))
+        and (not entry.failures or add_failures(dict, id, entry.failures))
 end
 
---- @tparam table|nil traffic gets what the entry has counted
-local function empty(e, traffic)
-    e.changed = false
-    e.failures = nil
-    for code, n in pairs(e.codes) do
+--- Reset an entry to zero, after passing its counts to `traffic` if that is not nil.
+local function reset_entry(entry, traffic)
+    entry.changed = false
+    entry.failures = nil
+    for code, n in pairs(entry.codes) do
         if traffic then
             traffic.code(code, n)
         end
-        e.codes[code] = 0
+        entry.codes[code] = 0
     end
-    if traffic and #e == SLOTS then
-        traffic.route(e)
+    if traffic and #entry == SLOTS then
+        traffic.route(entry)
     end
-    for i = 1, #e do
-        e[i] = 0
+    for i = 1, #entry do
+        entry[i] = 0
     end
 end
 
---- Be the only worker that adds. A worker that is killed holds the lock for a second more.
+--- Take the lock that lets only one worker update the dict. If its holder is killed, the lock expires within a second.
 local function lock(self, yield)
-    for _ = 1, TRIES do
+    for _ = 1, LOCK_ATTEMPTS do
         local ok, err = self.dict:safe_add("lock", self.number, LOCK_SECONDS)
         if ok or err ~= "exists" then
             return ok
@@ -374,20 +383,20 @@ local function add_entries(self, list, from, to)
         if not add_entry(self, list[i]) then
             self.dict:incr("dropped", 1)
         end
-        empty(list[i], self.traffic)
+        reset_entry(list[i], self.traffic)
     end
     return to - from + 1
 end
 
-local function take_counters(self)
+local function collect_upstream_counters(self)
     self.peers:take_counts(function(id, counts)
         local label = _M.UPSTREAM_LABEL .. id
-        local e = self.entries[label] or new_entry(0)
-        e.label, self.entries[label] = label, e
+        local entry = self.entries[label] or new_entry(0)
+        entry.label, self.entries[label] = label, entry
         for name, slot in pairs(_M.OF_UPSTREAM) do
-            e[slot] = (e[slot] or 0) + (counts[name] or 0)
+            entry[slot] = (entry[slot] or 0) + (counts[name] or 0)
         end
-        mark(self, e)
+        mark_changed(self, entry)
     end)
 end
 
@@ -395,7 +404,7 @@ local function report_worker(self)
     local dict = self.dict
     local key = "w/" .. self.number
     -- An exiting worker has no timer to renew the key.
-    local ttl = not self.leaving and WORKER_SECONDS or 0
+    local ttl = not self.leaving and WORKER_TTL_SECONDS or 0
     if self.leaving and self.open == 0 then
         dict:delete(key)
     else
@@ -403,12 +412,12 @@ local function report_worker(self)
     end
 end
 
---- Add what was counted to the dict. What cannot be added now is kept for the next time.
--- @tparam function yield lets others run
+--- Add this worker's counts to the dict. Counts that cannot be added now are kept for the next flush.
+-- @tparam function yield lets other requests run
 function _M:flush(yield)
     self.number = self.number or self.dict:incr("workers", 1) or 0
     if self.peers then
-        take_counters(self)
+        collect_upstream_counters(self)
     end
     local list, n = self.changed, self.count_changed
     self.changed, self.spare, self.count_changed = self.spare, list, 0
@@ -429,13 +438,14 @@ function _M:flush(yield)
             yield()
         end
     end
+    -- The entries from index i on were not flushed, so queue them again.
     for k = 1, n do
-        local e = list[k]
+        local entry = list[k]
         if k >= i then
-            e.changed = false
-            mark(self, e)
-        elseif not e.changed then
-            recycle(self, e)
+            entry.changed = false
+            mark_changed(self, entry)
+        elseif not entry.changed then
+            recycle(self, entry)
         end
         list[k] = nil
     end
@@ -465,7 +475,7 @@ function _M:tick(premature)
     end
 end
 
--- Series of routes that are gone
+-- Removing the series of deleted routes
 
 local function delete(dict, id, label)
     dict:delete("id/" .. label)
@@ -505,15 +515,14 @@ function _M.host_of(label)
     return label:sub(1, feed - 1)
 end
 
---- The upstream of an upstream's label; nil for that of a route.
+--- Return the upstream ID in a label, or nil if the label belongs to a route.
 function _M.upstream_of(label)
     if label:sub(1, #_M.UPSTREAM_LABEL) == _M.UPSTREAM_LABEL then
         return label:sub(#_M.UPSTREAM_LABEL + 1)
     end
 end
 
---- Does a host, or one of its routes, have the label?
--- @tparam table host of router.build_host()
+--- Report whether the label belongs to a host, to one of its routes, or to one of their canaries.
 function _M.has_label(host, label)
     if _M.label(host.name) == label then
         return true
@@ -551,6 +560,7 @@ end
 function _M.workers(dict, alive)
     local count, open = 0, 0
     local last = dict:get("workers") or 0
+    -- "first" lets later calls skip the low numbers, whose workers have all exited.
     local first = dict:get("first") or 1
     local leading = true
     for i = first, last do
