@@ -1,9 +1,10 @@
---- The cookie of a sticky session: its value is read from requests, and Set-Cookie (RFC 6265
--- section 4.1) is written. Values of clients are compared and hashed, never sent back.
+--- Reads the cookie of a sticky session from requests, and writes its Set-Cookie header (RFC 6265 section 4.1).
+-- A value that a client has sent is only compared and hashed, and never sent back. A value has one of three formats:
 --
--- A value of ingress-nginx is "<key>|<hash of its name for the upstream>". Those are always read,
--- and a compatible cookie is also written so.
-local in_place = require("headgate.ffi.span").of
+--   <key>                         headgate's format
+--   ~<mark><key>                  the same for a canary. The 8-character mark identifies the canary's upstream.
+--   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if `compatible` is set.
+local without_copy = require("headgate.ffi.span").of
 
 local concat, tonumber = table.concat, tonumber
 local find, match, sub = string.find, string.match, string.sub
@@ -11,22 +12,26 @@ local find, match, sub = string.find, string.match, string.sub
 local _M = {}
 local mt = { __index = _M }
 
-local NAME = "INGRESSCOOKIE"
--- Ours have 16 bytes, those of ingress-nginx some 60.
+local DEFAULT_NAME = "INGRESSCOOKIE"
+-- headgate's values have 16 bytes, and ingress-nginx's about 60.
 local MAX_VALUE_BYTES = 128
 local MARK_END = 9
 local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 
---- @tparam table cookie as pushed: name, path, domain, expires, maxAge (seconds), sameSite,
+--- Create the cookie handler of an upstream. Other modules store it in the field `jar`.
+-- @tparam table cookie the pushed settings: name, path, domain, expires, maxAge (seconds), sameSite,
 --   conditionalNone, secure, mark, port
--- @tparam table o get: see variable.lua; ngx: with var, time, http_time and md5; id: of the
---   upstream; compatible: write values that ingress-nginx understands
+-- @tparam table deps
+--   get         reads an nginx variable; see variable.lua
+--   ngx         the ngx API (var, time, http_time and md5)
+--   id          the upstream's ID, such as "shop/web/80"
+--   compatible  true to write values that ingress-nginx understands
 -- @treturn table with compatible, backend(), read(), send(value)
-function _M.new(cookie, o)
-    local name = cookie.name or NAME
+function _M.new(cookie, deps)
+    local name = cookie.name or DEFAULT_NAME
     return setmetatable({
-        cookie = cookie, name = name, variable = "cookie_" .. name, get = o.get, ngx = o.ngx,
-        id = o.id, compatible = o.compatible,
+        cookie = cookie, name = name, variable = "cookie_" .. name, get = deps.get, ngx = deps.ngx,
+        id = deps.id, compatible = deps.compatible,
     }, mt)
 end
 
@@ -36,8 +41,8 @@ function _M:backend()
     return concat({ namespace, service, self.cookie.port or port }, "-")
 end
 
---- How the values of ingress-nginx end for this upstream.
-local function ending(self)
+--- Return the suffix that ingress-nginx appends to the cookie values of this upstream.
+local function ingress_nginx_suffix(self)
     if not self.ending then
         local md5, backend = self.ngx.md5, self:backend()
         self.ending = "|" .. md5(md5(backend) .. backend)
@@ -45,29 +50,28 @@ local function ending(self)
     return self.ending
 end
 
---- Is a value one of ingress-nginx for this upstream?
--- @tparam table upstream of balancer.builder(), with or without a cookie
+--- Report whether a cookie value is in ingress-nginx's format and belongs to this upstream.
+-- @tparam table upstream built by balancer.builder(), with or without a sticky cookie
 function _M.is_for(upstream, value)
     local self = upstream.affinity and upstream.affinity.jar
-    local bar = self and value:find("|", 1, true)
-    return bar and value:sub(bar) == ending(self)
+    local separator = self and value:find("|", 1, true)
+    return separator and value:sub(separator) == ingress_nginx_suffix(self)
 end
 
---- A canary shares the cookie with its main upstream. Its values begin with "~" and its mark.
--- @treturn string|nil the mark of a value
+--- Return the canary mark of a cookie value, or nil. A canary needs the mark because it shares the cookie with its main upstream.
 function _M.mark_of(value)
     return value:sub(1, 1) == "~" and value:sub(2, MARK_END) or nil
 end
 
---- The value that the client sent; of several the first, as nginx has it.
--- @return text (span.lua); nil when there is none, or one that is too long or of another upstream
--- @treturn boolean|nil true if it is the key in a value of ingress-nginx
+--- Read the session key from the request's cookie. If there are several such cookies, nginx uses the first.
+-- @return a string or span (ffi/span.lua); nil if the cookie is missing, is too long, or belongs to another upstream
+-- @treturn boolean|nil true if the cookie was in ingress-nginx's format
 function _M:read()
-    local value = self.get(self.variable, in_place)
+    local value = self.get(self.variable, without_copy)
     if value and #value > 0 and #value <= MAX_VALUE_BYTES then
-        local mark, bar = self.cookie.mark, value:find("|", 1, true)
-        if bar then
-            return value:sub(1, bar - 1), true
+        local mark, separator = self.cookie.mark, value:find("|", 1, true)
+        if separator then
+            return value:sub(1, separator - 1), true
         end
         if _M.mark_of(value) == mark then
             return mark and value:sub(MARK_END + 1) or value
@@ -75,17 +79,17 @@ function _M:read()
     end
 end
 
---- Chromium's list of clients that refuse a cookie with SameSite=None, or take it for Strict:
--- https://www.chromium.org/updates/same-site/incompatible-clients. Plain finds only, and in the
--- beginning of the header: the client chose it.
-local function misreads_none(agent)
-    agent = (agent or ""):sub(1, MAX_AGENT_BYTES)
+--- Report whether a browser rejects cookies with SameSite=None, or treats them as Strict. The list is Chromium's:
+-- https://www.chromium.org/updates/same-site/incompatible-clients. The client controls User-Agent, so the cost is bounded
+-- by using plain substring searches on only the start of the header.
+local function mishandles_same_site_none(user_agent)
+    user_agent = (user_agent or ""):sub(1, MAX_AGENT_BYTES)
     local function has(text)
-        return agent:find(text, 1, true) ~= nil
+        return user_agent:find(text, 1, true) ~= nil
     end
     local function version(product, pattern)
-        local _, last = agent:find(product, 1, true)
-        return match(last and agent:sub(last + 1, last + MAX_VERSION_BYTES) or "", pattern)
+        local _, last = user_agent:find(product, 1, true)
+        return match(last and user_agent:sub(last + 1, last + MAX_VERSION_BYTES) or "", pattern)
     end
     local chrome = tonumber(version("Chrome/", "^%d+") or version("Chromium/", "^%d+"))
     if chrome and chrome >= 51 and chrome <= 66 then
@@ -99,13 +103,14 @@ local function misreads_none(agent)
     end
     local major, minor, build = version("UCBrowser/", "^(%d+)%.(%d+)%.(%d+)")
     if major then
+        -- Versions before 12.13.2 are affected.
         return tonumber(major) * 1000000 + tonumber(minor) * 1000 + tonumber(build) < 12013002
     end
     return false
 end
 
---- A path as it may stand in the header: ";" and control characters would end the attribute.
-local function path_of(self)
+--- Return the cookie's Path. An invalid path becomes "/", because ";" or a control character would end the attribute.
+local function cookie_path(self)
     local path = self.cookie.path or self.get("headgate_cookie_path")
     if not path or sub(path, 1, 1) ~= "/" or find(path, "[%c;\127-\255]") then
         return "/"
@@ -113,23 +118,23 @@ local function path_of(self)
     return path
 end
 
-local function secure(self)
+local function is_secure(self)
     if self.cookie.secure ~= nil then
         return self.cookie.secure
     end
     return (self.get("headgate_scheme") or self.get("scheme")) == "https"
 end
 
---- Set the cookie with the answer to this request.
--- @tparam string value of cookie-octets
+--- Set the cookie in the response to the current request.
+-- @tparam string value must contain only characters that are valid in a cookie
 function _M:send(value)
     local cookie, ngx = self.cookie, self.ngx
-    local t, n = { self.name }, 1
+    local parts, n = { self.name }, 1
     local function add(name, attribute)
-        t[n + 1], t[n + 2], n = name, attribute, n + 2
+        parts[n + 1], parts[n + 2], n = name, attribute, n + 2
     end
     if self.compatible then
-        add("=", value .. ending(self))
+        add("=", value .. ingress_nginx_suffix(self))
     else
         add(cookie.mark and "=~" .. cookie.mark or "=", value)
     end
@@ -142,14 +147,14 @@ function _M:send(value)
     if cookie.domain then
         add("; Domain=", cookie.domain)
     end
-    add("; Path=", path_of(self))
-    add(secure(self) and "; Secure" or "", "; HttpOnly")
+    add("; Path=", cookie_path(self))
+    add(is_secure(self) and "; Secure" or "", "; HttpOnly")
     local same_site = cookie.sameSite
     if same_site and not (same_site == "None" and cookie.conditionalNone
-        and misreads_none(self.get("http_user_agent", in_place))) then
+        and mishandles_same_site_none(self.get("http_user_agent", without_copy))) then
         add("; SameSite=", same_site)
     end
-    ngx.var.headgate_cookie = concat(t, "", 1, n)
+    ngx.var.headgate_cookie = concat(parts, "", 1, n)
 end
 
 return _M

@@ -1,8 +1,8 @@
---- Names the peers of an upstream for sticky sessions, of Ingresses and of routes. A name is a
--- keyed hash of the address: it reveals nothing about the pod, and every edge host agrees on it.
+--- Maps between the peers (endpoints) of an upstream and the opaque names by which sticky sessions refer to them.
+-- A name is a keyed hash of the peer's address, so it reveals nothing about the pod, and every edge host computes the same name.
 --
--- For a NodePort with one pod behind it (peer.pod), the second half of the name is that of the
--- pod's name. So the session finds its pod again when the pod itself becomes the peer.
+-- A peer may be a NodePort with a single pod behind it (peer.pod). The first half of its name then comes from the NodePort's address,
+-- and the second half from the pod's address. So the session still finds its pod if headgate later connects to the pod directly.
 local sub = string.sub
 
 local _M = {}
@@ -16,19 +16,19 @@ function _M.hash(ngx, key, text)
     return ngx.encode_base64(sub(ngx.hmac_sha1(key, text), 1, HASH_BYTES))
 end
 
---- @tparam function name_of function(address)
+--- @tparam function name_of function(address) returns the name for an address
 function _M.new(name_of)
     return setmetatable({ name_of = name_of, names = {} }, mt)
 end
 
---- The peers by name. Afterwards, self.names holds their names by address.
--- @tparam table of has the lists ready and draining; only new addresses are hashed
-function _M:peers(of)
-    if self.ready ~= of.ready or self.draining ~= of.draining then
+--- Return the peers by name, and update self.names, which holds the names by address. Only new addresses are hashed.
+-- @tparam table peer_lists has the lists ready and draining
+function _M:peers(peer_lists)
+    if self.ready ~= peer_lists.ready or self.draining ~= peer_lists.draining then
         local known = self.names
-        self.ready, self.draining, self.names, self.by_name = of.ready, of.draining, {}, {}
+        self.ready, self.draining, self.names, self.by_name = peer_lists.ready, peer_lists.draining, {}, {}
         self.by_half = nil
-        for _, list in ipairs({ of.ready, of.draining }) do
+        for _, list in ipairs({ peer_lists.ready, peer_lists.draining }) do
             for _, peer in ipairs(list) do
                 local name = known[peer.address] or self.name_of(peer.address)
                 self.names[peer.address], self.by_name[name] = name, peer
@@ -44,7 +44,8 @@ function _M:name(peer)
     return peer.pod and sub(name, 1, HALF) .. sub(self.name_of(peer.pod), HALF + 1) or name
 end
 
---- Two clusters can have the same pod address, so the second half counts only with one cluster.
+--- Index the peers by each half of their names. With several clusters, the second half is left out,
+-- because two clusters can use the same pod address.
 local function index_halves(self)
     local by_half = {}
     for _, peer in pairs(self.by_name) do
@@ -57,12 +58,12 @@ local function index_halves(self)
     return by_half
 end
 
---- The peer for a result of name(): the one at the same address, or else the one with the same pod.
--- @tparam table of as for peers()
--- @param name a text (span.lua) from the client
+--- Find the peer for a name that name() has returned: the peer at the same address, or else the peer with the same pod.
+-- @tparam table peer_lists as for peers()
+-- @param name the client's value, as a string or span (ffi/span.lua)
 -- @treturn table|nil
-function _M:find(of, name)
-    local peer = self:peers(of)[name]
+function _M:find(peer_lists, name)
+    local peer = self:peers(peer_lists)[name]
     if peer or #name ~= NAME_LENGTH then
         return peer
     end

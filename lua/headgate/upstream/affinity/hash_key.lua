@@ -1,4 +1,5 @@
---- Builds the key of a consistent hash from literals and nginx variables.
+--- Builds the key by which consistent hashing chooses a request's endpoint. The key is a concatenation of configured parts.
+-- For example, {{"header", "X-Tenant"}, {"literal", "/"}, {"cookie", "user"}} yields keys such as "acme/alice".
 local buffer = require "string.buffer"
 
 local header_variable = require("headgate.http.text").header_variable
@@ -9,7 +10,7 @@ local ipairs = ipairs
 local _M = {}
 local mt = { __index = _M }
 
--- How nginx names what the parts name.
+-- For each kind of part, a function that returns the name of the nginx variable to read.
 local VARIABLES = {
     variable = function(name) return name end,
     header = header_variable,
@@ -17,10 +18,11 @@ local VARIABLES = {
     argument = function(name) return "arg_" .. name end,
 }
 
---- @tparam table parts list of {kind, name}: "literal", "variable", "header", "cookie", "argument"
--- @tparam function get see variable.lua
--- @tparam boolean|nil always true gives a key to requests that have none of the values, too
--- @treturn table with read(); an error for a kind that is not known
+--- Create a key builder. It raises an error for an unknown kind of part.
+-- @tparam table parts a list of {kind, name}. The kinds are "literal", "variable", "header", "cookie" and "argument".
+-- @tparam function get reads an nginx variable; see variable.lua
+-- @tparam boolean|nil always true builds a key even if all of its variables are empty
+-- @treturn table with read()
 function _M.new(parts, get, always)
     local self = { get = get, count = #parts, literals = {}, variables = {}, always = always }
     for i, part in ipairs(parts) do
@@ -37,9 +39,9 @@ end
 
 local key = buffer.new()
 
---- Read the key of the present request.
--- @return text (span.lua) that lasts until the next call; nil when the request has none of the
---   values
+--- Build the key of the current request.
+-- @return a string, or a span (a view of bytes, see ffi/span.lua) that is valid until the next call;
+--   nil if all variables are empty and `always` is not set
 function _M:read()
     local get, variables, found = self.get, self.variables, self.always
     if self.count == 1 and variables[1] then

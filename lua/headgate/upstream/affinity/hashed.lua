@@ -1,14 +1,18 @@
---- Affinity by a hash of the request alone. It only reads the key for the algorithm.
+--- Session affinity by a hash of the request, for example of a header. This module only reads the request's hash key.
+-- The load-balancing algorithm then maps the key to an endpoint.
 local _M = {}
 local mt = { __index = _M }
 
---- @tparam table o kind; key: see hash_key.lua, or nil
+--- Create the affinity of an upstream.
+-- @tparam table options
+--   kind  this module
+--   key   builds a request's key (hash_key.lua), or nil
 -- @treturn table with pick(upstream, ctx, pick)
-function _M.new(o)
-    return setmetatable({ kind = o.kind, key = o.key }, mt)
+function _M.new(options)
+    return setmetatable({ kind = options.kind, key = options.key }, mt)
 end
 
---- Pick by the algorithm, which gets the key of the request. The other kinds do this, too.
+--- Put the request's key into ctx, and call `pick`, which runs the algorithm. The other kinds of affinity use this as their fallback.
 function _M:pick(upstream, ctx, pick)
     ctx.key = self.key and self.key:read() or nil
     return pick(upstream, ctx)

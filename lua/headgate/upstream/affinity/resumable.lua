@@ -1,5 +1,6 @@
---- May a sticky session go to the peer that it is bound to? This allows more than eligible.lua: a
--- peer that has only paused gets no new sessions, but keeps those that it has.
+--- Reports whether a sticky session may go to the peer (endpoint) that it is bound to. A blocked peer normally gets no requests.
+-- The exception is a PAUSED peer, which has only recently stopped responding to probes, for example during a garbage collection.
+-- It keeps its existing sessions, unless it is also down or at its concurrency limit (`full`).
 local PAUSED = require("headgate.upstream.ejections").PAUSED
 
 -- @tparam table peer

@@ -1,11 +1,15 @@
---- A hash ring over ready and draining peers. A draining peer keeps its keys, but gets no new ones.
+--- A consistent hash ring for sticky sessions, over the ready and the draining peers (endpoints) of an upstream.
+-- A draining peer keeps its existing sessions, but gets no new ones. So there are two rings (upstream/chash.lua):
+-- `all` contains every peer, and `staying` only the ready peers.
+--
+-- In the methods, `key` identifies a session, and `ctx` is the balancer's context, with the peers that the request has already tried.
 local chash = require "headgate.upstream.chash"
 local resumable = require "headgate.upstream.affinity.resumable"
 
 local _M = {}
 local mt = { __index = _M }
 
-local function joined(a, b)
+local function concat_lists(a, b)
     local all = {}
     for i = 1, #a do
         all[i] = a[i]
@@ -16,19 +20,21 @@ local function joined(a, b)
     return all
 end
 
---- @tparam table ready, draining: lists of peers
--- @tparam table|nil previous the one that this replaces: what stays equal is not built again
+--- Create the rings.
+-- @tparam table ready the list of ready peers
+-- @tparam table draining the list of draining peers
+-- @tparam table|nil previous the object that this one replaces. Its rings are reused if their peers are unchanged.
 -- @tparam function crc32
--- @tparam boolean|nil ketama see chash.lua
+-- @tparam boolean|nil ketama true places the peers as ingress-nginx does
 function _M.new(ready, draining, previous, crc32, ketama)
     local self = { crc32 = crc32, ketama = ketama, ready = ready, leaving = {} }
     -- If all peers are draining, none is preferred.
     if #ready > 0 and #draining > 0 then
-        for _, p in ipairs(draining) do
-            self.leaving[p.address] = true
+        for _, peer in ipairs(draining) do
+            self.leaving[peer.address] = true
         end
     end
-    self.all = chash.new(joined(ready, draining), previous and previous.all, crc32, ketama)
+    self.all = chash.new(concat_lists(ready, draining), previous and previous.all, crc32, ketama)
     if not next(self.leaving) then
         self.staying = self.all
     else
@@ -38,7 +44,7 @@ function _M.new(ready, draining, previous, crc32, ketama)
 end
 
 --- The ring of the ready peers, which is built at its first use.
-local function staying(self)
+local function ready_ring(self)
     if not self.staying then
         self.staying = chash.new(self.ready, self.before, self.crc32, self.ketama)
         self.before = nil
@@ -53,10 +59,8 @@ function _M:owner(key)
     return self.all:owner(key)
 end
 
---- The peer for a key that is bound already.
--- @tparam string key
--- @tparam table ctx
--- @treturn table|nil nil when all are out
+--- Pick the peer for an existing session: the key's owner if it is available, or else a substitute, preferably one that is not draining.
+-- @treturn table|nil nil if no peer is available
 function _M:keep(key, ctx)
     local owner = self.all:owner(key)
     if owner and resumable(owner, ctx.tried) then
@@ -64,17 +68,15 @@ function _M:keep(key, ctx)
     end
     local peer = self.all:winner(key, ctx)
     if peer and self.leaving[peer.address] and owner ~= peer then
-        return staying(self):winner(key, ctx) or peer
+        return ready_ring(self):winner(key, ctx) or peer
     end
     return peer
 end
 
---- The peer for a key that is new.
--- @tparam string key
--- @tparam table ctx
--- @treturn table|nil nil when all that stay are out
+--- Pick a ready peer for a new session.
+-- @treturn table|nil nil if no ready peer is available
 function _M:settle(key, ctx)
-    return staying(self):winner(key, ctx)
+    return ready_ring(self):winner(key, ctx)
 end
 
 --- The owner of a new key, if it is available and not draining.

@@ -1,21 +1,25 @@
---- The tokens of model.Session: "<peer>.<start>.<signature>". The peer is named by a keyed hash of
--- its address, so every host reads a token alike, and none has to remember it.
+--- Session persistence of Gateway API routes (model.Session). The client gets a token of the form "<peer>.<start time>.<signature>",
+-- in a cookie or a header. <peer> is a keyed hash of an endpoint's address, so every edge host can read the token without storing it.
 local directory = require "headgate.upstream.affinity.directory"
 local header_variable = require("headgate.http.text").header_variable
-local in_place = require("headgate.ffi.span").of
+local without_copy = require("headgate.ffi.span").of
 local resumable = require "headgate.upstream.affinity.resumable"
 
 local gsub, match = string.gsub, string.match
 
 local _M = {}
 
-local MAX_TOKEN = 64
+local MAX_TOKEN_BYTES = 64
 local URL_SAFE = { ["+"] = "-", ["/"] = "_" }
 
---- @tparam table o ngx; get: see variable.lua; state, upstreams: of this worker
--- @treturn table functions, whose first argument is the session as it was pushed
-function _M.new(o)
-    local ngx = o.ngx
+--- Create the functions that read and issue tokens.
+-- @tparam table deps
+--   ngx               the ngx API
+--   get               reads an nginx variable; see variable.lua
+--   state, upstreams  the pushed state and its upstreams; see shared/state.lua
+-- @treturn table the functions below. Their argument `session` holds a route's session settings, as the daemon pushed them.
+function _M.new(deps)
+    local ngx = deps.ngx
     local self = {}
 
     local function hash(session, text)
@@ -35,7 +39,7 @@ function _M.new(o)
     function self.read(session)
         session.variable = session.variable
             or session.header and header_variable(session.name) or "cookie_" .. session.name
-        local token = (o.get(session.variable, in_place) or ""):sub(1, MAX_TOKEN)
+        local token = (deps.get(session.variable, without_copy) or ""):sub(1, MAX_TOKEN_BYTES)
         local signed, name, start, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
         local lifetime = session.lifetimeMs
         if signed and signature == hash(session, signed)
@@ -50,7 +54,7 @@ function _M.new(o)
         return directory_of(session):find(runtime, name)
     end
 
-    --- Begin a session, in the header filter.
+    --- Start a session, by adding a token for the peer to the response. Call this in the header filter.
     function self.begin(session, peer, scheme)
         local signed = string.format("%s.%d", directory_of(session):name(peer), ngx.now() * 1000)
         local token = signed .. "." .. hash(session, signed)
@@ -66,8 +70,9 @@ function _M.new(o)
         ngx.header["Set-Cookie"] = cookies
     end
 
-    --- @tparam table routes the variants of a rule
-    -- @treturn table|nil the one whose backend has the peer of the request's session
+    --- For a rule that splits traffic between backends, find the backend to which the request's session belongs.
+    -- @tparam table routes one variant of the route for each backend
+    -- @treturn table|nil the variant whose backend contains the session's peer
     function self.variant(routes)
         local name
         for _, route in ipairs(routes) do
@@ -77,7 +82,7 @@ function _M.new(o)
                 if not name then
                     return nil
                 end
-                local upstream = o.upstreams:get(route.backend, o.state:stamp())
+                local upstream = deps.upstreams:get(route.backend, deps.state:stamp())
                 local peer = upstream and self.peer(session, upstream.runtime, name)
                 if peer and (resumable(peer) or peer.full) then
                     return route
@@ -89,7 +94,7 @@ function _M.new(o)
     return self
 end
 
---- @treturn table|nil the session of a route
+--- @treturn table|nil the session settings of a route
 function _M.of(route)
     local delivery = route.backend and route.steps and route.steps.delivery
     return delivery and delivery.session

@@ -1,5 +1,6 @@
---- Consistent hash of the upstream's key (hash_key.lua). Requests without a key get a random peer.
--- With a subset, each key has a group of that many peers, and gets a random one of them.
+--- The load-balancing algorithm "chash". It picks a peer (endpoint) by a consistent hash of the request's key, such as a header
+-- (affinity/hash_key.lua). Requests without a key get a random peer. With options.subset = 3, for example, each key maps to
+-- three peers, and each request gets a random one of those three.
 local chash = require "headgate.upstream.chash"
 local weighted_random = require "headgate.upstream.algorithm.random"
 
@@ -10,8 +11,8 @@ local mt = { __index = _M }
 
 function _M.new(peers, previous, options)
     local subset = options.subset and min(options.subset, #peers) or 1
-    -- A key such as the client IP often stands for a session, so it waits for a peer that pauses.
-    -- With a subset, the key is not bound to one peer, and has no reason to wait.
+    -- A key such as the client IP often represents a session, so it stays with a peer that briefly stops responding.
+    -- With a subset, the key is not bound to one peer, so it can move at once.
     local sticky = subset == 1
     return setmetatable({
         peers = peers, random = options.random,
@@ -23,7 +24,7 @@ end
 
 function _M:pick(ctx)
     local key, subset = ctx.key, self.subset
-    -- A group of all peers needs no hash.
+    -- If the subset contains all peers, hashing is unnecessary.
     if not key or subset > 1 and subset == #self.peers then
         return self.draws:pick(ctx)
     end

@@ -1,6 +1,6 @@
---- Draws two peers by weight, and picks the faster one: by an exponentially weighted moving average
--- of the response time that decays in 10 s, times the requests in flight. Each worker has its own
--- averages, because they are too short-lived to be worth a lock.
+--- The load-balancing algorithm "ewma". It draws two random peers (endpoints) by weight, and picks the one with the lower cost.
+-- The cost is the exponentially weighted moving average (EWMA) of the response time, multiplied by the requests in flight.
+-- Each worker has its own averages, because they decay within 10 s and so are not worth a lock.
 local weighted_random = require "headgate.upstream.algorithm.random"
 
 local exp, max = math.exp, math.max
@@ -10,14 +10,14 @@ local mt = { __index = _M }
 
 -- As in ingress-nginx.
 local DECAY_SECONDS = 10
--- What a failed request counts as, at least: a peer that fails at once must not look fast.
+-- A failed request counts as at least this slow, so that a peer that fails immediately does not look fast.
 local FAILURE_SECONDS = 1
--- A peer without recent measurements is not infinitely fast: its requests in flight count.
-local LEAST_SECONDS = 0.0001
+-- The lower bound of an average. With an average of 0, a peer's requests in flight would not affect its cost.
+local MIN_SECONDS = 0.0001
 
 --- The average at a later time. Old measurements count for less.
-local function decayed(value, touched, now)
-    local idle = now - touched
+local function decayed(value, updated_at, now)
+    local idle = now - updated_at
     if idle <= 0 then
         return value
     end
@@ -26,16 +26,17 @@ end
 
 local function mean(self, peers, now)
     local sum, count = 0, 0
-    for _, p in ipairs(peers) do
-        local value = self.value[p.address]
+    for _, peer in ipairs(peers) do
+        local value = self.value[peer.address]
         if value then
-            sum, count = sum + decayed(value, self.touched[p.address], now), count + 1
+            sum, count = sum + decayed(value, self.touched[peer.address], now), count + 1
         end
     end
     return count > 0 and sum / count or 0
 end
 
---- Peers that stay keep their average, and new ones begin with the mean of those.
+--- Create the algorithm for a list of peers. Existing peers keep their averages, and new peers start with the mean of those averages.
+-- By address, self.value holds each average, and self.touched the time of its last update.
 function _M.new(peers, previous, options)
     local self = {
         peers = peers, draws = weighted_random.new(peers, nil, options),
@@ -45,18 +46,18 @@ function _M.new(peers, previous, options)
     }
     local now, sum = options.now(), 0
     local known = previous and previous.value or {}
-    for _, p in ipairs(peers) do
-        local address = p.address
-        sum = sum + p.weight
+    for _, peer in ipairs(peers) do
+        local address = peer.address
+        sum = sum + peer.weight
         if known[address] then
             self.value[address], self.touched[address] = known[address], previous.touched[address]
         end
     end
-    self.usual = sum / #peers
-    local start = mean(self, peers, now)
-    for _, p in ipairs(peers) do
-        if not self.value[p.address] then
-            self.value[p.address], self.touched[p.address] = start, now
+    self.mean_weight = sum / #peers
+    local initial_average = mean(self, peers, now)
+    for _, peer in ipairs(peers) do
+        if not self.value[peer.address] then
+            self.value[peer.address], self.touched[peer.address] = initial_average, now
         end
     end
     return setmetatable(self, mt)
@@ -70,25 +71,25 @@ function _M:average(peer)
     return value and decayed(value, self.touched[peer.address], self.now()) or 0
 end
 
---- Weights decide on how often a peer is drawn, and here on how much it may have in flight.
+--- Return the cost of using a peer. Its requests in flight are scaled by its weight, and during slow start also by its share.
 local function cost(self, peer)
-    local queued = self.load(peer) * self.usual / (peer.weight * (peer.share or 1))
-    return max(self:average(peer), LEAST_SECONDS) * (queued + 1)
+    local queued = self.load(peer) * self.mean_weight / (peer.weight * (peer.share or 1))
+    return max(self:average(peer), MIN_SECONDS) * (queued + 1)
 end
 
---- Take a response time into the average.
+--- Add a response time to a peer's average.
 -- @tparam table peer
--- @tparam number seconds from the connect to the end of the answer
--- @tparam boolean|nil failed there was none, or no good one
+-- @tparam number seconds from the connect to the end of the response
+-- @tparam boolean|nil failed true if the peer did not respond, or responded with an error
 function _M:observe(peer, seconds, failed)
     local address = peer.address
     local value, now = self.value[address], self.now()
     if not value then
-        return -- it left while it answered
+        return -- the peer was removed while the request was in flight
     end
     local slowest = decayed(self.slowest, self.slowest_at, now)
     if failed then
-        -- Worse than any other, however slow these are.
+        -- A failure must count as worse than the slowest recent success.
         seconds = max(seconds, FAILURE_SECONDS, 2 * slowest)
     elseif seconds > slowest then
         self.slowest, self.slowest_at = seconds, now
@@ -101,12 +102,12 @@ end
 
 function _M:pick(ctx)
     local draws = self.draws
-    local a = draws:pick(ctx)
-    local b = a and draws:challenger(ctx, a)
-    if b and cost(self, b) < cost(self, a) then
-        return b
+    local first = draws:pick(ctx)
+    local second = first and draws:challenger(ctx, first)
+    if second and cost(self, second) < cost(self, first) then
+        return second
     end
-    return a
+    return first
 end
 
 return _M

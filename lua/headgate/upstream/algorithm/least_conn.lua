@@ -1,5 +1,5 @@
---- Picks the peer with the fewest requests in flight for its weight. Equal peers take turns as in
--- round_robin, so that the first peer does not serve a quiet upstream alone.
+--- The load-balancing algorithm "least_conn". It picks the peer (endpoint) with the fewest requests in flight relative to its weight.
+-- Ties are broken by round robin. Otherwise the first peer would get all requests of a quiet upstream.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
 
@@ -13,17 +13,18 @@ local WINDOW = 128
 function _M.new(peers, previous, options)
     local self = { peers = peers, load = options.load, turn = {}, values = {}, weighted = false }
     local known = previous and previous.turn or {}
-    for _, p in ipairs(peers) do
-        self.weighted = self.weighted or p.weight ~= peers[1].weight
-        self.turn[p.address] = known[p.address] or 0
+    for _, peer in ipairs(peers) do
+        self.weighted = self.weighted or peer.weight ~= peers[1].weight
+        self.turn[peer.address] = known[peer.address] or 0
     end
     self.draws = weighted_random.new(peers, nil, options)
     self.last = options.random(#peers) - 1
     return setmetatable(self, mt)
 end
 
---- Requests in flight for what the peer can take; nil when it may not be picked.
-local function value(self, peer, ctx)
+--- Return a peer's requests in flight divided by its weight, or nil if the peer may not be picked.
+-- peer.share is only set during slow start, and is the fraction of its normal traffic that the peer should get.
+local function load_score(self, peer, ctx)
     if not eligible(peer, ctx) then
         return nil
     end
@@ -36,41 +37,44 @@ local function value(self, peer, ctx)
     return load / peer.weight
 end
 
-local function pick_equal(self, ctx, width)
-    local peers, n, at = self.peers, #self.peers, self.last
-    local best, least, found
+-- Scan the next `width` peers, which all have the same weight, and return the first one with the lowest score.
+local function pick_unweighted(self, ctx, width)
+    local peers, n, index = self.peers, #self.peers, self.last
+    local best, min_score, best_index
     for _ = 1, width do
-        at = at % n + 1
-        local v = value(self, peers[at], ctx)
-        if v and not (least and v >= least) then
-            best, least, found = peers[at], v, at
+        index = index % n + 1
+        local score = load_score(self, peers[index], ctx)
+        if score and not (min_score and score >= min_score) then
+            best, min_score, best_index = peers[index], score, index
         end
     end
     if best then
         -- With few peers, the next scan begins after the picked one; with many, after the window.
-        self.last = width == n and found or at
+        self.last = width == n and best_index or index
     end
     return best
 end
 
+-- Scan the next `width` peers. Among those with the lowest score, choose by smooth weighted round robin,
+-- for which self.turn holds each peer's accumulated weight.
 local function pick_weighted(self, ctx, width)
     local peers, n, from, values = self.peers, #self.peers, self.last, self.values
-    local least
+    local min_score
     for i = 1, width do
-        local v = value(self, peers[(from + i - 1) % n + 1], ctx) or false
-        values[i] = v
-        if v and not (least and v >= least) then
-            least = v
+        local score = load_score(self, peers[(from + i - 1) % n + 1], ctx) or false
+        values[i] = score
+        if score and not (min_score and score >= min_score) then
+            min_score = score
         end
     end
     local turn, total, best = self.turn, 0, nil
     for i = 1, width do
-        if least and values[i] == least then
-            local p = peers[(from + i - 1) % n + 1]
-            total = total + p.weight
-            turn[p.address] = turn[p.address] + p.weight
-            if not best or turn[p.address] > turn[best.address] then
-                best = p
+        if min_score and values[i] == min_score then
+            local peer = peers[(from + i - 1) % n + 1]
+            total = total + peer.weight
+            turn[peer.address] = turn[peer.address] + peer.weight
+            if not best or turn[peer.address] > turn[best.address] then
+                best = peer
             end
         end
     end
@@ -81,18 +85,18 @@ local function pick_weighted(self, ctx, width)
     return best
 end
 
-local function look(self, ctx, width)
+local function scan(self, ctx, width)
     if self.weighted then
         return pick_weighted(self, ctx, width)
     end
-    return pick_equal(self, ctx, width)
+    return pick_unweighted(self, ctx, width)
 end
 
 function _M:pick(ctx)
     local n = #self.peers
     self.saw_slow_start = false
-    -- All peers in the window may be blocked.
-    local best = n > WINDOW and look(self, ctx, WINDOW) or look(self, ctx, n)
+    -- If no peer in the window is available, scan all peers.
+    local best = n > WINDOW and scan(self, ctx, WINDOW) or scan(self, ctx, n)
     if self.saw_slow_start then
         -- Under light load a peer in slow start never wins, so it gets its share by a random draw.
         local drawn = self.draws:pick(ctx)

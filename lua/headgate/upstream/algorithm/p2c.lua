@@ -1,6 +1,6 @@
---- Power of two choices: draws two peers by weight, and picks the one with fewer requests in flight
--- for its weight. It is almost as even as least_conn and has a constant cost. Independent proxies
--- do not all rush to the same idle peer.
+--- The load-balancing algorithm "p2c" (power of two choices). It draws two random peers (endpoints) by weight, and picks the one
+-- with fewer requests in flight relative to its weight. It balances almost as evenly as least_conn, but in constant time,
+-- and independent proxies do not all rush to the same idle peer.
 local weighted_random = require "headgate.upstream.algorithm.random"
 
 local _M = {}
@@ -14,15 +14,16 @@ end
 
 function _M:pick(ctx)
     local draws, load = self.draws, self.load
-    local a = draws:pick(ctx)
-    local b = a and draws:challenger(ctx, a)
-    if not b then
-        return a
+    local first = draws:pick(ctx)
+    local second = first and draws:challenger(ctx, first)
+    if not second then
+        return first
     end
-    if load(b) * a.weight * (a.share or 1) < load(a) * b.weight * (b.share or 1) then
-        return b
+    -- Compare load / weight by cross-multiplying. During slow start, `share` reduces a peer's weight.
+    if load(second) * first.weight * (first.share or 1) < load(first) * second.weight * (second.share or 1) then
+        return second
     end
-    return a
+    return first
 end
 
 return _M

@@ -1,5 +1,6 @@
---- Weighted random. It keeps no state, so any number of proxies share the peers evenly. p2c and
--- ewma build on it, and chash uses it for requests without a key.
+--- The load-balancing algorithm "random". It picks a peer (endpoint) with a probability proportional to its weight. During slow start,
+-- the weight is multiplied by peer.share. The algorithm keeps no state, so any number of proxies together spread the load evenly.
+-- p2c and ewma build on it, and chash uses it for requests without a key.
 local eligible = require "headgate.upstream.algorithm.eligible"
 
 local floor = math.floor
@@ -7,25 +8,25 @@ local floor = math.floor
 local _M = {}
 local mt = { __index = _M }
 
--- After this many draws of unavailable peers, the eligible ones are counted.
-local DRAWS = 4
+-- After drawing an unavailable peer this many times, pick() falls back to scanning all peers.
+local MAX_DRAWS = 4
 -- The least share of a peer in slow start, so that a draw among only such peers has a winner.
-local LEAST = 0.001
+local MIN_SHARE = 0.001
 
 function _M.new(peers, _, options)
     local self = { peers = peers, count = #peers, random = options.random }
     local weighted, sum, sums = false, 0, {}
-    for i, p in ipairs(peers) do
-        weighted = weighted or p.weight ~= peers[1].weight
-        sum = sum + p.weight
+    for i, peer in ipairs(peers) do
+        weighted = weighted or peer.weight ~= peers[1].weight
+        sum = sum + peer.weight
         sums[i] = sum
     end
     self.sums = weighted and sums or nil
     return setmetatable(self, mt)
 end
 
---- The first peer whose sum of weights is above a ticket.
-local function find(sums, ticket)
+--- Return the index of the first cumulative weight in `sums` that exceeds the random number `ticket`.
+local function search_cumulative(sums, ticket)
     local low, high = 1, #sums
     while low < high do
         local middle = floor((low + high) / 2)
@@ -38,31 +39,31 @@ local function find(sums, ticket)
     return low
 end
 
-local function chance(peer)
+local function effective_weight(peer)
     local share = peer.share
     if not share then
         return peer.weight
     end
-    return peer.weight * (share > LEAST and share or LEAST)
+    return peer.weight * (share > MIN_SHARE and share or MIN_SHARE)
 end
 
---- Draw among the eligible peers alone, after looking at all.
-local function draw_exactly(self, ctx, except)
+--- Scan all peers, and draw one of the eligible ones.
+local function draw_by_scan(self, ctx, excluded)
     local peers, total = self.peers, 0
     for i = 1, self.count do
-        local p = peers[i]
-        if p ~= except and eligible(p, ctx) then
-            total = total + chance(p)
+        local peer = peers[i]
+        if peer ~= excluded and eligible(peer, ctx) then
+            total = total + effective_weight(peer)
         end
     end
     local ticket, last = self.random() * total, nil
     for i = 1, self.count do
-        local p = peers[i]
-        if p ~= except and eligible(p, ctx) then
-            last = p
-            ticket = ticket - chance(p)
+        local peer = peers[i]
+        if peer ~= excluded and eligible(peer, ctx) then
+            last = peer
+            ticket = ticket - effective_weight(peer)
             if ticket < 0 then
-                return p
+                return peer
             end
         end
     end
@@ -70,19 +71,19 @@ local function draw_exactly(self, ctx, except)
 end
 
 --- Draw a peer: each has a chance by its weight, and by its share while it is in slow start.
--- @tparam table|nil except a peer that is not drawn
+-- @tparam table|nil excluded a peer that must not be drawn
 -- @treturn table|nil peer; nil when there is no eligible one
-function _M:pick(ctx, except)
+function _M:pick(ctx, excluded)
     local peers, sums, random = self.peers, self.sums, self.random
-    for _ = 1, DRAWS do
-        local at = sums and find(sums, random() * sums[self.count]) or random(self.count)
-        local p = peers[at]
-        local share = p.share
-        if p ~= except and eligible(p, ctx) and (not share or random() < share) then
-            return p
+    for _ = 1, MAX_DRAWS do
+        local index = sums and search_cumulative(sums, random() * sums[self.count]) or random(self.count)
+        local peer = peers[index]
+        local share = peer.share
+        if peer ~= excluded and eligible(peer, ctx) and (not share or random() < share) then
+            return peer
         end
     end
-    return draw_exactly(self, ctx, except)
+    return draw_by_scan(self, ctx, excluded)
 end
 
 --- Draw the second candidate of p2c and ewma. A peer in slow start is idle and would win most

@@ -1,26 +1,26 @@
---- Smooth weighted round robin, as in nginx: with weights 5, 1, 1 the picks are a a b a c a a. Each
--- peer's balance is kept by its address, so it survives a change of the peers.
+--- The default load-balancing algorithm: smooth weighted round robin, as in nginx. For peers (endpoints) a, b and c with the
+-- weights 5, 1 and 1, the picks are a a b a c a a. Each pick adds every peer's weight to its balance (self.current), chooses the
+-- highest balance, and subtracts the total weight from it. Balances are stored by address, so they survive a change of the peers.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
 
 local _M = {}
 local mt = { __index = _M }
 
--- Smooth round robin scans all peers for each request. Larger weighted upstreams are drawn by
--- weight.
+-- Smooth round robin scans all peers for each request. An upstream with more weighted peers than this uses weighted random instead.
 local MAX_WEIGHTED = 256
--- Defaults, so that the usual balancer without weights needs no such fields.
+-- Instances inherit these defaults, which saves memory in the common case without weights.
 _M.random, _M.weighted = math.random, false
 
 --- Find where the round continues in a new list: after the last picked peer or, if that is gone,
 -- after the nearest remaining one before it. Peers keep their order.
-local function position(peers, previous)
-    local at = {}
-    for i, p in ipairs(peers) do
-        at[p.address] = i
+local function resume_position(peers, previous)
+    local index_by_address = {}
+    for i, peer in ipairs(peers) do
+        index_by_address[peer.address] = i
     end
     for i = previous.last, 1, -1 do
-        local found = at[previous.peers[i].address]
+        local found = index_by_address[previous.peers[i].address]
         if found then
             return found
         end
@@ -31,12 +31,12 @@ end
 --- Each worker begins at a random peer, so that they do not all start with the first.
 function _M.new(peers, previous, options)
     local weighted, total = false, 0
-    for _, p in ipairs(peers) do
-        weighted, total = weighted or p.weight ~= peers[1].weight, total + p.weight
+    for _, peer in ipairs(peers) do
+        weighted, total = weighted or peer.weight ~= peers[1].weight, total + peer.weight
     end
     local self = {
         peers = peers,
-        last = previous and position(peers, previous) or options.random(#peers) - 1,
+        last = previous and resume_position(peers, previous) or options.random(#peers) - 1,
     }
     if options.random ~= _M.random then
         self.random = options.random
@@ -46,8 +46,8 @@ function _M.new(peers, previous, options)
         -- Scale the balances: if the total weight falls from 100 to 10, a debt of 50 becomes 5.
         local scale = previous and previous.total and total / previous.total or 0
         self.weighted, self.total, self.current = true, total, {}
-        for _, p in ipairs(peers) do
-            self.current[p.address] = (known[p.address] or 0) * scale
+        for _, peer in ipairs(peers) do
+            self.current[peer.address] = (known[peer.address] or 0) * scale
         end
     end
     if weighted and #peers > MAX_WEIGHTED then
@@ -56,17 +56,17 @@ function _M.new(peers, previous, options)
     return setmetatable(self, mt)
 end
 
---- @tparam boolean all take peers in slow start for every request
-local function pick_equal(self, ctx, all)
+--- Pick the next eligible peer. A peer in slow start takes its turn only with the probability peer.share.
+local function pick_unweighted(self, ctx, ignore_slow_start)
     local peers, n, random = self.peers, #self.peers, self.random
-    local at = self.last
+    local index = self.last
     for _ = 1, n do
-        at = at % n + 1
-        local p = peers[at]
-        local share = p.share
-        if eligible(p, ctx) and (all or not share or random() < share) then
-            self.last = at
-            return p
+        index = index % n + 1
+        local peer = peers[index]
+        local share = peer.share
+        if eligible(peer, ctx) and (ignore_slow_start or not share or random() < share) then
+            self.last = index
+            return peer
         end
     end
 end
@@ -74,13 +74,13 @@ end
 local function pick_weighted(self, ctx)
     local peers, current, total, best = self.peers, self.current, 0, nil
     for i = 1, #peers do
-        local p = peers[i]
-        if eligible(p, ctx) then
-            local address, weight = p.address, p.weight * (p.share or 1)
+        local peer = peers[i]
+        if eligible(peer, ctx) then
+            local address, weight = peer.address, peer.weight * (peer.share or 1)
             total = total + weight
             current[address] = current[address] + weight
             if not best or current[address] > current[best.address] then
-                best = p
+                best = peer
             end
         end
     end
@@ -97,7 +97,7 @@ function _M:pick(ctx)
     if self.weighted then
         return pick_weighted(self, ctx)
     end
-    return pick_equal(self, ctx, false) or pick_equal(self, ctx, true)
+    return pick_unweighted(self, ctx, false) or pick_unweighted(self, ctx, true)
 end
 
 return _M

@@ -1,9 +1,9 @@
---- The sticky cookie of mode "balanced" (affinity/balanced.lua) with several clusters. The random
--- key in the cookie begins with a tag, which is a keyed hash of the cluster's name. So the session
--- stays in its cluster at any weight, and a client cannot make up the key of another cluster.
+--- The sticky cookie of the mode "balanced" (affinity/balanced.lua), for an upstream in several clusters. The cookie holds a random
+-- key, whose consistent hash picks a peer (endpoint). The key begins with a tag, which is a keyed hash of the cluster's name.
+-- So the session stays in its cluster even if the weights change, and a client cannot forge a key for another cluster.
 --
--- A key without a tag is from the time of one cluster. It is replaced with a tagged key for the
--- same peer. Anybody can make up such a key, so it never leads to a cluster at weight 0.
+-- A key without a tag was issued when the upstream had only one cluster. It is replaced with a tagged key for the same peer.
+-- Anybody can forge an untagged key, so such a key never leads to a cluster with weight 0.
 local directory = require "headgate.upstream.affinity.directory"
 local hashed = require "headgate.upstream.affinity.hashed"
 local resumable = require "headgate.upstream.affinity.resumable"
@@ -35,7 +35,7 @@ local function begin_session(self, cluster, ctx)
             return peer
         end
     end
-    -- Few peers are available. The cluster still keeps its share.
+    -- No key has hashed to an available peer. Use a substitute peer, so that the cluster still gets its share of new sessions.
     local key = random_key(self, cluster)
     local peer = ring:settle(key, ctx)
     if peer then
@@ -44,18 +44,22 @@ local function begin_session(self, cluster, ctx)
     return peer
 end
 
---- @tparam table o as for affinity/balanced.lua, and clusters; first: a name; choice
-function _M.new(o)
+--- Create the affinity of an upstream.
+-- @tparam table options the same as for affinity/balanced.lua, and also:
+--   clusters  the upstream's clusters
+--   first     the name of the cluster to which untagged keys belong
+--   choice    chooses the cluster for a new session; see choice.lua
+function _M.new(options)
     local self = setmetatable({
-        kind = o.kind, jar = o.jar, key = o.key, random = o.random, crc32 = o.crc32,
-        choice = o.choice, change = o.cookie.changeOnFailure, tags = {}, by_tag = {},
+        kind = options.kind, jar = options.jar, key = options.key, random = options.random, crc32 = options.crc32,
+        choice = options.choice, change = options.cookie.changeOnFailure, tags = {}, by_tag = {},
     }, mt)
-    for _, cluster in ipairs(o.clusters) do
-        local hash = directory.hash(o.ngx, o.cookie.key or o.id, "cluster " .. cluster.name)
+    for _, cluster in ipairs(options.clusters) do
+        local hash = directory.hash(options.ngx, options.cookie.key or options.id, "cluster " .. cluster.name)
         local tag = hash:sub(1, TAG_LENGTH)
         self.tags[cluster] = tag
         self.by_tag[tag] = cluster
-        if cluster.name == o.first and cluster.in_use then
+        if cluster.name == options.first and cluster.in_use then
             self.of_untagged = cluster
         end
     end
@@ -75,9 +79,10 @@ local function send_tagged_key(self, peer)
     end
 end
 
---- @treturn table|nil the peer for the session of the request
--- @treturn boolean|nil true if the session must not move, because its peer is only full, or has
---   failed only this request
+--- Look up the session in the request's cookie. ctx.cluster, if set, is the only cluster that the request may use.
+-- @treturn table|nil the peer to use
+-- @treturn boolean|nil true if the session must keep its cookie, because its peer is merely at its concurrency limit,
+--   or has failed only this request
 local function resume_session(self, ctx)
     local key, compatible = self.jar:read()
     local tagged = key and self.by_tag[key:sub(1, TAG_LENGTH)]
@@ -88,22 +93,22 @@ local function resume_session(self, ctx)
     local ring = ring_of(cluster, self.crc32, compatible)
     local owner = ring:owner(key)
     local failed = not resumable(owner, ctx.tried) and not owner.full
-    local stays = owner.full or resumable(owner) and not self.change
+    local keep_cookie = owner.full or resumable(owner) and not self.change
     if failed and (self.change or not cluster.in_use or self.choice:suspects(cluster, ctx)) then
-        return nil, stays
+        return nil, keep_cookie
     end
     local peer = ring:keep(key, ctx)
     if peer == owner and not tagged then
         send_tagged_key(self, owner)
     end
-    return peer, stays
+    return peer, keep_cookie
 end
 
 --- Pick the peer of the session, or begin one.
 function _M:pick(upstream, ctx, pick)
     ctx.any = false
-    local peer, stays = resume_session(self, ctx)
-    if not peer and not stays then
+    local peer, keep_cookie = resume_session(self, ctx)
+    if not peer and not keep_cookie then
         peer = self.choice:search(ctx, nil, self.begin_in)
     end
     return peer or hashed.pick(self, upstream, ctx, pick)

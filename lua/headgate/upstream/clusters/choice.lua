@@ -1,5 +1,9 @@
---- Chooses the cluster of a try, and lets that cluster's algorithm pick the peer. It has the
--- interface of an algorithm. ctx.cluster, if set, is the only cluster that may be used.
+--- For an upstream in several clusters, chooses the cluster for each try of a request, and lets that cluster's load-balancing
+-- algorithm pick the peer (endpoint). Each cluster gets a rank from its health and from the request's failed tries, and the clusters
+-- with the lowest rank share the traffic by weight.
+--
+-- This module has the same interface as an algorithm. ctx.tried is the set of addresses that have failed this request.
+-- ctx.cluster, if set, is the only cluster that may be used.
 local bit = require "bit"
 local known_of = require("headgate.upstream.runtime").known_of
 
@@ -30,21 +34,24 @@ local function average(_, peer)
     return algorithm and algorithm:average(peer) or 0
 end
 
---- @tparam table upstream whose runtime has clusters, each with its algorithms
--- @tparam table|nil previous the choice that this one replaces
--- @tparam table o random; crc32
-function _M.new(upstream, previous, o)
+--- Create the chooser of an upstream.
+-- @tparam table upstream its runtime must have clusters, each with its algorithms
+-- @tparam table|nil previous the chooser that this one replaces
+-- @tparam table deps
+--   random  math.random
+--   crc32   the hash function
+function _M.new(upstream, previous, deps)
     local self = {
         runtime = upstream.runtime, reconnects = upstream.reconnect ~= nil, clusters = {},
-        random = o.random, crc32 = o.crc32, position = previous and previous.position or o.random(),
-        -- By the index in clusters. The ranks are those of the current pick.
+        random = deps.random, crc32 = deps.crc32, position = previous and previous.position or deps.random(),
+        -- These lists are parallel to `clusters`. search() recomputes the ranks for each pick.
         weights = {}, seeds = {}, ranks = {},
     }
     for _, cluster in ipairs(upstream.runtime.clusters) do
         if cluster.in_use and cluster.size > 0 then
             table.insert(self.clusters, cluster)
             table.insert(self.weights, max(cluster.weight, 1))
-            table.insert(self.seeds, o.crc32(cluster.name))
+            table.insert(self.seeds, deps.crc32(cluster.name))
         end
         if cluster.ready_algorithm and cluster.ready_algorithm.observe then
             self.observe = observe
@@ -69,7 +76,7 @@ function _M:suspects(cluster, ctx)
     return ctx.tried and failed_tries(self, cluster, ctx.tried) >= SUSPECT_AFTER
 end
 
---- The clusters with the lowest rank share a try. A retry prefers those that it has not tried.
+--- Return a cluster's rank for the next try; lower is better. A retry prefers clusters in which the request has not failed.
 -- @treturn number infinite if the cluster must not get the try
 local function rank_of(self, cluster, tried)
     if not tried or next(tried) == nil then
@@ -79,6 +86,7 @@ local function rank_of(self, cluster, tried)
     if not cluster.healthy then
         return UNHEALTHY_RANK + failures
     end
+    -- The 0.5 ranks a standby just ahead of a cluster with SUSPECT_AFTER failures.
     return cluster.standby and failures + SUSPECT_AFTER - 0.5 or failures
 end
 
@@ -168,8 +176,8 @@ local function pick_ready(cluster, ctx)
         or cluster.reserve and pick_draining(cluster, ctx)
 end
 
---- Has the request tried all healthy peers, although connections to them may be lost by chance?
--- Then a second connection to a healthy NodePort is better than a first one to a dead cluster.
+--- Report whether the request has tried all healthy peers, and should try them again. A connection to a NodePort can fail by chance,
+-- when it is passed to a dead pod. A second connection to a healthy NodePort is then better than a first one to a dead cluster.
 local function should_reconnect(self, ctx)
     -- A metatable means that the route forbids other peers (repeat_dropped in balancer.lua).
     return ctx.any and self.reconnects and ctx.tried and not getmetatable(ctx.tried)

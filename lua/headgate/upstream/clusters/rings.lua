@@ -1,10 +1,10 @@
---- Gives the hash ring of one cluster's peers, and builds it at its first use. The ring equals that
--- of an upstream with only this cluster, so adding or removing other clusters moves no session.
+--- Returns the consistent hash ring of one cluster's peers (endpoints), for sticky sessions. The ring is built on first use.
+-- It does not depend on the other clusters, so adding or removing a cluster does not move any session.
 local ring = require "headgate.upstream.affinity.ring"
 
---- @tparam table cluster with at least one peer
+--- @tparam table cluster must have at least one peer. Its earlier_rings, from before the last change, are reused if possible.
 -- @tparam function crc32
--- @tparam boolean|nil ketama true for the ring of ingress-nginx, which knows no draining peers
+-- @tparam boolean|nil ketama true builds the same ring as ingress-nginx, which leaves out draining peers
 return function(cluster, crc32, ketama)
     local name = ketama and "ketama" or "own"
     cluster.rings = cluster.rings or {}

@@ -1,5 +1,6 @@
---- Adapts each kind of session affinity (affinity.lua) to several clusters. New sessions follow the
--- weights of the clusters, and existing sessions stay with their peer.
+--- Adapts each kind of session affinity (affinity.lua) to an upstream in several clusters. New sessions follow the weights of
+-- the clusters, and existing sessions stay with their peer (endpoint).
+-- ctx.cluster is only set for a test request, which selects a cluster with the header Headgate-Cluster.
 local affinity = require "headgate.upstream.affinity"
 local balanced_cookie = require "headgate.upstream.clusters.balanced_cookie"
 local client_address = require "headgate.upstream.affinity.client_address"
@@ -9,29 +10,28 @@ local ring_of = require "headgate.upstream.clusters.rings"
 
 local _M = {}
 
---- A persistent cookie names its peer, in whichever cluster that is. But the names of ingress-nginx
--- are hashes without a secret, so a client can make them up. They are replaced with headgate's own
--- names, and never lead to a cluster at weight 0.
+--- A persistent cookie names its peer, whichever cluster the peer is in. But cookies in ingress-nginx's format are hashes without
+-- a secret, so a client can forge them. They are replaced with cookies in headgate's format, and never lead to a cluster with weight 0.
 local function pick_persistent(self, upstream, ctx, pick)
     local name, guessable = self.jar:read()
-    local own = name and self:find(name, guessable)
-    if own and (ctx.cluster and ctx.cluster ~= own.cluster
-        or guessable and not own.cluster.in_use) then
-        own = nil
-    elseif own and guessable then
-        self:bind(own)
+    local bound_peer = name and self:find(name, guessable)
+    if bound_peer and (ctx.cluster and ctx.cluster ~= bound_peer.cluster
+        or guessable and not bound_peer.cluster.in_use) then
+        bound_peer = nil
+    elseif bound_peer and guessable then
+        self:bind(bound_peer)
     end
-    return self:pick_for(own, upstream, ctx, pick)
+    return self:pick_for(bound_peer, upstream, ctx, pick)
 end
 
-local function new_persistent(o)
-    o.jar.compatible = false
-    local self = persistent.new(o)
+local function new_persistent(options)
+    options.jar.compatible = false
+    local self = persistent.new(options)
     self.pick = pick_persistent
     return self
 end
 
---- A test neither reads nor writes the binding, because other users may share its client IP.
+--- A test request neither reads nor writes the binding, because other users may share its client IP.
 local function pick_by_client_ip(self, upstream, ctx, pick)
     if not ctx.cluster then
         return client_address.pick(self, upstream, ctx, pick)
@@ -40,34 +40,36 @@ local function pick_by_client_ip(self, upstream, ctx, pick)
     return self.ring:settle(self.get("binary_remote_addr"), ctx) or pick(upstream, ctx)
 end
 
-local function new_client_ip(o)
-    local choice, crc32 = o.choice, o.crc32
-    local function settle_in(cluster, ctx, address)
+local function new_client_ip(options)
+    local choice, crc32 = options.choice, options.crc32
+    local function pick_in_cluster(cluster, ctx, address)
         return #cluster.ready > 0 and ring_of(cluster, crc32):settle(address, ctx)
     end
-    o.ring = {
-        settle = function(_, address, ctx) return choice:search(ctx, address, settle_in) end,
+    -- Replace the hash ring of all peers: a new client first gets a cluster, and then a peer from that cluster's ring.
+    options.ring = {
+        settle = function(_, address, ctx) return choice:search(ctx, address, pick_in_cluster) end,
     }
-    local self = client_address.new(o)
+    local self = client_address.new(options)
     self.pick = pick_by_client_ip
     return self
 end
 
---- @tparam table decoded the pushed upstream, with or without affinity
--- @tparam table upstream of balancer.builder()
--- @tparam table choice see choice.lua
--- @tparam table|nil previous the result of this function that is being replaced
--- @tparam table o the options of balancer.builder()
+--- Create the affinity of an upstream.
+-- @tparam table config the upstream as the daemon pushed it, with or without affinity
+-- @tparam table upstream built by balancer.builder()
+-- @tparam table choice chooses a cluster; see choice.lua
+-- @tparam table|nil previous the affinity that this one replaces
+-- @tparam table deps the same dependencies as for balancer.builder()
 -- @treturn table with pick(upstream, ctx, pick)
-function _M.new(decoded, upstream, choice, previous, o)
-    local options = affinity.options(decoded, upstream, previous, o)
+function _M.new(config, upstream, choice, previous, deps)
+    local options = affinity.options(config, upstream, previous, deps)
     options.choice = choice
     options.clusters = upstream.runtime.clusters
-    options.first = decoded.clusters.first
-    if decoded.cookie then
-        return decoded.cookie.persistent and new_persistent(options) or balanced_cookie.new(options)
+    options.first = config.clusters.first
+    if config.cookie then
+        return config.cookie.persistent and new_persistent(options) or balanced_cookie.new(options)
     end
-    return decoded.clientIP and new_client_ip(options) or hashed.new(options)
+    return config.clientIP and new_client_ip(options) or hashed.new(options)
 end
 
 return _M

@@ -1,10 +1,13 @@
---- Gives out the keepalive pools for pushed TLS settings. nginx takes any kept connection of a pool
--- that has the right address, whoever verified it. So an address has one owner in each pool, until
--- the last connection that the owner may have left there has timed out.
+--- Assigns nginx keepalive pools to backend TLS settings. nginx reuses any idle connection in a pool that has the right address,
+-- regardless of the settings with which its certificate was verified. Different settings must therefore never use the same address
+-- in the same pool.
+--
+-- An "owner" is one combination of TLS settings and protocol. A "lease" reserves the addresses of one upstream in one pool for an
+-- owner. It lasts until the last idle connection that the owner may have left in the pool has timed out.
 local _M = {}
 local mt = { __index = _M }
 
--- nginxconf.securedPools, and more than the time for which they keep a connection.
+-- POOLS must match nginxconf.securedPools. IDLE_SECONDS must be longer than the keepalive timeout of these pools.
 local POOLS, IDLE_SECONDS = 32, 65
 local SWEEP_SECONDS = 10
 
@@ -12,6 +15,7 @@ local SWEEP_SECONDS = 10
 function _M.new(now)
     local pools = {}
     for i = 1, POOLS do
+        -- For each address, `owners` holds its owner, and `holders` the number of leases that reserve it.
         pools[i] = { name = "headgate_https_" .. i, number = i, owners = {}, holders = {} }
     end
     return setmetatable({
@@ -19,7 +23,7 @@ function _M.new(now)
     }, mt)
 end
 
---- Take an address for a lease.
+--- Reserve an address for a lease.
 -- @treturn boolean false if the pool may have another owner's connection to it
 function _M.claim(lease, address)
     local pool = lease.pool
@@ -34,7 +38,7 @@ function _M.claim(lease, address)
     return true
 end
 
-local function drop(self, lease)
+local function drop_lease(self, lease)
     local pool = lease.pool
     for address in pairs(lease.addresses) do
         pool.holders[address] = pool.holders[address] - 1
@@ -48,21 +52,21 @@ local function drop(self, lease)
     end
 end
 
---- Drop idle leases. It uses the time of the previous sweep, because after a stall nginx's timers
--- have not run yet.
+--- Drop idle leases. Their age is measured at the previous sweep and not now: if the worker has just stalled,
+-- nginx has not yet run the timers that close the expired connections.
 local function sweep(self)
     for lease in pairs(self.leases) do
         if not lease.pool or lease.busy == 0 and self.swept - lease.used > IDLE_SECONDS then
-            drop(self, lease)
+            drop_lease(self, lease)
         end
     end
     self.swept = self.now()
 end
 
-local function every_peer(runtime, holds)
+local function every_peer(runtime, predicate)
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
-            if not holds(peer.address) then
+            if not predicate(peer.address) then
                 return false
             end
         end
@@ -80,7 +84,7 @@ local function new_lease(self, key, owner, runtime)
     local first = previous and previous.pool and previous.pool.number or self.turn
     for i = first, first + POOLS - 1 do
         local pool = self.pools[(i - 1) % POOLS + 1]
-        if every_peer(runtime, function(a) return (pool.owners[a] or owner) == owner end) then
+        if every_peer(runtime, function(address) return (pool.owners[address] or owner) == owner end) then
             lease.pool, lease.name = pool, pool.name
             break
         end
@@ -90,10 +94,10 @@ local function new_lease(self, key, owner, runtime)
     return lease
 end
 
---- Get a pool for a request. Where all are taken, it is one that keeps no connections.
--- @tparam string owner stands for the TLS settings and the protocol
--- @tparam table runtime of the upstream
--- @treturn table a lease, with the name of the pool
+--- Get a lease for a request. If no pool is free, the lease names a pool without keepalive.
+-- @tparam string owner identifies the TLS settings and the protocol
+-- @tparam table runtime the upstream's state, with its id and its ready and draining endpoints
+-- @treturn table a lease, whose `name` is the name of the pool
 function _M:take(owner, runtime)
     if self.now() - self.swept > SWEEP_SECONDS then
         sweep(self)
@@ -107,7 +111,7 @@ function _M:take(owner, runtime)
     return lease
 end
 
---- The request has ended.
+--- Return a lease when its request has ended.
 function _M:release(lease)
     lease.busy, lease.used = lease.busy - 1, self.now()
 end

@@ -1,4 +1,4 @@
---- Makes an OpenSSL context of a pushed model.BackendTLS.
+--- Builds the OpenSSL client context for connections to a backend, from the TLS settings that the daemon pushes (model.BackendTLS).
 local ffi = require "ffi"
 local native = require "headgate.ffi.native"
 local system_authorities = require "headgate.upstream.policy.system_authorities"
@@ -24,60 +24,65 @@ void *OPENSSL_sk_value(const void *stack, int index);
 void ERR_clear_error(void);
 ]])
 
-local ADD_TO_CHAIN = 89
--- An intermediate authority may stand in the bundle without its root.
+local ADD_TO_CHAIN = 89 -- SSL_CTRL_CHAIN_CERT
+-- X509_V_FLAG_PARTIAL_CHAIN: trust an intermediate CA even if its root is not among the configured CAs.
 local PARTIAL_CHAIN = 0x80000
 
 local system_store -- loaded when it is first needed
 
+-- Call use(certificate, index) for each certificate in a PEM text. Like an OpenSSL function, `use` returns 1 for success.
 local function each_certificate(ssl, pem, use)
-    local all, ok = assert(ssl.parse_pem_cert(pem)), true
-    for i = 0, C.OPENSSL_sk_num(all) - 1 do
-        ok = ok and use(C.OPENSSL_sk_value(all, i), i) == 1
+    local certificates, ok = assert(ssl.parse_pem_cert(pem)), true
+    for i = 0, C.OPENSSL_sk_num(certificates) - 1 do
+        ok = ok and use(C.OPENSSL_sk_value(certificates, i), i) == 1
     end
-    C.ngx_http_lua_ffi_free_cert(ffi.gc(all, nil))
+    C.ngx_http_lua_ffi_free_cert(ffi.gc(certificates, nil))
     assert(ok, "OpenSSL refuses a certificate")
 end
 
-local function new_context(ssl, decoded, ca_paths)
+local function new_context(ssl, settings, ca_paths)
     local context = ffi.gc(C.SSL_CTX_new(C.TLS_client_method()), C.SSL_CTX_free)
     assert(context ~= nil, "out of memory")
-    if not decoded.unverified then
+    if not settings.unverified then
         C.SSL_CTX_set_cert_verify_callback(context, native.hooks().verify, nil)
     end
-    if decoded.systemCA then
+    if settings.systemCA then
         system_store = system_store or system_authorities.load(ca_paths)
         C.SSL_CTX_set1_cert_store(context, system_store)
-    elseif decoded.ca then
+    elseif settings.ca then
         local store = C.SSL_CTX_get_cert_store(context)
         C.X509_STORE_set_flags(store, PARTIAL_CHAIN)
-        each_certificate(ssl, decoded.ca, function(ca) return C.X509_STORE_add_cert(store, ca) end)
+        each_certificate(ssl, settings.ca, function(ca) return C.X509_STORE_add_cert(store, ca) end)
     end
-    if decoded.chain then
-        each_certificate(ssl, decoded.chain, function(certificate, i)
+    -- The client certificate for mutual TLS, followed by its intermediates.
+    if settings.chain then
+        each_certificate(ssl, settings.chain, function(certificate, i)
             return i == 0 and C.SSL_CTX_use_certificate(context, certificate)
                 or C.SSL_CTX_ctrl(context, ADD_TO_CHAIN, 1, certificate)
         end)
-        local key = assert(ssl.parse_pem_priv_key(decoded.key))
+        local key = assert(ssl.parse_pem_priv_key(settings.key))
         assert(C.SSL_CTX_use_PrivateKey(context, key) == 1, "OpenSSL refuses the key")
     end
     return context
 end
 
---- Make the build function of state:kind("setting").
+--- Return the function that builds pushed TLS settings, for state:kind("setting").
 -- @tparam table ssl ngx.ssl
--- @tparam string ca_paths see system_authorities.lua
--- @treturn function its values have context, server_name and names, as hooks.lua takes them
+-- @tparam string ca_paths further paths of system CAs; see system_authorities.lua
+-- @treturn function returns nil and an error, or a table for hooks.lua:
+--   context      the SSL_CTX
+--   server_name  the name to send with SNI
+--   names        the names to verify in the backend's certificate; nil if it is not verified
 function _M.builder(ssl, ca_paths)
-    return function(decoded)
-        local ok, context = pcall(new_context, ssl, decoded, ca_paths)
+    return function(settings)
+        local ok, context = pcall(new_context, ssl, settings, ca_paths)
         C.ERR_clear_error()
         if not ok then
             return nil, context
         end
         return {
-            context = context, server_name = decoded.serverName,
-            names = not decoded.unverified and (decoded.names or "") or nil,
+            context = context, server_name = settings.serverName,
+            names = not settings.unverified and (settings.names or "") or nil,
         }
     end
 end

@@ -1,6 +1,6 @@
---- Applies the backend policy of a route to each try: deadlines, retries, sessions and TLS. nginx
--- cannot pause before a retry, so a failed try ends in error_page, whose location waits and passes
--- the request on again.
+--- Applies a route's backend policy (timeouts, retries, session persistence and TLS) to each try of a request.
+-- nginx cannot wait between its own retries. So for a retry with back-off, the failed try ends in an error_page location,
+-- which calls retry() to wait, and then proxies the request again. A "peer" is an endpoint of the upstream.
 local balancer = require "headgate.upstream.balancer"
 local fits = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
@@ -27,60 +27,76 @@ local function is_sticky(upstream)
     return upstream.affinity ~= nil
 end
 
---- @tparam table o ngx; get: reads variables of nginx; get_request: of resty.core.base; place: see
---   handover.lua; state; tls: pushed settings, built by tls.lua; sessions; now; random;
---   closed: see ffi/connection.lua
--- @treturn table used: true once a request had a policy; and the functions below
-function _M.new(o)
-    local ngx, get, place, now = o.ngx, o.get, o.place, o.now
-    local requests, kept = {}, pools.new(now)
+--- Create the policy handler of a worker.
+-- @tparam table deps
+--   ngx          the ngx API
+--   get          reads an nginx variable
+--   get_request  from resty.core.base
+--   place        function() returns the key of the current request; see route/handover.lua
+--   state        the pushed state; see shared/state.lua
+--   tls          the pushed TLS settings, built by tls.lua
+--   sessions     see affinity/sessions.lua
+--   now          function() returns monotonic seconds
+--   random       math.random
+--   closed       function() reports whether the client has disconnected; see ffi/connection.lua
+-- @treturn table the functions below, and `used`, which becomes true when the first request has a policy
+function _M.new(deps)
+    local ngx, get, request_key, now = deps.ngx, deps.get, deps.place, deps.now
+    local requests, tls_pools = {}, pools.new(now)
     local self = { used = false }
 
-    --- The end of the current request.
+    --- Clean up at the end of the current request.
     function self.finish()
-        local at = place()
-        local d = requests[at]
-        requests[at] = nil
-        if d and d.lease then
-            kept:release(d.lease)
+        local key = request_key()
+        local policy = requests[key]
+        requests[key] = nil
+        if policy and policy.lease then
+            tls_pools:release(policy.lease)
         end
     end
 
     --- Apply a policy to the current request.
-    -- @tparam table d each is optional: total, try, backoff in seconds; retries; codes; streamed:
-    --   the body can be sent only once; session, with bound: the name of its peer; request: that of
-    --   the filters, for its error pages. It gets new_peer where a session is to begin.
-    function self.begin(d)
+    -- @tparam table policy belongs to this request alone. All fields are optional:
+    --   total, try  the timeouts of the whole request and of each try, in seconds
+    --   retries     how many retries are left
+    --   backoff     the seconds to wait before a retry
+    --   codes       the response statuses that cause a retry
+    --   streamed    true if the request body can be sent only once
+    --   session     the route's session settings
+    --   bound       the peer's name from the request's session token
+    --   request     the filters' request object, for custom error pages
+    -- This module sets policy.new_peer if a new session must be started with that peer.
+    function self.begin(policy)
         self.finish()
-        self.used, requests[place()] = true, d
+        self.used, requests[request_key()] = true, policy
     end
 
-    --- Let a subrequest use the policy of its request, by their places. nil ends that.
-    function self.lend(from, to)
-        requests[to] = from and requests[from]
+    --- Share the parent request's policy with a subrequest. Pass nil as the parent to remove it.
+    function self.lend(parent_key, subrequest_key)
+        requests[subrequest_key] = parent_key and requests[parent_key]
     end
 
-    --- Begin, and speak TLS by pushed settings.
-    -- @treturn string|nil the pool; nil if the settings are missing or unusable
-    function self.secure(name, upstream, http2, d)
-        local tls = d and d.tls or o.tls:get(name, o.state:stamp())
+    --- Like begin(), but also connect to the backend with the pushed TLS settings of the given name.
+    -- @treturn string|nil the name of the keepalive pool; nil if the settings are missing or unusable
+    function self.secure(name, upstream, http2, policy)
+        local tls = policy and policy.tls or deps.tls:get(name, deps.state:stamp())
         if not tls or not upstream then
             return nil
         end
-        d = d or {}
-        d.tls, d.lease = tls, kept:take(http2 and name .. " h2" or name, upstream.runtime)
-        self.begin(d)
-        return d.lease.name
+        policy = policy or {}
+        policy.tls, policy.lease = tls, tls_pools:take(http2 and name .. " h2" or name, upstream.runtime)
+        self.begin(policy)
+        return policy.lease.name
     end
 
     function self.lift_deadline()
-        native.hooks().lift_deadline(o.get_request())
+        native.hooks().lift_deadline(deps.get_request())
     end
 
-    local function choose(d, upstream, ctx, pick)
-        local own = d.bound and o.sessions.peer(d.session, upstream.runtime, d.bound)
+    local function choose_peer(policy, upstream, ctx, pick)
+        local bound_peer = policy.bound and deps.sessions.peer(policy.session, upstream.runtime, policy.bound)
         ctx.any = false
-        local peer = own and resumable(own, ctx.tried) and own
+        local peer = bound_peer and resumable(bound_peer, ctx.tried) and bound_peer
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
         end
@@ -89,91 +105,92 @@ function _M.new(o)
         elseif not peer then
             peer = pick(upstream, ctx)
         end
-        d.new_peer = d.session and peer ~= own and not (own and own.full) and peer
+        policy.new_peer = policy.session and peer ~= bound_peer and not (bound_peer and bound_peer.full) and peer
         return peer
     end
 
-    -- Replaces the affinity of the upstream.
+    -- balance() gives the balancer a view of the upstream in which this picker replaces the affinity.
     local picker = {}
     function picker.pick(_, view, ctx, pick)
-        local d, tried = requests[place()], ctx.tried
-        ctx.tried = tried or d.tried
-        local peer = choose(d, view.upstream, ctx, pick)
+        local policy, tried = requests[request_key()], ctx.tried
+        ctx.tried = tried or policy.tried
+        local peer = choose_peer(policy, view.upstream, ctx, pick)
         ctx.tried = tried
         -- A peer that was tried is better than one that is known to be down.
-        if d.tried and not tried and (not peer or peer.blocked) then
-            d.tried = nil
-            peer = choose(d, view.upstream, ctx, pick)
+        if policy.tried and not tried and (not peer or peer.blocked) then
+            policy.tried = nil
+            peer = choose_peer(policy, view.upstream, ctx, pick)
         end
-        d.address = peer and peer.address
-        return peer and (not d.lease or pools.claim(d.lease, peer.address)) and peer or nil
+        policy.address = peer and peer.address
+        return peer and (not policy.lease or pools.claim(policy.lease, peer.address)) and peer or nil
     end
 
     local NO_TLS = {}
 
-    local function begin_try(d)
-        d.deadline = d.deadline or now() + (d.total or huge)
-        local seconds, tls = min(d.deadline - now(), d.try or huge), d.tls or NO_TLS
-        local codes = d.codes and d.retries > 0 and not d.streamed and d.codes or nil
-        if seconds == huge and not d.codes and not d.tls then
+    local function begin_try(policy)
+        policy.deadline = policy.deadline or now() + (policy.total or huge)
+        local seconds, tls = min(policy.deadline - now(), policy.try or huge), policy.tls or NO_TLS
+        local codes = policy.codes and policy.retries > 0 and not policy.streamed and policy.codes or nil
+        if seconds == huge and not policy.codes and not policy.tls then
             return
         end
-        if not fits.upstream or not native.hooks().begin_try(o.get_request(),
+        if not fits.upstream or not native.hooks().begin_try(deps.get_request(),
             seconds < huge and max(1, ceil(seconds * 1000)) or 0, codes, tls.context,
             tls.server_name, tls.names) then
             error("this build of nginx does not support timeouts, retry and BackendTLSPolicy", 0)
         end
     end
 
-    local function sent()
+    local function request_was_sent()
         local _, nothing = balancer.unsent(get("upstream_bytes_sent"))
         return not nothing
     end
 
-    --- The balancer phase is about to pick a peer.
-    -- @tparam boolean|nil dropped the last try has used a keepalive connection that was closed
+    --- Prepare a try. The balancer calls this before it picks a peer.
+    -- @tparam boolean|nil dropped whether the last try failed on a keepalive connection that the peer had closed
     -- @treturn table the upstream to pick from
-    -- @treturn boolean|nil true if a try has failed that only retry() may repeat
+    -- @treturn boolean|nil true if the balancer must give up, because only retry() may repeat the failed try
     function self.balance(upstream, failure, dropped)
-        local d = requests[place()]
-        if not d then
+        local policy = requests[request_key()]
+        if not policy then
             return upstream
         end
-        d.runtime = upstream.runtime
+        policy.runtime = upstream.runtime
         -- retry() would choose another peer, but a dropped connection must not move a session.
-        local keeps_peer = dropped and (d.bound or is_sticky(upstream))
-        if failure and d.retries and sent() and not keeps_peer then
+        local keeps_peer = dropped and (policy.bound or is_sticky(upstream))
+        if failure and policy.retries and request_was_sent() and not keeps_peer then
             return upstream, true
         end
-        begin_try(d)
+        begin_try(policy)
         upstream.view = upstream.view
             or setmetatable({ affinity = picker, upstream = upstream }, { __index = upstream })
         return upstream.view
     end
 
-    -- Not nginx's page, which would lead here again.
-    local function fail(status, d)
-        return d and d.request and d.request:error_page(status)
+    -- Send an error response directly. nginx's own error handling would lead to retry() again.
+    local function fail(status, policy)
+        return policy and policy.request and policy.request:error_page(status)
             or respond(ngx, status, BODIES[status] or status .. "\n", "text/plain; charset=utf-8")
     end
     self.fail = fail
 
-    local function last(variable)
+    -- Return the last try's number from a variable such as $upstream_status, which has one value per try.
+    local function last_value(variable)
         return tonumber((get(variable) or ""):match("[%d.]*$"))
     end
 
-    --- A peer may have acted on a request that it did not answer.
-    local function repeatable(d)
-        return not d.streamed and not last("upstream_header_time")
-            and not (NOT_IDEMPOTENT[get("request_method")] and sent())
+    --- A peer may have processed a request without responding. So a request that is not idempotent is only retried if it was not sent.
+    local function is_safe_to_retry(policy)
+        return not policy.streamed and not last_value("upstream_header_time")
+            and not (NOT_IDEMPOTENT[get("request_method")] and request_was_sent())
     end
 
-    --- Count a failed try, unless the balancer has.
-    -- @treturn string the mark of the request without a peer (upstream/runtime/requests.lua)
-    local function settle(d, status)
+    --- Count a failed try against its peer, unless the balancer has already done so.
+    -- @treturn string the new value for $headgate_peer, which no longer names the peer (upstream/runtime/requests.lua)
+    local function record_failure(policy, status)
         local mark = get("headgate_peer") or ""
-        local address = mark:sub(-1) ~= REFUSED and d.address or nil
-        return d.runtime:failed(address, status, get("upstream_header_time"), mark)
+        local address = mark:sub(-1) ~= REFUSED and policy.address or nil
+        return policy.runtime:failed(address, status, get("upstream_header_time"), mark)
     end
 
     --- @treturn boolean false if the client has left meanwhile
@@ -181,7 +198,7 @@ function _M.new(o)
         while seconds > 0 do
             ngx.update_time()
             ngx.sleep(min(seconds, 1) + 0.002) -- nginx rounds both the time and the pause down
-            if o.closed() then
+            if deps.closed() then
                 return false
             end
             seconds = seconds - 1
@@ -189,35 +206,36 @@ function _M.new(o)
         return true
     end
 
-    --- rewrite_by_lua after a 502 or 504 of nginx: answer, or wait and let it try again.
+    --- The rewrite_by_lua handler after nginx has generated a 502 or 504. It either sends the error to the client,
+    -- or waits for the back-off and returns, so that nginx proxies the request again.
     function self.retry()
-        local d = requests[place()]
-        local status = last("upstream_status") == GATEWAY_TIMEOUT and GATEWAY_TIMEOUT
+        local policy = requests[request_key()]
+        local status = last_value("upstream_status") == GATEWAY_TIMEOUT and GATEWAY_TIMEOUT
             or balancer.real_status(get, BAD_GATEWAY)
-        if not d or not d.runtime then
-            return fail(status, d)
+        if not policy or not policy.runtime then
+            return fail(status, policy)
         end
-        local dropped = d.codes and native.hooks().dropped(o.get_request()) or 0
-        d.new_peer = nil
-        if (d.retries or 0) == 0 or dropped == 0 and not repeatable(d) then
-            return fail(status, d)
+        local discarded_status = policy.codes and native.hooks().dropped(deps.get_request()) or 0
+        policy.new_peer = nil
+        if (policy.retries or 0) == 0 or discarded_status == 0 and not is_safe_to_retry(policy) then
+            return fail(status, policy)
         end
-        local runtime, mark = d.runtime, settle(d, dropped > 0 and dropped or status)
+        local runtime, mark = policy.runtime, record_failure(policy, discarded_status > 0 and discarded_status or status)
         ngx.var.headgate_peer = mark .. REFUSED
-        -- A session stays with a peer that answers.
-        if d.address and not (d.bound and dropped > 0) then
-            d.tried = d.tried or {}
-            d.tried[d.address] = true
+        -- Avoid this peer in the next try, unless it is the session's peer and has responded, although with an error.
+        if policy.address and not (policy.bound and discarded_status > 0) then
+            policy.tried = policy.tried or {}
+            policy.tried[policy.address] = true
         end
-        local pause, left = d.backoff * (1 + JITTER * o.random()), d.deadline - now()
-        if not wait(min(pause, left)) then
+        local pause, seconds_left = policy.backoff * (1 + JITTER * deps.random()), policy.deadline - now()
+        if not wait(min(pause, seconds_left)) then
             return reasons.exit(ngx, CLIENT_CLOSED, "client-closed")
         end
-        if now() >= d.deadline then
-            return fail(GATEWAY_TIMEOUT, d)
+        if now() >= policy.deadline then
+            return fail(GATEWAY_TIMEOUT, policy)
         end
         runtime:note("retries")
-        d.retries, d.runtime, ngx.var.headgate_peer = d.retries - 1, nil, mark
+        policy.retries, policy.runtime, ngx.var.headgate_peer = policy.retries - 1, nil, mark
     end
 
     return self

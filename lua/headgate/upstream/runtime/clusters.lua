@@ -1,12 +1,13 @@
---- The runtime state of an upstream with several clusters: which clusters are healthy, and which of
--- them get new requests. Such a runtime has the list `clusters`, each of its peers has `cluster`,
--- and the methods below replace those of runtime.lua. A cluster has these fields:
+--- The runtime state of an upstream with several clusters: which clusters are healthy, and which of them get new requests.
+-- Such a runtime has the list `clusters`, each of its peers (endpoints) has the field `cluster`, and the methods below override
+-- the methods of runtime.lua. A cluster has these fields:
 --
---   name, weight, standby  as pushed
---   ready, draining, size  its peers, and how many they are
---   in_use                 it has a weight, or is a standby
---   healthy                it has a ready peer that is neither ejected nor down
---   serving                it gets first tries now
+--   name, weight, standby  as the daemon pushed them
+--   ready, draining, size  its peers, and their total number
+--   in_use                 its weight is above 0, or it is a standby
+--   healthy                it has a ready peer that is neither ejected (peer.until_when) nor down
+--   reserve                its draining peers are a backup for its ready peers
+--   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
 
 local settle_list = base.settle_list
@@ -23,7 +24,9 @@ local function any_healthy(peers)
     return false
 end
 
---- @treturn boolean some cluster in use is healthy
+--- Set `healthy` and `serving` for each cluster. Healthy clusters with a weight serve; if there are none, healthy standbys do;
+-- and if there are none of those either, all clusters in use do.
+-- @treturn boolean whether any cluster in use is healthy
 local function choose_serving(clusters)
     local weighted, standby = false, false
     for _, cluster in ipairs(clusters) do
@@ -44,11 +47,11 @@ local function choose_serving(clusters)
     return weighted or standby
 end
 
---- Panic mode is judged for each cluster. Over all peers, a dead cluster with most of the pods
--- would cause a panic, and get requests again.
+--- Recompute which peers are blocked. Panic mode, in which ejections are ignored because most peers are ejected, is decided per
+-- cluster. Otherwise a dead cluster that has most of the pods would trigger panic mode, and get requests again.
 function methods:settle()
     local some_healthy = choose_serving(self.clusters)
-    local available = self.admission ~= base.OPEN and {}
+    local available = self.admission ~= base.OPEN and {} -- the set is only needed with concurrency limits
     local any_panic, total_open = false, 0
     for _, cluster in ipairs(self.clusters) do
         local replaced = some_healthy and not cluster.healthy
@@ -67,14 +70,14 @@ function methods:settle()
     self:settled(any_panic, total_open, available)
 end
 
---- The peers of an unreachable cluster are not removed, but marked as down.
+--- Report whether a peer is gone. That includes the peers of an unreachable cluster, which are only marked as down.
 function methods:has_left(address)
     local peer = base.known_of(self)[address or ""]
     return not peer or peer.gone or peer.down and peer.blocked
 end
 
---- When a cluster dies, all of its requests need a retry, which no retry budget allows. A try that
--- sent nothing has put no load on any pod, so its retry is free.
+--- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget.
+-- A try that sent nothing has put no load on any pod, so its retry does not count against the budget.
 function methods:retry(free)
     local last_sent = (self.registry.get("upstream_bytes_sent") or ""):match("(%d+)%D*$")
     return base.class.retry(self, free or last_sent == "0")
