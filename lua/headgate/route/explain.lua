@@ -1,13 +1,13 @@
---- Serves `headgate explain`. It runs the real request phase on separate sockets, with a router and
--- upstreams that pass each call on and record the result. So no decision is implemented twice, and
--- the phase that serves clients has no code for it.
+--- Serves `headgate explain`, which shows how a request would be routed. The command sends the request to separate sockets, where the
+-- real request handler runs with wrappers around the router and the upstreams. The wrappers forward each call and record its result.
+-- So no routing decision is implemented twice, and the handler that serves clients has no code for explain.
 local find, pairs, ipairs = string.find, pairs, ipairs
 
 local _M = {}
 
---- The rule of a host that leads to a route.
--- @treturn string|nil type: "exact", "prefix", "regex" or "rest"
--- @treturn string|nil path, as it stands in the host; prefixes without their trailing slash
+--- Find the rule of a virtual host that leads to a route. host.paths maps each path to the key of its route in the host table.
+-- @treturn string|nil the type: "exact", "prefix", "regex", or "rest" for the fallback route
+-- @treturn string|nil the rule's path; a prefix has no trailing slash
 local function rule(host, route)
     if route.rule then
         return route.rule.type, route.rule.path
@@ -16,24 +16,25 @@ local function rule(host, route)
     end
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
-            for path, place in pairs(paths[kind] or {}) do
-                if host[place] == route then
+            for path, route_key in pairs(paths[kind] or {}) do
+                if host[route_key] == route then
                     return kind, path
                 end
             end
         end
     end
-    for _, r in ipairs(host.paths.regex or {}) do
-        if host[r[2]] == route then
-            return "regex", r[1]
+    for _, regex_rule in ipairs(host.paths.regex or {}) do
+        if host[regex_rule[2]] == route then
+            return "regex", regex_rule[1]
         end
     end
 end
 _M.rule = rule
 
---- @tparam string|nil asked the path of the request; all paths of own_paths.lua have one route
-local function describe(host, route, asked)
-    local kind, path = "exact", asked
+--- Describe a route for the report.
+-- @tparam string|nil request_path is reported for paths that a filter serves itself (own_paths.lua), because they share one route
+local function describe(host, route, request_path)
+    local kind, path = "exact", request_path
     if not route.own then
         kind, path = rule(host, route)
     end
@@ -47,88 +48,92 @@ local function describe(host, route, asked)
     }
 end
 
---- Watch a router and upstreams.
--- @tparam table o router, upstreams, clients: the real ones; publish: function(table), called with
---   all that is known of the present request whenever there is more; revision: function() the
---   committed one; address: function() that of the client
--- @treturn table router, upstreams, clients, note, refused, ambiguous: for the request phase
-function _M.watch(o)
-    local seen = {}
+--- Create the recording wrappers.
+-- @tparam table deps
+--   router     the real router
+--   upstreams  the real collection of upstreams
+--   clients    the real collection of IP allow-lists
+--   publish    publish(report) receives the whole report of the current request after each change
+--   revision   returns the revision of the configuration that is being served
+--   address    returns the client IP
+-- @treturn table the wrappers router, upstreams and clients, and the callbacks note, refused and ambiguous
+function _M.watch(deps)
+    local report = {}
     local router, upstreams, clients = {}, {}, {}
 
-    -- The phase calls this one first.
+    -- The request handler calls this function first, so it starts a new report.
     function router.host(_, name, stamp)
-        local host, broken, refusal, listener = o.router:host(name, stamp)
-        seen = { revision = o.revision(), name = name, host = host and host.name, broken = broken }
-        seen.closed = refusal == 444 or nil
+        local host, broken, refusal, listener = deps.router:host(name, stamp)
+        report = { revision = deps.revision(), name = name, host = host and host.name, broken = broken }
+        report.closed = refusal == 444 or nil
         if type(listener) == "table" then
-            seen.listener = listener.id
+            report.listener = listener.id
             if listener.authorities and not listener.optional then
-                seen.notes = { "the listener requires a valid client certificate" }
+                report.notes = { "the listener requires a valid client certificate" }
             end
         else
-            seen.refusal = listener
+            report.refusal = listener
         end
-        o.publish(seen)
+        deps.publish(report)
         return host, broken, refusal, listener
     end
 
     function router.match(_, host, path)
-        local route, captures, err = o.router:match(host, path)
-        seen.path, seen.error = tostring(path), err
-        seen.host = route and route.rule and route.rule.host or host.id or host.name
-        seen.route = route and describe(host, route, seen.path)
-        o.publish(seen)
+        local route, captures, err = deps.router:match(host, path)
+        report.path, report.error = tostring(path), err
+        report.host = route and route.rule and route.rule.host or host.id or host.name
+        report.route = route and describe(host, route, report.path)
+        deps.publish(report)
         return route, captures, err
     end
 
     function router.rest(_, host)
-        local route = o.router:rest(host)
-        seen.route = route and describe(host, route)
-        o.publish(seen)
+        local route = deps.router:rest(host)
+        report.route = route and describe(host, route)
+        deps.publish(report)
         return route
     end
 
     function router.closing(_, route, path)
-        local closed = o.router:closing(route, path)
+        local closed = deps.router:closing(route, path)
         if closed then
-            seen.route = describe(nil, closed)
-            o.publish(seen)
+            report.route = describe(nil, closed)
+            deps.publish(report)
         end
         return closed
     end
 
     function upstreams.get(_, id, stamp)
-        local upstream, broken = o.upstreams:get(id, stamp)
-        seen.upstream = {
+        local upstream, broken = deps.upstreams:get(id, stamp)
+        report.upstream = {
             id = id, count = upstream and upstream.count or 0, known = upstream ~= nil,
             algorithm = upstream and upstream.kind,
         }
-        o.publish(seen)
+        deps.publish(report)
         return upstream, broken
     end
 
-    -- The phase asks for a list where the route is not open to all.
+    -- The request handler fetches an IP allow-list only for a restricted route. Only then does the client IP matter for the report.
     function clients.get(_, name, stamp)
-        seen.client = o.address()
-        o.publish(seen)
-        return o.clients:get(name, stamp)
+        report.client = deps.address()
+        deps.publish(report)
+        return deps.clients:get(name, stamp)
     end
 
     local function note(text)
-        seen.notes = seen.notes or {}
-        seen.notes[#seen.notes + 1] = text
-        o.publish(seen)
+        report.notes = report.notes or {}
+        report.notes[#report.notes + 1] = text
+        deps.publish(report)
     end
 
-    local function ambiguous(why)
-        seen.ambiguity = why
-        o.publish(seen)
+    local function ambiguous(reason)
+        report.ambiguity = reason
+        deps.publish(report)
     end
 
-    -- A global rule has answered before the router was asked.
-    local function refused(why)
-        o.publish({ revision = o.revision(), notes = { why } })
+    -- Record that a rule for all hosts has rejected the request before routing.
+    local function refused(reason)
+        deps.publish({ revision = deps.revision(), notes = { reason } })
     end
 
     return {
@@ -137,32 +142,35 @@ function _M.watch(o)
     }
 end
 
---- Make the phase of the sockets of explain. The PROXY protocol brings the addresses of client and
--- listener, so the variables that nginx derives from the connection are corrected first.
--- @tparam table o var: ngx.var; route: the request phase over what watch() gave
--- @treturn function function(scheme), as that of the request phase
-function _M.phase(o)
-    local var = o.var
+--- Create the request handler of the explain sockets. The simulated client and listener addresses arrive in a PROXY protocol
+-- header, so the handler first corrects the variables that nginx derives from the real connection.
+-- @tparam table deps
+--   var    ngx.var
+--   route  the normal request handler, built with the wrappers from watch()
+-- @treturn function function(scheme), with the same signature as deps.route
+function _M.phase(deps)
+    local var = deps.var
     return function(scheme)
         local address = var.proxy_protocol_server_addr or ""
         var.headgate_server_addr = find(address, ":", 1, true) and "[" .. address .. "]" or address
         if scheme == "forwarded" then
             var.headgate_trusted = var.headgate_explain_trusted
         end
-        return o.route(scheme)
+        return deps.route(scheme)
     end
 end
 
---- Make the content handler of the peer that explained requests are sent to: it says what a real
--- peer would have been sent.
--- @tparam table o ngx, encode
+--- Create the handler of the fake backend that receives explained requests. It echoes the request line and Host header.
+-- @tparam table deps
+--   ngx     the ngx API
+--   encode  serializes a table for the response header
 -- @treturn function
-function _M.echo(o)
-    local ngx = o.ngx
+function _M.echo(deps)
+    local ngx = deps.ngx
     return function()
         ngx.status = 200
-        -- In the head, for requests whose answer has no body.
-        ngx.header["X-Headgate-Sent"] = o.encode({
+        -- Use a header, because the response to a HEAD request has no body.
+        ngx.header["X-Headgate-Sent"] = deps.encode({
             request = ngx.var.request or "", host = ngx.var.http_host or "",
         })
         ngx.header["Content-Length"] = 0

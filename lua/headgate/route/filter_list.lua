@@ -1,5 +1,5 @@
---- The entries of filter/order.lua, each with its module loaded as "handler". A module that handles
--- only a part of its settings names the module for the next part, which gets an entry behind it.
+--- The list of all filters, in the order in which they run. Each entry has the fields from filter/order.lua, plus the loaded module
+-- as `handler`. A filter may be split over several modules: `followed_by` then names the next module, which gets the next entry.
 local list = {}
 
 local function add(entry, module)

@@ -1,14 +1,15 @@
---- Runs the filters of a route, such as CORS or authentication; on the wire they are its "steps".
+--- Runs the filters of a route, such as CORS or authentication. The daemon's JSON calls them the route's "steps".
+-- A route's "plan" (plan.lua) combines the hooks of all its filters, and `r` is the request object that every hook receives.
 -- A request with filters takes this path:
 --
---   1. entry.lua removes forged identity headers and withholds credentials.
---   2. The hooks "first" may respond without a backend, for example with a redirect.
---   3. access.lua runs the checks: those of the configuration, the Gateway, and the route.
---   4. The hooks "choose" and "send" pick the backend and change the request.
---   5. exit.lua compares the checks that the request has passed with its final target.
+--   1. entry.lua removes forged identity headers and hides credentials.
+--   2. The "first" hooks may respond without a backend, for example with a redirect.
+--   3. access.lua runs the access checks of the host's configuration, the Gateway and the route.
+--   4. The "choose" and "send" hooks pick the backend and change the request.
+--   5. exit.lua verifies that the passed checks still cover the request's final target.
 --
--- From step 2 on, the request is in a location with three more Lua phases, unless the router can
--- run all its filters itself. docs/internals/pdk.md describes the hooks.
+-- From stage 2 on, the request is in an nginx location with three more Lua phases, unless all its filters can run
+-- in the router's own phase. docs/internals/pdk.md describes the hooks.
 local access = require "headgate.route.access"
 local exit = require "headgate.route.exit"
 local filter_list = require "headgate.route.filter_list"
@@ -17,11 +18,11 @@ local plans = require "headgate.route.plan"
 
 local _M = {}
 
--- Stands in r.step after exit.lua has refused a request, which then counts as not checked at all.
+-- The value of r.step after exit.lua has rejected a request. It means that the request has passed no check.
 local REFUSED_AT_EXIT = { owner = 0, position = 0 }
 
 --- Make the hooks of all filters.
--- @tparam table pdk see pdk/services.lua
+-- @tparam table pdk the services that filters may use; see pdk/services.lua
 -- @treturn table list of { name, part, hooks }
 function _M.load(pdk)
     local kinds = {}
@@ -32,9 +33,8 @@ function _M.load(pdk)
     return kinds
 end
 
---- Send the responses that come before all checks. None of them reaches a backend.
--- @treturn boolean|nil true if the request was answered
-local function answered_before_checks(r, plan)
+--- Send any response that precedes the access checks, such as a redirect to HTTPS. Returns true if a response was sent.
+local function respond_before_checks(r, plan)
     local route = r.route
     if plan.arrived and plan.arrived(r) or plan.first and plan.first(r) then
         return true
@@ -48,9 +48,9 @@ local function answered_before_checks(r, plan)
     end
 end
 
-local function refuse_at_exit(r, why)
+local function refuse_at_exit(r, reason)
     r.step = REFUSED_AT_EXIT
-    r:note(why)
+    r:note(reason)
     return r:answer(403, "forbidden")
 end
 
@@ -58,8 +58,8 @@ end
 -- @tparam table destination see exit.permits()
 -- @treturn boolean true if the request was sent there, or was answered by a check
 local function divert(r, destination)
-    -- An error may come before the checks, as with a snippet's "return 404". The outer checks
-    -- must then decide before a Service of the route gets the request.
+    -- An error can occur before the checks, for example from "return 404" in a snippet. The checks of the configuration and the
+    -- Gateway must then run first, before a Service that the route has chosen receives the request.
     local needs_outer_checks = not (r.step or destination.protected or destination.of_administrator)
     if needs_outer_checks and access.run(r, access.ROUTE - 1) then
         return true
@@ -68,7 +68,7 @@ local function divert(r, destination)
         and r.phase.divert(r, destination.id, destination.target)
 end
 
---- Give a request that is routed again what its earlier route has found out.
+--- Copy the state from a request's previous route into the new request object, after the request was routed again.
 local function resume(r, earlier)
     r.restarted = true
     r.carried = earlier.state
@@ -78,8 +78,8 @@ local function resume(r, earlier)
     r.earlier_step = earlier.step
 end
 
---- Read a body of unknown length, so that the router can refuse it: after the balancer's refusal,
--- error_page would get a 502. lua-nginx-module 0.10.26 cannot do that for HTTP/2.
+--- Read a body of unknown length now, so that the router can reject it if it is too large. If the balancer rejected it later,
+-- error_page would see a 502. The pcall is needed because lua-nginx-module 0.10.26 cannot read such a body over HTTP/2.
 -- @treturn boolean|nil true if the request was answered
 local function measure_body(r)
     if r.route.maxBody and r.body_length() < 0 and not r:streams() and not r.explaining then
@@ -90,57 +90,64 @@ local function measure_body(r)
     end
 end
 
---- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit;
---   metatable: of pdk/request.lua; unknown: the header filter of other requests, or nil;
---   odd_headers: see entry.lua
--- @treturn table begin(r), enter(r) and run_early(r), for the router; and the phases run(),
---   error(status), header(), body() and log()
-function _M.new(o)
-    local place, request_mt = o.place, o.metatable
-    -- Not ngx.ctx, which ngx.exec and error_page clear.
-    local requests, carried = {}, {}
+--- Create the filter runner of a worker.
+-- @tparam table deps
+--   kinds        all filters, as returned by load()
+--   place        returns a key that identifies the current request
+--   state        the pushed configuration; its stamp() identifies the current version
+--   report       reports routes whose filters cannot be built
+--   exit         ngx.exit
+--   metatable    gives request objects their methods; see pdk/request.lua
+--   unknown      an optional header filter for requests that have no filters
+--   odd_headers  true if nginx accepts header names such as X_User
+-- @treturn table The router calls begin(r), enter(r) and run_early(r). nginx's phases call run(), error(status), header(),
+--   body() and log().
+function _M.new(deps)
+    local request_key, request_mt = deps.place, deps.metatable
+    -- Request objects, and the saved state of restarting requests, by request key. ngx.exec and error_page would clear ngx.ctx.
+    local requests, restarting = {}, {}
     local self = { permits = exit.permits, divert = divert }
 
     --- @treturn table|false false if this worker cannot run the filters
     local function plan_of(r)
         local route = r.route
         if route.plan == nil then
-            local ok, plan = pcall(plans.build, o.kinds, route, o.odd_headers)
+            local ok, plan = pcall(plans.build, deps.kinds, route, deps.odd_headers)
             route.plan = ok and plan
             if not ok then
-                o.report:failed("host/" .. (r.host.id or r.host.name), tostring(plan))
+                deps.report:failed("host/" .. (r.host.id or r.host.name), tostring(plan))
             end
         end
         return route.plan
     end
 
-    --- Would the filters of a route refuse another reading of a request? See ambiguity.lua.
+    --- Report whether the route's filters would reject another interpretation of an ambiguous URL. See ambiguity.lua.
     function self.refuses(r)
         local plan = plan_of(r)
         return not plan or plan.refuses and plan.refuses(setmetatable(r, request_mt))
     end
 
-    --- @tparam table r host, route, path, captures, stamp, listener, explaining; phase: what
-    --   guarded.lua lends to filters
+    --- Register a request object for the later phases. r must have the fields host, route, path, captures, stamp, listener and
+    -- explaining, and also phase, which holds the routing functions that guarded.lua provides to filters.
     -- @treturn boolean false if this worker cannot run the filters
     function self.begin(r)
         if not plan_of(r) then
             return false
         end
-        local at = place()
-        local left = carried[at]
-        if left then
-            carried[at] = nil
-            -- It may be left from an earlier request that never arrived.
-            if r.phase.ngx.req.is_internal() and r.phase.get("hg_id") == left.request_id then
-                resume(r, left)
+        local key = request_key()
+        local saved = restarting[key]
+        if saved then
+            restarting[key] = nil
+            -- Request keys are reused, so the state may belong to an earlier request whose restart never happened.
+            if r.phase.ngx.req.is_internal() and r.phase.get("hg_id") == saved.request_id then
+                resume(r, saved)
             end
         end
-        r.runner, requests[at] = self, setmetatable(r, request_mt)
+        r.runner, requests[key] = self, setmetatable(r, request_mt)
         return true
     end
 
-    --- Remove what no filter may read from a request that has begun.
+    --- Remove the headers that no filter may read. Call this after begin().
     function self.enter(r)
         local enter = r.route.plan.enter
         if enter then
@@ -149,7 +156,7 @@ function _M.new(o)
     end
 
     --- Prepare the filters of some routes of a host.
-    -- @treturn table those of the routes that this worker can run
+    -- @treturn table the routes whose filters were built successfully
     function self.prepared(host, routes)
         local ready = {}
         for _, route in ipairs(routes) do
@@ -158,11 +165,10 @@ function _M.new(o)
         return ready
     end
 
-    --- Let a filter answer a request for one of its own paths (own_paths.lua).
-    -- @treturn boolean|nil true if it has
+    --- Let a filter serve a path that it owns, such as a login callback (own_paths.lua). Returns true if it has responded.
     function self.serve(r)
         r.runner = self
-        for _, kind in ipairs(o.kinds) do
+        for _, kind in ipairs(deps.kinds) do
             if kind.name == r.route.own then
                 return kind.hooks.serve(setmetatable(r, request_mt))
             end
@@ -171,7 +177,7 @@ function _M.new(o)
 
     --- Let the filters do their background work. Each worker calls this once a second.
     function self.tick()
-        for _, kind in ipairs(o.kinds) do
+        for _, kind in ipairs(deps.kinds) do
             if kind.hooks.tick then
                 kind.hooks.tick()
             end
@@ -179,20 +185,20 @@ function _M.new(o)
     end
 
     function self.error(status)
-        local r = requests[place()]
+        local r = requests[request_key()]
         if not (r and r.route.plan.error) then
-            return o.exit(status)
+            return deps.exit(status)
         end
         if not r:error_page(r:real_status(status)) then
-            return o.exit(r.status)
+            return deps.exit(r.status)
         end
     end
 
-    --- @tparam boolean|nil usual see request_head.lua; nil if filters may add headers
+    --- @tparam boolean|nil usual true if no request header needs special handling (request_head.lua); nil if filters may add headers
     local function run(r, usual)
         local phase, route = r.phase, r.route
         local plan = route.plan
-        if answered_before_checks(r, plan) or access.run(r, access.ROUTE) then
+        if respond_before_checks(r, plan) or access.run(r, access.ROUTE) then
             return
         end
         if route.matched_identity and matched_identity.is_forged(r) then
@@ -205,50 +211,50 @@ function _M.new(o)
         if r.intercepts and next(r.intercepts) and measure_body(r) then
             return
         end
-        r.stamp = o.state:stamp() -- a filter may have waited
+        r.stamp = deps.state:stamp() -- the configuration may have changed while a filter was waiting
         if plan.choose and plan.choose(r)
             or (r.judged or r.rerouted) and phase.ambiguous(r) then
             return
         end
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
-        local answered = plan.send and plan.send(r) -- perhaps by the Service of an error page
-        if not answered and not exit.permits(r, "backend") then
+        local responded = plan.send and plan.send(r) -- the response may be an error page from another Service
+        if not responded and not exit.permits(r, "backend") then
             return refuse_at_exit(r, "a filter has changed the path or the method, so the except "
                 .. "of a policy no longer holds")
         end
-        if not answered and plan.ready then
+        if not responded and plan.ready then
             plan.ready(r)
         end
-        if not r.cache then -- there nginx writes the headers itself, and only for a miss
+        if not r.cache then -- with caching, nginx writes the headers itself, and only on a miss
             phase.write_head(usual, r)
         end
     end
 
     function self.run()
-        local r = requests[place()]
-        -- Without one, the route has lost its filters and keeps this profile until the next reload.
+        local r = requests[request_key()]
+        -- r is nil if the route's filters were removed. Such a route keeps using this location until the next reload.
         if r then
             run(r)
         end
     end
 
     --- Run the filters in the router's phase, if none of them needs a later one.
-    -- @tparam table r that has begun, and has no body
-    -- @treturn boolean false if they must run in their profile
+    -- @tparam table r a request without a body, for which begin() has been called
+    -- @treturn boolean false if the request must still enter the nginx location of its route
     function self.run_early(r)
         if not r.route.plan.early then
             return false
         end
-        requests[place()] = nil
+        requests[request_key()] = nil
         run(r, r.usual)
-        return not (r.needs_profile and r.forwarded) -- run() finds no request there
+        return not (r.needs_profile and r.forwarded) -- in that location, run() will not run the filters again
     end
 
     function self.header()
-        local r = requests[place()]
+        local r = requests[request_key()]
         if not r then
-            return o.unknown and o.unknown()
+            return deps.unknown and deps.unknown()
         elseif r.forwarded and r.route.plan.received then
             r.route.plan.received(r)
         end
@@ -265,15 +271,15 @@ function _M.new(o)
 
     --- @treturn boolean|nil true if a filter has failed, and the response must be cut off
     function self.body()
-        local r = requests[place()]
+        local r = requests[request_key()]
         local hook = r and r.route.plan.body
         return hook and hook(r)
     end
 
     function self.log()
-        local at = place()
-        local r = requests[at]
-        requests[at] = nil
+        local key = request_key()
+        local r = requests[key]
+        requests[key] = nil
         local hook = r and r.route.plan.log
         if hook then
             hook(r)
@@ -281,15 +287,15 @@ function _M.new(o)
     end
 
     --- End the filters of a request that goes to another route.
-    -- @param state becomes r.carried there
-    -- @treturn boolean false if the request must stay
+    -- @param state becomes r.carried on the new route
+    -- @treturn boolean false if access control forbids the restart
     function self.leave(r, state)
         if not exit.permits(r, "restart") then
             return false
         end
         self.log()
-        -- The request may never arrive, so nothing here may point into its memory.
-        carried[place()] = {
+        -- The request may end before it reaches the new route, so nothing here may point into its memory.
+        restarting[request_key()] = {
             state = state, removed = r.removed, withheld = r.withheld,
             sent_cookies = r.sent_cookies and tostring(r.sent_cookies),
             step = r.step or r.earlier_step, request_id = r.get("hg_id"),

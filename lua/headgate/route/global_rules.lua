@@ -1,5 +1,5 @@
---- The administrator's rules for all hosts (model.GlobalRules). Each wraps the router's phase only
--- while nginx.conf asks for it, so requests pay for nothing that is not configured.
+--- Applies the administrator's rules for all hosts (model.GlobalRules in Go), such as blocked client IPs and extra response headers.
+-- Each feature wraps the request handler only if nginx.conf enables it, so unused features cost nothing.
 local clients = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
@@ -13,7 +13,9 @@ local _M = {}
 
 local NONE = {}
 
-local function patterns(list)
+-- Parse patterns in the syntax of nginx's map: "~regex", "~*case-insensitive regex", or plain text. The result lists
+-- { regex, options } pairs, and has the set of lower-case plain texts in its field `texts`.
+local function parse_patterns(list)
     if not list then
         return nil
     end
@@ -29,40 +31,40 @@ local function patterns(list)
     return built
 end
 
--- In a model.Format every name is a variable of nginx: the text is filled with get().
-local NATIVE = setmetatable({}, { __index = function(_, name)
+-- Resolves every placeholder of a header template, such as $host, as an nginx variable.
+local NGINX_VARIABLES = setmetatable({}, { __index = function(_, name)
     return function(get) return get(name) or "" end
 end })
 
---- The build function of state:kind("setting").
+--- Convert the rules, as decoded from the daemon's JSON, into the form that this module uses.
 function _M.build(decoded)
     local headers = {}
     for i, line in ipairs(decoded.setHeaders or NONE) do
         local name, value = match(line, "^(.-): (.*)$")
         local hsts = lower(name) == "strict-transport-security"
-        headers[i] = { name = name, fill = template.compile(value, NATIVE), hsts = hsts }
+        headers[i] = { name = name, fill = template.compile(value, NGINX_VARIABLES), hsts = hsts }
     end
     return {
         admitted = decoded.admitted and clients.build(decoded.admitted),
-        user_agents = patterns(decoded.userAgents), referers = patterns(decoded.referers),
-        unlogged = patterns(decoded.unlogged),
+        user_agents = parse_patterns(decoded.userAgents), referers = parse_patterns(decoded.referers),
+        unlogged = parse_patterns(decoded.unlogged),
         headers = headers, hidden = decoded.hiddenHeaders or NONE,
     }
 end
 
-local function with_request_rules(route, o, refused)
-    local ngx, get = o.ngx, o.get
+local function with_request_rules(handler, deps, on_blocked)
+    local ngx, get = deps.ngx, deps.get
 
-    --- @return true for a match; the error if a regex cannot be evaluated, which blocks, too
+    --- @return true for a match; an error message if a regex fails, which also blocks the request (fail closed)
     local function matches(list, variable)
         if not list then
             return false
         end
         local text = get(variable, span.of) or ""
         for i = 1, text == "" and 0 or #list do -- as in nginx, no regex matches the empty text
-            local found, _, err = o.re.find(text, list[i][1], list[i][2])
+            local found, _, err = deps.re.find(text, list[i][1], list[i][2])
             if err and match(err, "compile") then
-                o.report:failed("setting/global", "regex: " .. err)
+                deps.report:failed("setting/global", "regex: " .. err)
             end
             if found or err then
                 return err or true
@@ -71,7 +73,7 @@ local function with_request_rules(route, o, refused)
         return list.any_text and span.look_up(list.texts, text:lower())
     end
 
-    local function blocked(rules)
+    local function block_reason(rules)
         if rules.admitted and not clients.admits(rules.admitted, get("binary_remote_addr")) then
             return "the client's address is blocked for all hosts (block.cidrs, block-cidrs)"
         elseif matches(rules.user_agents, "http_user_agent") then
@@ -82,29 +84,30 @@ local function with_request_rules(route, o, refused)
     end
 
     return function(scheme)
-        local rules = o.rules:get("global", o.state:stamp())
+        local rules = deps.rules:get("global", deps.state:stamp())
         if not rules then
             return reasons.exit(ngx, 503, "not-loaded")
         end
         if matches(rules.unlogged, "request_uri") == true then
             ngx.var.headgate_log = "0"
         end
-        o.restart_regexes() -- what decides about the log must not fail the request
-        local why = blocked(rules)
-        if not why then
-            return route(scheme)
+        deps.restart_regexes() -- the regexes for logging must not use up the request's regex time
+        local reason = block_reason(rules)
+        if not reason then
+            return handler(scheme)
         end
-        if refused then
-            refused(why)
+        if on_blocked then
+            on_blocked(reason)
         end
         return reasons.exit(ngx, 403, "blocked")
     end
 end
 
-local function with_route_variables(route, o)
-    local var, get, router = o.ngx.var, o.get, o.router
+-- Set the $headgate_route_* variables. A route's source is { kind, namespace, name, service, port }.
+local function with_route_variables(handler, deps)
+    local var, get, router = deps.ngx.var, deps.get, deps.router
     return function(scheme)
-        local host = router:host(get("host") or "", o.state:stamp())
+        local host = router:host(get("host") or "", deps.state:stamp())
         local found = host and router:match(host, get("uri", span.of))
         local source = found and found.source
         if source then
@@ -113,53 +116,61 @@ local function with_route_variables(route, o)
             var.headgate_route_service, var.headgate_route_port = source[4], source[5]
             var.headgate_route_path = found.rule_path == "" and "/" or found.rule_path
         end
-        return route(scheme)
+        return handler(scheme)
     end
 end
 
-local function without_lookalikes(route, o)
+-- Remove alternative spellings of trusted headers, such as X_Real_IP.
+local function without_lookalikes(handler, deps)
     local names = { "cdn-loop", "headgate-cluster", "x-headgate-call" }
-    for _, list in ipairs({ o.config.forwarding, o.config.configured_headers }) do
+    for _, list in ipairs({ deps.config.forwarding, deps.config.configured_headers }) do
         for _, name in ipairs(list) do
             names[#names + 1] = name
         end
     end
     local reserved = forwarding.reserved(names)
     return function(scheme)
-        forwarding.clear_lookalikes(o.ngx.req, reserved)
-        return route(scheme)
+        forwarding.clear_lookalikes(deps.ngx.req, reserved)
+        return handler(scheme)
     end
 end
 
---- Put the rules in front of a request phase.
--- @tparam function route function(scheme), see request.lua
--- @tparam table o ngx, get, re, config, state, report; restart_regexes: see regex_time.lua;
---   rules: the kind of build(); router: one
---   over whole hosts (router.build_whole_host)
--- @tparam function|nil refused function(why) is called for blocked requests
+--- Wrap the request handler with the enabled rules.
+-- @tparam function handler function(scheme), see request.lua
+-- @tparam table deps
+--   ngx              the ngx API
+--   get              reads an nginx variable
+--   re               runs regexes, like ngx.re
+--   config           the settings from nginx.conf
+--   state            the pushed configuration; its stamp() identifies the current version
+--   report           reports a regex that does not compile
+--   restart_regexes  resets the request's time budget for regexes; see regex_time.lua
+--   rules            the collection that holds the result of build()
+--   router           a router whose hosts have all their fields (router.build_whole_host)
+-- @tparam function|nil on_blocked on_blocked(reason) is called for each blocked request
 -- @treturn function
-function _M.around(route, o, refused)
-    if o.config.request_rules then
-        route = with_request_rules(route, o, refused)
+function _M.around(handler, deps, on_blocked)
+    if deps.config.request_rules then
+        handler = with_request_rules(handler, deps, on_blocked)
     end
-    if o.config.route_variables then
-        route = with_route_variables(route, o)
+    if deps.config.route_variables then
+        handler = with_route_variables(handler, deps)
     end
-    return o.config.odd_headers and without_lookalikes(route, o) or route
+    return deps.config.odd_headers and without_lookalikes(handler, deps) or handler
 end
 
 --- Make the function that sets the headers of every response. The filters of a route run after it.
--- @tparam table o as for around()
-function _M.header_filter(o)
-    local ngx, get = o.ngx, o.get
+-- @tparam table deps the same as for around()
+function _M.header_filter(deps)
+    local ngx, get = deps.ngx, deps.get
     return function()
-        local rules = o.rules:get("global", o.state:stamp())
+        local rules = deps.rules:get("global", deps.state:stamp())
         if not rules then
             return
         end
-        local from_peer = rules.hidden[1] and get("upstream_addr")
+        local is_proxied = rules.hidden[1] and get("upstream_addr")
         for _, name in ipairs(rules.hidden) do
-            if from_peer or lower(name) == "server" then
+            if is_proxied or lower(name) == "server" then
                 ngx.header[name] = nil
             end
         end
@@ -167,7 +178,7 @@ function _M.header_filter(o)
             local value = header.fill(get)
             ngx.header[header.name] = value ~= "" and value or nil
             if header.hsts and get("headgate_secure") == "1" then
-                ngx.var.headgate_secure = "" -- or nginx would add a second one
+                ngx.var.headgate_secure = "" -- otherwise nginx would add a second HSTS header
             end
         end
     end

@@ -1,5 +1,7 @@
---- Serves the requests that cannot go straight to a backend: their route is closed, has filters or
--- an address list, or their URL is ambiguous. request.lua keeps all other requests away from here.
+--- The slow path of routing, for requests that cannot go straight to a backend. Their route has filters or an IP allow-list, is closed
+-- (it fails closed because of a configuration error), or their URL is ambiguous. request.lua handles all other requests itself.
+--
+-- route.steps holds the route's filters, and route.profile names the nginx location that serves the route.
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local admits = require("headgate.http.address_list").admits
 local matched_identity = require "headgate.route.matched_identity"
@@ -10,16 +12,16 @@ local _M = {}
 
 local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other access rules\n"
 
---- @tparam table context see request.lua
--- @tparam table o
---   filters      see filters.lua
---   backend      see backend.lua
---   ambiguity    see protection/ambiguity.lua
---   clients      the pushed address lists
---   plain_steps  the profile whose early filters may run in the router's phase, or nil
--- @treturn function function(host, route, captures, path, scheme, stamp, doubtful). doubtful is
---   true if a backend might read the URL as one with other checks.
-function _M.new(context, o)
+--- @tparam table context the dependencies that all routing modules share; see request.lua
+-- @tparam table deps
+--   filters      runs the filters of a route; see filters.lua
+--   backend      forwards a request; see backend.lua
+--   ambiguity    detects URLs that could bypass access control; see protection/ambiguity.lua
+--   clients      the IP allow-lists that the daemon has pushed
+--   plain_steps  the profile whose simple filters may run without a change of location, or nil
+-- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). stamp identifies the version of the
+--   configuration. maybe_ambiguous is true if a backend might interpret the URL as a path with other access checks.
+function _M.new(context, deps)
     local ngx = context.ngx
     local get = context.variables.get
     local body_length = context.variables.body
@@ -28,36 +30,35 @@ function _M.new(context, o)
     local uploads = context.uploads
     local router = context.router
     local responses = context.responses
-    local answer = responses.answer
+    local respond = responses.answer
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local find_header = context.headers.find
     local explain = context.explain
     local has_room = context.shedding and context.shedding.admit_to_filters
-    local filters = o.filters
-    local ambiguity = o.ambiguity
-    local forward = o.backend.forward
+    local filters = deps.filters
+    local ambiguity = deps.ambiguity
+    local forward = deps.backend.forward
 
-    --- Refuse a request that has passed the checks of its route, if a backend could take it for one
-    -- that needs others.
-    -- @tparam table r for which ambiguity.judge() has run, or that was rerouted
-    local function ambiguous(r)
-        local why = ambiguity.refusal(r)
-        if not why then
+    --- Reject a request that has passed the checks of its route, if a backend could interpret its URL as a path that needs other checks.
+    -- Call this after ambiguity.judge(r), or after the request was rerouted. Returns true if the request was rejected.
+    local function reject_if_ambiguous(r)
+        local reason = ambiguity.refusal(r)
+        if not reason then
             return false
         elseif explain then
-            explain.ambiguous(why)
+            explain.ambiguous(reason)
         end
-        answer(400, "ambiguous-url", nil, nil, AMBIGUOUS)
+        respond(400, "ambiguous-url", nil, nil, AMBIGUOUS)
         return true
     end
 
-    -- What filters.lua and the PDK use of this phase, as r.phase.
+    -- filters.lua and the plugin API (pdk) reach these functions as r.phase.
     local phase = {
-        ngx = ngx, get = get, set = context.variables.set, clients = o.clients,
-        answer = answer, lack_backend = responses.lack_backend, ambiguous = ambiguous,
+        ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
+        answer = respond, lack_backend = responses.lack_backend, ambiguous = reject_if_ambiguous,
         redirected = responses.redirected, elsewhere = responses.elsewhere,
-        forward = forward, divert = o.backend.divert, write_head = context.headers.write,
+        forward = forward, divert = deps.backend.divert, write_head = context.headers.write,
         note = explain and explain.note,
     }
 
@@ -65,31 +66,31 @@ function _M.new(context, o)
         return {
             host = host, route = route, captures = captures, path = path, listener = scheme,
             stamp = stamp, phase = phase, explaining = explain and true,
-            usual = false, runner = false, -- with these, the table has room for those of filters
+            usual = false, runner = false, -- these also make the table large enough for the fields that filters add
         }
     end
 
-    --- Go on in the route's profile, which runs the filters. No other location may serve the route,
-    -- except "location /" where it differs only by phases that the request does not need.
-    local function enter_filters(r, doubtful)
+    --- Move the request to the nginx location that runs the route's filters. As a shortcut, the request stays in "location /" if
+    -- the route's location differs only by Lua phases that this request does not need.
+    local function enter_filters(r, maybe_ambiguous)
         local route = r.route
         if route.steps.rules and type(r.path) ~= "string" then -- snippets work on strings
             r.path = tostring(r.path)
             span.make_strings(r.captures or {})
         end
         if not profiles[route.profile] or not filters.begin(r) then
-            return answer(503, "not-loaded")
+            return respond(503, "not-loaded")
         end
         set_request_id()
         if route.matched_identity then
             matched_identity.remember(r)
         end
-        r.usual = remove_forged(false, (doubtful or route.steps.rules) and r)
+        r.usual = remove_forged(false, (maybe_ambiguous or route.steps.rules) and r)
         filters.enter(r)
         if r.host.has_login and not r.sent_cookies then
             r.sent_cookies = remove_sessions(find_header) -- a snippet may rewrite to a login's path
         end
-        if doubtful then
+        if maybe_ambiguous then
             ambiguity.judge(r) -- before a filter changes the request
         end
         local profile = route.profile
@@ -102,34 +103,34 @@ function _M.new(context, o)
         if location then
             return ngx.exec(location)
         end
-        if profile == o.plain_steps and length == 0 and filters.run_early(r) then
+        if profile == deps.plain_steps and length == 0 and filters.run_early(r) then
             return
         end
         return ngx.exec("@" .. profile)
     end
 
-    --- Let a filter answer a request for one of its own paths (own_paths.lua).
+    --- Let a filter serve a path that it owns, such as a login callback (own_paths.lua).
     local function enter_own_path(r)
         set_request_id()
         if not filters.serve(r) then
-            return answer(503, "not-loaded")
+            return respond(503, "not-loaded")
         end
     end
 
-    --- Answer if the route is closed, refuses this client, or redirects.
-    local function answered(route, captures, path, stamp)
+    --- Respond if the route is closed, does not allow this client IP, or is a redirect. Returns true if a response was sent.
+    local function respond_without_backend(route, captures, path, stamp)
         if route.unavailable == true then
             if route.rest then
-                answer(404, "no-route")
+                respond(404, "no-route")
             else
-                answer(route.invalid and 500 or 503, "route-closed")
+                respond(route.invalid and 500 or 503, "route-closed")
             end
             return true
         end
         if route.clients then
-            local list = o.clients:get(route.clients, stamp)
+            local list = deps.clients:get(route.clients, stamp)
             if not list or not admits(list, get("binary_remote_addr")) then
-                answer(list and 403 or 503, list and "ip-denied" or "not-loaded")
+                respond(list and 403 or 503, list and "ip-denied" or "not-loaded")
                 return true
             end
         end
@@ -141,30 +142,30 @@ function _M.new(context, o)
     end
 
     --- Do too many requests of this route's Service already wait in filters?
-    local function overloaded(host, route)
+    local function is_overloaded(host, route)
         local backend = route.backend or route.backends and route.backends[1]
         return has_room and not has_room(backend or host.name)
     end
 
-    return function(host, route, captures, path, scheme, stamp, doubtful)
+    return function(host, route, captures, path, scheme, stamp, maybe_ambiguous)
         if route.closings and router:closing(route, path) then
-            return answer(503, "route-closed")
-        elseif (route.steps or route.own) and overloaded(host, route) then
-            return answer(503, "overloaded", OVERLOAD_RETRY)
+            return respond(503, "route-closed")
+        elseif (route.steps or route.own) and is_overloaded(host, route) then
+            return respond(503, "overloaded", OVERLOAD_RETRY)
         elseif route.steps then
-            return enter_filters(new_request(host, route, captures, path, scheme, stamp), doubtful)
+            return enter_filters(new_request(host, route, captures, path, scheme, stamp), maybe_ambiguous)
         elseif route.own then
             return enter_own_path(new_request(host, route, captures, path, scheme, stamp))
-        elseif answered(route, captures, path, stamp) then
+        elseif respond_without_backend(route, captures, path, stamp) then
             return
         end
         if host.has_login then
             remove_sessions(find_header)
         end
-        if doubtful then
+        if maybe_ambiguous then
             local r = new_request(host, route, captures, path, scheme, stamp)
             remove_forged(false, r)
-            if ambiguous(ambiguity.judge(r)) then
+            if reject_if_ambiguous(ambiguity.judge(r)) then
                 return
             end
         end

@@ -1,6 +1,5 @@
---- Passes values from the router to the later phases of a request, keyed by the request's address
--- in memory (its "place"). An nginx variable costs ten times as much, because each phase looks up
--- its name and copies its value into a Lua string.
+--- Passes values from the router to the later nginx phases of a request. They are kept in Lua tables whose key is the request's
+-- memory address. An nginx variable costs ten times as much, because each phase looks up its name and copies its value into a string.
 local ffi = require "ffi"
 
 local cast, tonumber = ffi.cast, tonumber
@@ -8,41 +7,44 @@ local ADDRESS = ffi.typeof("uintptr_t")
 
 local _M = {}
 
---- @tparam table o get_request: of resty.core.base
--- @treturn table functions for the current request: give(upstream) and set_label(label) store,
---   upstream() and label() read, forget() clears, and place() is its key. Without forget, the
---   tables grow to the highest number of concurrent requests.
-function _M.new(o)
-    local get_request = o.get_request
+--- @tparam table deps
+--   get_request  returns the current request; from resty.core.base
+-- @treturn table with these functions, which all apply to the current request:
+--   place()                    returns the request's key
+--   give(id), upstream()       store and read the ID of the chosen upstream
+--   set_label(label), label()  store and read the route's label for metrics
+--   forget()                   clears the values. Without it, the tables grow to the peak number of concurrent requests.
+function _M.new(deps)
+    local get_request = deps.get_request
     -- Only strings are stored, so a stale entry never keeps a deleted object alive.
     local upstreams, labels = {}, {}
     local long_streams = {}
 
-    -- Not a tail call: see variable.lua.
-    local function place()
-        local at = tonumber(cast(ADDRESS, get_request()))
-        return at
+    -- The local variable avoids a tail call, which LuaJIT could not compile here (see ffi/variable.lua).
+    local function request_key()
+        local key = tonumber(cast(ADDRESS, get_request()))
+        return key
     end
 
     return {
-        place = place,
-        give = function(upstream) upstreams[place()] = upstream end,
-        set_label = function(label) labels[place()] = label end,
-        upstream = function() return upstreams[place()] end,
-        label = function() return labels[place()] end,
-        -- Marks the request as one of a Gateway API route, and says which responses get the long
-        -- idle timeout: "unsized" for all without a Content-Length, or only "events".
-        allow_long_stream = function(kind) long_streams[place()] = kind end,
+        place = request_key,
+        give = function(upstream) upstreams[request_key()] = upstream end,
+        set_label = function(label) labels[request_key()] = label end,
+        upstream = function() return upstreams[request_key()] end,
+        label = function() return labels[request_key()] end,
+        -- Mark the request as belonging to a Gateway API route. `kind` says which responses get the long idle timeout:
+        -- "unsized" means every response without a Content-Length, and "events" means only event streams.
+        allow_long_stream = function(kind) long_streams[request_key()] = kind end,
         -- This is valid until the response begins.
-        is_gateway_route = function() return long_streams[place()] ~= nil end,
-        -- Both tables by place, for upstream/open_requests.lua.
+        is_gateway_route = function() return long_streams[request_key()] ~= nil end,
+        -- upstream/open_requests.lua reads these two tables directly.
         upstreams = upstreams,
         long_streams = long_streams,
         forget = function()
-            local at = place()
-            upstreams[at], labels[at] = nil, nil
-            if long_streams[at] then
-                long_streams[at] = nil
+            local key = request_key()
+            upstreams[key], labels[key] = nil, nil
+            if long_streams[key] then
+                long_streams[key] = nil
             end
         end,
     }

@@ -1,5 +1,5 @@
---- Answers /healthz for names that no host has, as ingress-nginx does. Load balancers in front ask
--- for it by address.
+--- Responds to /healthz on hostnames that no Ingress defines, as ingress-nginx does. Load balancers in front of the gateway
+-- send their health checks to its IP address, so their Host header matches no Ingress.
 local respond = require "headgate.http.respond"
 
 local _M = {}
@@ -7,7 +7,7 @@ local _M = {}
 local NONE = {}
 local PATH = "/healthz"
 
---- Does the host of any name keep the path? A prefix "/" does not, as in ingress-nginx.
+--- Report whether the catch-all host has its own rule for the path. As in ingress-nginx, the prefix "/" does not count.
 local function has_rule(router, host, path)
     local paths = host.paths
     if paths.regex then
@@ -17,22 +17,25 @@ local function has_rule(router, host, path)
     return (paths.exact or NONE)[path] or (paths.prefix or NONE)[PATH]
 end
 
---- @tparam table o ngx, router, path (ffi/variable.lua), and for explain, note
--- @treturn function function(host) answers the request and returns true if it is a health check;
---   host is that of any name, or nil
-function _M.new(o)
-    local ngx = o.ngx
+--- @tparam table deps
+--   ngx     the ngx API
+--   router  matches a path against a host's rules
+--   path    returns the path of the current request
+--   note    adds a line to the output of `headgate explain`; nil for real requests
+-- @treturn function takes the catch-all host, or nil. If the request is a health check, it responds and returns true.
+function _M.new(deps)
+    local ngx = deps.ngx
     return function(host)
-        local path = o.path()
+        local path = deps.path()
         if #path > #PATH + 1 then
             return false
         end
         path = tostring(path)
-        if path ~= PATH and path ~= PATH .. "/" or host and has_rule(o.router, host, path) then
+        if path ~= PATH and path ~= PATH .. "/" or host and has_rule(deps.router, host, path) then
             return false
         end
-        if o.note then
-            o.note("the gateway itself answers " .. PATH .. " for names that no Ingress has")
+        if deps.note then
+            deps.note("the gateway itself answers " .. PATH .. " for names that no Ingress has")
         end
         ngx.var.headgate_log = "0"
         respond(ngx, 200, "", "text/plain")

@@ -1,13 +1,13 @@
---- Makes the concurrency limits of an upstream hold from the pod's point of view, by choosing among
--- the locations and pools that gateway/nginxconf/limited.go writes.
+--- Ensures that a pod really sees no more load than its Service's concurrency limit allows. For that, this module picks special
+-- nginx locations and connection pools, which gateway/nginxconf/limited.go generates.
 --
--- Most applications finish a request even if its client has left. So such a request is served in a
--- location that keeps waiting for the response, and it keeps counting against the limit.
+-- Most applications finish a request even if the client has left. So a limited request is served in a location that keeps waiting
+-- for the response, and it keeps counting against the limit.
 --
--- Some servers, such as Apache prefork, also spend a thread on each idle connection. So a worker
--- that has used up its share of the limit sends further requests through a pool that keeps nothing.
+-- Some servers, such as Apache prefork, also spend a thread on each idle connection. So a worker that has used up its share of
+-- the limit sends further requests through a pool without keepalive.
 --
--- Neither applies to HTTP/2 servers, which do cancel requests and have cheap idle connections.
+-- Neither applies to HTTP/2 backends, which do cancel requests and have cheap idle connections.
 local find = string.find
 
 local _M = {}
@@ -46,9 +46,10 @@ function _M.new(config, upstreams)
         return has_limits(route.backend, stamp)
     end
 
-    --- Filters choose the backend inside the location, so all backends of their route count.
-    -- @tparam string profile that of the route, or its copy (uploads.lua)
-    -- @treturn string|nil the location for a route with filters; nil for its usual one
+    --- Choose the location for a route with filters. Filters pick the backend only after entering the location,
+    -- so we use the limited location if any backend of the route has a limit.
+    -- @tparam string profile the name of the route's normal location, or of its streaming copy (uploads.lua)
+    -- @treturn string|nil nil if the normal location should be used
     function self.location_for_filters(route, profile, stamp)
         if not speaks_http2(route) and may_reach_limits(route, stamp) then
             return "@" .. profile .. "_limited"
@@ -56,9 +57,9 @@ function _M.new(config, upstreams)
         return nil
     end
 
-    --- @tparam string|nil profile nil for the default one
+    --- @tparam string|nil profile the name of the route's normal location; nil for "location /"
     -- @tparam number length of the request body
-    -- @treturn string|nil the location for a request to an upstream with limits; nil for the usual
+    -- @treturn string|nil the location for a request to an upstream with limits; nil if the normal location should be used
     function self.location(route, profile, length)
         if speaks_http2(route) then
             return nil

@@ -9,7 +9,8 @@ local header_variable = require("headgate.http.text").header_variable
 local _M = {}
 
 local NONE = {}
--- A header without a claim is only removed (forward.NoClaim), so no value of it is ever verified.
+-- Each forwarded header is a { name, token claim } pair. With an empty claim (forward.NoClaim in Go), the policy only removes
+-- the header, so there is no verified value to compare with.
 local NO_CLAIM = ""
 
 --- @treturn string|nil the lower-case name of the forwarded header that a variable reads

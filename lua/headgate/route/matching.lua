@@ -1,6 +1,9 @@
---- Finds the route of a request on a listener of a Gateway. Host names are tried from the most
--- specific one to "any host", until one has a rule that matches. The daemon has put the rules of a
--- host in their order of precedence: the first that matches wins.
+--- Finds the route of a request on a Gateway API listener. Hostnames are tried from the most to the least specific, until one has a
+-- matching rule: a.example.com, then *.example.com, then *.com, then the catch-all host, whose name is "".
+--
+-- A host is an array of rules, which the daemon has sorted by precedence, so the matching rule with the lowest position wins.
+-- host.exact, host.prefix and host.regex index those positions by path. A rule's `holds` function tests its other conditions, such as
+-- headers. A host is "broken" if it exists but could not be loaded. `stamp` identifies the version of the configuration.
 local look_up = require("headgate.ffi.span").look_up
 local regexes = require "headgate.route.regexes"
 local REGEX_OPTIONS = require("headgate.route.matching.conditions").REGEX_OPTIONS
@@ -12,23 +15,28 @@ local _M = {}
 local mt = { __index = _M }
 
 local SLASH = byte("/")
--- Clients choose the names, so what is remembered of them is bounded.
+-- Clients control the hostnames, so the cache of lookups needs limits.
 local MAX_NAMES = 32768
 local MAX_NAME_BYTES = 253
 
---- @tparam table o hosts: state:kind("host"); re_find: of regex.lua; get: see variable.lua; args:
---   see query.lua; random: as math.random; sessions: see upstream/affinity/sessions.lua
-function _M.new(o)
+--- @tparam table deps
+--   hosts     the collection of pushed hosts, with IDs of the form "hostname/listener"
+--   re_find   works like ngx.re.find
+--   get       reads an nginx variable
+--   args      returns the query parameters; see ffi/query.lua
+--   random    works like math.random
+--   sessions  picks the backend of a sticky session; see upstream/affinity/sessions.lua
+function _M.new(deps)
     return setmetatable({
-        hosts = o.hosts, re_find = o.re_find, path_find = o.re_find, get = o.get, args = o.args,
-        random = o.random, sessions = o.sessions, names = {}, count = 0, stamp = 0,
+        hosts = deps.hosts, re_find = deps.re_find, path_find = deps.re_find, get = deps.get, args = deps.args,
+        random = deps.random, sessions = deps.sessions, names = {}, count = 0, stamp = 0,
         -- State of the current request, for conditions.lua. Matching never yields.
         header = false, value = false, query = false, failure = false,
     }, mt)
 end
 
---- The most specific wildcard whose suffix begins at or after a byte of the name, or any host.
-local function wildcard(self, listener, name, from)
+--- Find the most specific wildcard host whose suffix starts at or after byte `from` of the name. Falls back to the catch-all host.
+local function find_wildcard_host(self, listener, name, from)
     local dot = find(name, ".", from, true)
     while dot do
         local host, broken = self.hosts:get("*" .. sub(name, dot) .. "/" .. listener, self.stamp)
@@ -45,11 +53,11 @@ local function lookup(self, listener, name, stamp)
         self.names, self.count, self.stamp = {}, 0, stamp
     end
     if #name > MAX_NAME_BYTES then
-        return wildcard(self, listener, name, #name - MAX_NAME_BYTES + 1)
+        return find_wildcard_host(self, listener, name, #name - MAX_NAME_BYTES + 1)
     end
     local host, broken = self.hosts:get(name .. "/" .. listener, stamp)
     if not host and not broken then
-        host, broken = wildcard(self, listener, name, 2)
+        host, broken = find_wildcard_host(self, listener, name, 2)
     end
     if host then
         local names = self.names[listener] or {}
@@ -59,7 +67,7 @@ local function lookup(self, listener, name, stamp)
 end
 
 --- Find the most specific host of a listener for a name.
--- @return as router:host()
+-- @return the host, or nil; and whether the host is broken
 function _M:host(listener, name, stamp)
     local names = self.stamp == stamp and self.names[listener]
     local host = names and names[name]
@@ -70,22 +78,22 @@ function _M:host(listener, name, stamp)
 end
 
 --- The next less specific host.
-local function wider(self, host)
+local function next_wider_host(self, host)
     if host.wider_at ~= self.stamp and host.name ~= "" then
         local from = sub(host.name, 1, 1) == "*" and 3 or 2
-        host.wider, host.wider_broken = wildcard(self, host.listener, host.name, from)
+        host.wider, host.wider_broken = find_wildcard_host(self, host.listener, host.name, from)
         host.wider_at = self.stamp
     end
     return host.wider, host.wider_broken
 end
 
---- Of the rules that have one path, the place of the first whose conditions hold.
-local function first(self, host, place)
-    local holds = place and host[place].holds
+--- Among the rules with the same path as the rule at `position`, return the position of the first whose conditions hold.
+local function first_matching(self, host, position)
+    local holds = position and host[position].holds
     if not holds or holds(self) then
-        return place
+        return position
     end
-    local same_path = host.same_path and host.same_path[place]
+    local same_path = host.same_path and host.same_path[position]
     for i = 1, same_path and #same_path or 0 do
         holds = host[same_path[i]].holds
         if not holds or holds(self) then
@@ -95,22 +103,23 @@ local function first(self, host, place)
     return nil
 end
 
-local function by_prefix(self, host, path)
+local function match_prefix(self, host, path)
     local length, lengths = #path, host.lengths
     for i = 1, #lengths do
         local n = lengths[i]
         if n == length or n < length and path:byte(n + 1) == SLASH then
-            local place = first(self, host, look_up(host.prefix, path:sub(1, n)))
-            if place then
-                return place
+            local position = first_matching(self, host, look_up(host.prefix, path:sub(1, n)))
+            if position then
+                return position
             end
         end
     end
     return nil
 end
 
---- The place of the first regex that matches and goes before the best rule so far, or that rule's.
-local function by_regex(self, host, path, best)
+--- Return the position of the first matching regex rule that precedes position `best`, or else `best`.
+-- Each entry of host.regex is { pattern, position }.
+local function match_regex(self, host, path, best)
     local list, index = host.regex, host.index
     local lists = index and regexes.begin(index, path)
     for i = 1, #list do
@@ -137,14 +146,14 @@ local function covers(rule, path)
 end
 _M.covers = covers
 
---- Find a stand-in for a broken rule (model.Match.Vague) that may have been meant for the request.
--- @tparam table|nil winner the rule that would serve it; it yields only to its own namespace
--- @tparam number|nil place of the winner, if it is in this host
-local function stand_in(self, host, path, winner, place)
-    local vague = host.vague
-    for i = 1, #vague do
-        local rule = host[vague[i]]
-        if place and vague[i] > place then
+--- Find a placeholder for an invalid rule (model.Match.Vague in Go) that may have been meant to match this request.
+-- @tparam table|nil winner the rule that would otherwise win; only a placeholder from the same namespace can override it
+-- @tparam number|nil position the position of the winner, if it belongs to this host
+local function find_placeholder(self, host, path, winner, position)
+    local placeholders = host.vague
+    for i = 1, #placeholders do
+        local rule = host[placeholders[i]]
+        if position and placeholders[i] > position then
             break
         end
         if (not winner or winner.namespace == rule.namespace) and covers(rule, path)
@@ -155,27 +164,28 @@ local function stand_in(self, host, path, winner, place)
     return nil
 end
 
---- The rule for a path of own_paths.lua. The router has looked for those of the first host.
+--- Return a rule for a path that a filter serves itself (own_paths.lua). This is needed only for wider hosts, because
+-- the router has already checked the most specific host.
 local function own_rule(host, path)
-    local place = look_up(host.paths.exact, path)
-    return place and { type = "exact", path = path, route = host[place] }
+    local position = look_up(host.paths.exact, path)
+    return position and { type = "exact", path = path, route = host[position] }
 end
 
---- The place of the rule that wins within one host name, or nil.
-local function best_place(self, host, path)
-    local place = host.exact and first(self, host, look_up(host.exact, path))
-    if not place then
-        place = host.prefix and by_prefix(self, host, path) or first(self, host, host.root)
+--- Return the position of the winning rule within one host, or nil.
+local function best_position(self, host, path)
+    local position = host.exact and first_matching(self, host, look_up(host.exact, path))
+    if not position then
+        position = host.prefix and match_prefix(self, host, path) or first_matching(self, host, host.root)
         if host.regex then
-            place = by_regex(self, host, path, place)
+            position = match_regex(self, host, path, position)
         end
     end
-    return place
+    return position
 end
 
 local UNREADABLE = "the rules of a less specific host name cannot be read"
 
---- The shortest of the sorted prefixes that a path lies below, or nil.
+--- Return the shortest of the sorted prefixes that matches the path, or nil.
 local function prefix_of(prefixes, path)
     for i = 1, #prefixes do
         local n = #prefixes[i]
@@ -188,19 +198,19 @@ end
 
 --- A prefix such as "/" may enclose paths that a policy delegates to other namespaces, such as
 -- "/pay" (model.Route.Yields). Their rules go first, even on a less specific host name.
--- @treturn table|nil the rule that takes the request from the given one
+-- @treturn table|nil the rule that overrides `rule`
 local function delegated_rule(self, host, path, rule)
-    local other, broken = wider(self, host)
-    local prefix = (other or broken) and prefix_of(rule.yields, path)
-    while prefix and other do
-        local place = best_place(self, other, path)
-        local found = place and other[place]
+    local wider_host, broken = next_wider_host(self, host)
+    local prefix = (wider_host or broken) and prefix_of(rule.yields, path)
+    while prefix and wider_host do
+        local position = best_position(self, wider_host, path)
+        local found = position and wider_host[position]
         if found and found.namespace ~= rule.namespace
             and (found.type ~= "prefix" or #found.path >= #prefix) then
-            return found.yields and delegated_rule(self, other, path, found)
-                or other.vague and stand_in(self, other, path, found, place) or found
+            return found.yields and delegated_rule(self, wider_host, path, found)
+                or wider_host.vague and find_placeholder(self, wider_host, path, found, position) or found
         end
-        other, broken = wider(self, other)
+        wider_host, broken = next_wider_host(self, wider_host)
     end
     if prefix and broken then
         self.failure = UNREADABLE
@@ -209,49 +219,49 @@ local function delegated_rule(self, host, path, rule)
 end
 
 local function find_rule(self, host, path)
-    local place = best_place(self, host, path)
-    local rule = place and host[place]
+    local position = best_position(self, host, path)
+    local rule = position and host[position]
     if not rule then
-        local other, broken = wider(self, host)
+        local wider_host, broken = next_wider_host(self, host)
         if broken then
             self.failure = UNREADABLE
         end
-        rule = other and (other.paths.exact and own_rule(other, path)
-            or find_rule(self, other, path))
+        rule = wider_host and (wider_host.paths.exact and own_rule(wider_host, path)
+            or find_rule(self, wider_host, path))
     elseif rule.yields then
         local delegated = delegated_rule(self, host, path, rule)
         if delegated then
             return delegated
         end
     end
-    return host.vague and stand_in(self, host, path, rule, place) or rule
+    return host.vague and find_placeholder(self, host, path, rule, position) or rule
 end
 
 --- Find the rule for a path of the current request.
--- @return as router:rule()
+-- @return the rule, or nil; and an error message if matching has failed
 function _M:rule(host, path)
     self.header, self.query, self.failure = false, false, false
     local rule = find_rule(self, host, path)
-    -- After an error, any other rule could be one that was not meant for the request.
+    -- Fail closed: after an error, the rule that we found may not be the rule that should have won.
     if self.failure then
         return nil, self.failure
     end
     return rule
 end
 
---- @return as router:chain()
+--- @return a list of the host and all less specific hosts; and whether a broken host has cut the list short
 function _M:chain(host)
     local chain, broken = {}, nil
     while host do
         chain[#chain + 1] = host
-        host, broken = wider(self, host)
+        host, broken = next_wider_host(self, host)
     end
     return chain, broken
 end
 
 --- Find the route for the current request.
--- @tparam table host of host()
--- @return as router:match(), without captures
+-- @tparam table host a result of host()
+-- @return the route, or nil; nil, because there are no captures; and an error message if matching has failed
 function _M:match(host, path)
     if host.only then
         return host.only

@@ -1,6 +1,5 @@
---- Adds the paths to a host that a filter of its routes answers itself, such as the callback of a
--- login. They go before all rules, and never reach a backend. Other hosts stay as they are, so
--- their requests pay nothing.
+--- Adds "own paths" to a virtual host. These are paths that a filter serves itself, such as the callback URL of a login.
+-- They take precedence over all rules, and never reach a backend. Hosts without such filters are unchanged, so they pay no cost.
 local filter_list = require "headgate.route.filter_list"
 
 local ipairs, pairs = ipairs, pairs
@@ -8,15 +7,16 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- No other route has this check, so a path that can be read as one of these is refused.
+-- A pseudo access check that no other route has. It ensures that an ambiguous URL is rejected if it could mean an own path.
 local CHECKS = { own = true }
 
+-- The filters that can have own paths.
 local FILTERS = {}
 for _, filter in ipairs(filter_list) do
     FILTERS[#FILTERS + 1] = filter.handler.paths and filter or nil
 end
 
-local function add(found, route)
+local function collect_own_paths(found, route)
     for _, filter in ipairs(FILTERS) do
         local conf = route.steps[filter.name]
         local paths = conf and filter.handler.paths(conf)
@@ -30,58 +30,58 @@ end
 
 --- @tparam table entries routes, or rules (matching/hosts.lua)
 -- @treturn table list of { filter, paths, route }
-local function search(entries)
+local function search_routes(entries)
     local found
     for _, entry in ipairs(entries) do
         for i = 1, entry.variants and #entry.variants or 1 do
             local route = entry.variants and entry.variants[i] or entry.route or entry
-            found = route.steps and add(found, route) or found
+            found = route.steps and collect_own_paths(found, route) or found
         end
     end
     return found or NONE
 end
 
---- A large host keeps most of its pages from one push to the next.
+--- A large host is split into pages, most of which survive an update, so we cache the result per page.
 local function search_host(host)
     if not host.pages then
-        return search(host)
+        return search_routes(host)
     end
     local found = {}
     for _, page in ipairs(host.pages) do
-        page.own = page.own or search(page)
+        page.own = page.own or search_routes(page)
         table.move(page.own, 1, #page.own, #found + 1, found)
     end
     return found
 end
 
 local function copy(fields)
-    local other = {}
+    local result = {}
     for key, value in pairs(fields or NONE) do
-        other[key] = value
+        result[key] = value
     end
-    return other
+    return result
 end
 
 local function add_paths(host, found)
-    local paths = copy(host.paths) -- hosts share them
+    local paths = copy(host.paths) -- several hosts may share this table
     host.paths, paths.exact = paths, copy(paths.exact)
-    for _, each in ipairs(found) do
-        local place, route = "own " .. each.filter, each.route
-        host[place] = host[place] or {
-            unavailable = "own", checks = CHECKS, own = each.filter, routes = {},
+    for _, owner in ipairs(found) do
+        local route_key, route = "own " .. owner.filter, owner.route
+        host[route_key] = host[route_key] or {
+            unavailable = "own", checks = CHECKS, own = owner.filter, routes = {},
             label = route.label, source = route.source, redirect = route.to_https,
         }
-        -- A login that may begin without TLS must also end so.
-        host[place].redirect = route.to_https and host[place].redirect
-        table.insert(host[place].routes, route)
-        for _, path in ipairs(each.paths) do
-            paths.exact[path] = place
+        -- Redirect to HTTPS only if all routes do. A login that may start over plain HTTP must also be able to finish over it.
+        host[route_key].redirect = route.to_https and host[route_key].redirect
+        table.insert(host[route_key].routes, route)
+        for _, path in ipairs(owner.paths) do
+            paths.exact[path] = route_key
         end
     end
 end
 
---- Make a build function of state:kind("host") that adds the paths. Their route has the fields own,
--- the name of the filter, and routes, those of the host that ask for them.
+--- Wrap the function that builds a host, so that it also adds the own paths. All own paths of one filter share a route.
+-- Its field `own` is the filter's name, and its field `routes` lists the routes of the host that use the filter.
 function _M.adding(build)
     return function(decoded, id, previous)
         local host, err = build(decoded, id, previous)

@@ -1,6 +1,6 @@
---- Finds the backend for a URL that leads to this gateway, such as https://$host/oauth2/auth. The
--- request goes there directly. Through a listener it would lose the headers that describe the
--- client, and come from an address that a list may trust.
+--- Routes a filter's subrequest whose URL points back at this gateway, such as https://$host/oauth2/auth, directly to its backend.
+-- If the subrequest went through a listener, it would lose the headers that describe the client. It would also come from the
+-- gateway's own address, which an IP allow-list may trust.
 local filter_list = require "headgate.route.filter_list"
 local rewrite = require "headgate.http.rewrite"
 local split = require "headgate.route.split"
@@ -10,15 +10,15 @@ local find, gsub, match = string.find, string.gsub, string.match
 local _M = {}
 
 local NONE = {}
--- The filters that such a request may skip, by name: true, or a function that decides.
+-- A direct subrequest runs no filters. This maps a filter's name to true if skipping it is safe, or to a function that decides.
 local SKIPPABLE = {}
 for _, filter in ipairs(filter_list) do
     SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable
 end
 
 --- @treturn string|nil why the route cannot take the request
-local function obstacle(route, r, path)
-    -- Where the Service is missing, the backend is default-backend, whose 200 must admit nobody.
+local function why_unusable(route, r, path)
+    -- If the Service is missing, the route points to the default backend, whose 200 must not count as successful authentication.
     local pages = (route.steps or NONE).error_pages or NONE
     if route.unavailable == true or pages.missing or not (route.backend or route.backends) then
         return "has no backend"
@@ -39,43 +39,46 @@ local function obstacle(route, r, path)
 end
 
 --- Route a request, and change its target, host and tls to what the backend expects.
--- @tparam table o ngx, router, random
--- @tparam string name the host of the URL
--- @tparam table request of upstream/client.lua
--- @tparam table r the client's request, of filters.lua
--- @tparam string|nil class the Ingress class whose address the name resolves to, or "" for a shared
---   address; with nil, the class of the client's request has the route
+-- @tparam table deps
+--   ngx     the ngx API
+--   router  finds hosts and routes
+--   random  works like math.random
+-- @tparam string name the hostname in the URL
+-- @tparam table request the subrequest, in the format of upstream/client.lua
+-- @tparam table r the request object of the client's request
+-- @tparam string|nil class the Ingress class to whose address the name resolves, or "" for a shared address.
+--   If it is nil, the class of the client's request is used.
 -- @treturn[1] string the ID of the upstream
 -- @treturn[2] nil
 -- @treturn[2] string error
-function _M.find(o, name, request, r, class)
-    local ngx = o.ngx
+function _M.find(deps, name, request, r, class)
+    local ngx = deps.ngx
     local path, args = match(request.target, "^/?([^?]*)%??(.*)")
     path = "/" .. ngx.unescape_uri((gsub(path, "%+", "%%2B")))
     if find(path .. "/", "/../", 1, true) then
         return nil, "its path contains .."
     end
     class = class or r.host.class
-    local host = o.router:in_class(class ~= "" and class or nil):host(name, r.stamp)
+    local host = deps.router:in_class(class ~= "" and class or nil):host(name, r.stamp)
     local route, captures
-    -- A default backend, which may answer 200 to everything, does not stand in for a missing host.
+    -- Use the catch-all host (name "") only for the client's own hostname. Its backend may respond with 200 to everything.
     if host and (host.name ~= "" or name == r.get("host")) then
-        route, captures = o.router:match(host, path)
+        route, captures = deps.router:match(host, path)
     end
-    local why = not route and "does not exist" or obstacle(route, r, path)
-    if why then
-        return nil, "it leads to a route of this gateway that " .. why
+    local reason = not route and "does not exist" or why_unusable(route, r, path)
+    if reason then
+        return nil, "it leads to a route of this gateway that " .. reason
     end
     if route.rewrite then
-        local to, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
+        local new_path, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", args)
-        request.target = gsub(to, "[^/]+", ngx.escape_uri) .. (query == "" and "" or "?" .. query)
+        request.target = gsub(new_path, "[^/]+", ngx.escape_uri) .. (query == "" and "" or "?" .. query)
     end
     if route.peerHost then
         request.host = gsub(route.peerHost, "%$host", function() return name end)
     end
     request.tls = route.pool ~= nil
-    return route.backend or split.pick(route.backends, route.bounds, o.random)
+    return route.backend or split.pick(route.backends, route.bounds, deps.random)
 end
 
 return _M

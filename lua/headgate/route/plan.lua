@@ -1,21 +1,23 @@
---- Turns the pushed filters of a route into its plan: one function for each hook, which filters.lua
--- calls for each request. A worker makes the plan when the route gets its first request.
+--- Compiles the filters of a route (route.steps) into a "plan", which has one function per hook. filters.lua calls these functions
+-- for each request. A worker builds the plan when the route receives its first request.
+--
+-- The "owner" of a filter is the place where it was configured: the host's configuration, a Gateway, a ListenerSet or the route.
 local access = require "headgate.route.access"
 local chain = require "headgate.route.chain"
 local entry = require "headgate.route.entry"
 
 local _M = {}
 
--- These hooks run in the order of filter/order.lua. access.lua orders the others by their owners.
+-- These hooks run in the order of filter/order.lua. The hooks of access checks are not listed, because access.lua orders them by owner.
 local HOOKS = {
     "arrived", "first", "target", "choose", "send", "ready", "error", "received", "header", "body",
     "log", "refuses",
 }
--- Gateway API has no fields for these filters, so its routes get them only from the configuration.
-local OF_ANNOTATIONS = { auth = true, rules = true, limits = true }
+-- These filters implement Ingress annotations. A Gateway API route can get them only from the host's configuration.
+local ANNOTATION_FILTERS = { auth = true, rules = true, limits = true }
 
---- The owner of what annotations set. An Ingress can replace the defaults of the configuration,
--- such as globalAuth, so they count as its own. An HTTPRoute cannot.
+--- Return the owner of annotation-style settings. An Ingress can override defaults such as globalAuth, so the route owns them.
+-- An HTTPRoute cannot override them, so the host's configuration owns them.
 local function owner_of_annotations(route)
     local is_ingress = not route.made_by or route.made_by[1] == "Ingress"
     return is_ingress and access.ROUTE or access.CONFIGURATION
@@ -26,7 +28,7 @@ end
 -- @treturn table list of { owner, conf, of_policy }
 local function split_by_owner(name, conf, route)
     if not (conf.list and conf.list[1] and conf.list[1].policy) then
-        local owner = OF_ANNOTATIONS[name] and owner_of_annotations(route) or access.ROUTE
+        local owner = ANNOTATION_FILTERS[name] and owner_of_annotations(route) or access.ROUTE
         return { { owner = owner, conf = conf } }
     end
     local parts = {}
@@ -41,7 +43,7 @@ local function split_by_owner(name, conf, route)
     return parts
 end
 
---- List the filters of a route. An unknown one raises an error, because it may be a check.
+--- List the filters of a route. An unknown filter raises an error (fail closed), because it may be an access check.
 -- @treturn table list of { hooks, owner, conf, of_policy }
 local function filters_of(kinds, route)
     local filters = {}
@@ -64,7 +66,7 @@ local function filters_of(kinds, route)
     return filters
 end
 
---- Note the policies that have an except. Each check of a policy repeats it, so one is enough.
+--- Record the policies that have an `except` list. Every check of a policy carries the same list, so we keep only the first check.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
         plan.excepting = plan.excepting or check.except and {}
@@ -75,7 +77,7 @@ local function add_exceptions(plan, checks)
     end
 end
 
---- Put the handovers of a route (pdk/credentials.lua) before its hooks "send".
+--- Run the route's handovers before its "send" hooks. A handover passes a credential on to the backend (pdk/credentials.lua).
 local function with_handovers(route, send)
     local handovers = route.handovers
     if not handovers then
@@ -90,14 +92,18 @@ local function with_handovers(route, send)
 end
 
 --- Make the plan of a route. It raises an error if a filter cannot be built.
--- @tparam table kinds of filters.load()
--- @tparam boolean odd_headers see entry.lua
--- @treturn table a function(r) for each of HOOKS that some filter has; enter (entry.lua);
---   first_step, decide_exemptions (access.lua); excepting; early (docs/internals/pdk.md)
+-- @tparam table kinds all filters, as returned by filters.load()
+-- @tparam boolean odd_headers true if nginx accepts header names such as X_User
+-- @treturn table has a function(r) for each name in HOOKS that some filter implements, and these fields:
+--   enter              removes sensitive headers; see entry.lua
+--   first_step         the first step of the access checks; see access.lua
+--   decide_exemptions  evaluates the `except` lists of the route's policies
+--   excepting          maps each policy with an `except` list to one of its checks
+--   early              true if all filters can run in the router's phase; see docs/internals/pdk.md
 function _M.build(kinds, route, odd_headers)
     local plan = { early = true }
     local filters = filters_of(kinds, route)
-    local list_owner = route.clients and owner_of_annotations(route)
+    local allow_list_owner = route.clients and owner_of_annotations(route)
     for _, filter in ipairs(filters) do
         local hooks = filter.hooks
         if filter.of_policy then
@@ -105,7 +111,7 @@ function _M.build(kinds, route, odd_headers)
         end
         filter.conf = hooks.build and hooks.build(filter.conf, route, filter.owner) or filter.conf
         if filter.conf.judges_clients then
-            list_owner = nil -- "satisfy: any" combines the list with authentication
+            allow_list_owner = nil -- "satisfy: any" combines the list with authentication
         end
         plan.early = plan.early and hooks.early and hooks.early(filter.conf) or false
         for _, name in ipairs(HOOKS) do
@@ -116,7 +122,7 @@ function _M.build(kinds, route, odd_headers)
     end
     plan.send = with_handovers(route, plan.send)
     plan.enter = entry.build(route, odd_headers)
-    plan.first_step = access.build(filters, list_owner)
+    plan.first_step = access.build(filters, allow_list_owner)
     return plan
 end
 

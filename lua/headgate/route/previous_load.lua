@@ -1,19 +1,17 @@
---- After a reload, old workers still answer on their open connections. A host may then need
--- profiles that only the new nginx.conf has, so an old worker uses its previous version of the
--- host.
+--- Lets old nginx workers keep serving their open connections after a reload. An updated route may need a profile (an nginx location
+-- with certain proxy settings) that only the new nginx.conf has. An old worker then uses the previous version of the virtual host.
 local find = string.find
 
 local _M = {}
 
---- Do connections of a pool speak TLS? (model.Profile.Pool())
+--- Report whether a backend connection pool uses TLS. The pool names come from model.Profile.Pool in Go.
 local function speaks_tls(pool)
     return pool ~= nil and (find(pool, "https", 1, true) or find(pool, "grpcs", 1, true)) ~= nil
 end
 
---- Make a build function of state:kind("host") that keeps the host as it was when a later load
--- came into force, as the field before.
+--- Wrap the function that builds a host. In an old worker, the new host keeps its version from before the reload in `before`.
 -- @tparam function build
--- @tparam function retired function() reports whether a later load is in force
+-- @tparam function retired returns true if a reload has replaced this worker
 -- @treturn function
 function _M.keeping(build, retired)
     return function(decoded, name, previous)
@@ -25,27 +23,29 @@ function _M.keeping(build, retired)
     end
 end
 
---- Choose the route for a worker that may lack the profile of the pushed one.
--- @tparam table o router, profiles: those that nginx.conf holds
--- @tparam table before the host as it was
--- @param path as for router:match()
--- @tparam table route of the host as it is, with a profile
--- @tparam table|nil captures
--- @treturn table the previous route, or the given one if its profile exists or the previous one is
---   unsafe: it would send cleartext to peers that now need TLS, admit other clients, or lack a
---   check
--- @treturn table|nil captures
-function _M.route(o, before, path, route, captures)
-    if o.profiles[route.profile] then
+--- Choose between the current and the previous version of a route. The previous version is used only if this worker lacks the
+-- current profile, and only if that is safe: it must not send cleartext to a backend that now needs TLS, have another
+-- IP allow-list, or skip an access check.
+-- @tparam table deps
+--   router    matches a path against a host's rules
+--   profiles  the set of profiles in this worker's nginx.conf
+-- @tparam table old_host the host from before the reload
+-- @param path the path of the request
+-- @tparam table route the current route, which has a profile
+-- @tparam table|nil captures the regex captures of the current route
+-- @treturn table the chosen route
+-- @treturn table|nil its captures
+function _M.route(deps, old_host, path, route, captures)
+    if deps.profiles[route.profile] then
         return route, captures
     end
-    local was, caught = o.router:match(before, path)
-    if not was or was.clients ~= route.clients or route.steps and not route.optional
-        or was.profile and not o.profiles[was.profile]
-        or speaks_tls(route.pool) and not speaks_tls(was.pool) then
+    local old_route, old_captures = deps.router:match(old_host, path)
+    if not old_route or old_route.clients ~= route.clients or route.steps and not route.optional
+        or old_route.profile and not deps.profiles[old_route.profile]
+        or speaks_tls(route.pool) and not speaks_tls(old_route.pool) then
         return route, captures
     end
-    return was, caught
+    return old_route, old_captures
 end
 
 return _M

@@ -1,32 +1,32 @@
---- Keeps what was made of patterns while they are in use. The cache of ngx.re would keep those of
--- deleted routes until it is full, so a worker would grow for as long as routes change.
+--- A cache of compiled regexes that evicts unused entries. The cache of ngx.re keeps the regexes of deleted routes until it is full,
+-- so a worker's memory would grow for as long as routes change.
 local max = math.max
 
 local _M = {}
 
--- What was not used for a whole period is dropped. A period lasts at least this long, and until
--- enough patterns are new: without changes nothing is compiled twice.
+-- An entry is evicted if it goes unused for a whole period. A period ends after at least PERIOD_MS, and only when enough new
+-- patterns were compiled, both in number and as a share of the patterns in use. So a stable configuration never compiles twice.
 local PERIOD_MS = 60000
-local FEW, SHARE = 16, 1 / 8
+local MIN_NEW_PATTERNS, MIN_NEW_SHARE = 16, 1 / 8
 
---- @tparam function make function(pattern, options) gives what is kept
--- @tparam function clock gives milliseconds
--- @treturn function as make
-function _M.new(make, clock)
-    -- By options, then by pattern.
+--- @tparam function compile compile(pattern, options) returns the value to cache
+-- @tparam function clock returns the time in milliseconds
+-- @treturn function a caching version of compile
+function _M.new(compile, clock)
+    -- The entries of the current and of the previous period, keyed by options and then by pattern.
     local recent, older = {}, {}
-    local began, used, made = clock(), 0, 0
+    local period_start, used_count, compiled_count = clock(), 0, 0
 
     local function add(pattern, options)
         local entry = older[options] and older[options][pattern]
         if not entry then
-            entry, made = make(pattern, options), made + 1
-            if made >= max(FEW, used * SHARE) and clock() - began >= PERIOD_MS then
-                recent, older, began, used, made = {}, recent, clock(), 0, 0
+            entry, compiled_count = compile(pattern, options), compiled_count + 1
+            if compiled_count >= max(MIN_NEW_PATTERNS, used_count * MIN_NEW_SHARE) and clock() - period_start >= PERIOD_MS then
+                recent, older, period_start, used_count, compiled_count = {}, recent, clock(), 0, 0
             end
         end
         recent[options] = recent[options] or {}
-        recent[options][pattern], used = entry, used + 1
+        recent[options][pattern], used_count = entry, used_count + 1
         return entry
     end
 

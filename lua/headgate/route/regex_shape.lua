@@ -1,28 +1,33 @@
---- Reads a pattern far enough to bound the work that PCRE does not count. Its match limit counts
--- steps, but one step may scan the whole subject, and the count begins anew at each starting point.
--- Only common syntax is read. Recursion, Unicode properties, quoting and verbs are not: their cost,
--- or the meaning of what follows, would be a guess.
+--- Analyzes a PCRE pattern, so that regex_time.lua can limit the time of a match. PCRE's own match limit is not enough: it counts
+-- steps, but one step may scan the whole subject, and the count restarts at each starting position.
+--
+-- This module counts the pattern's repeats, and inserts callouts, at which PCRE calls back so that we can check the clock.
+-- It parses only common syntax. It gives up on recursion, Unicode properties, \Q quoting and verbs, because it would have to guess
+-- their cost or the meaning of the rest of the pattern.
 local concat, max = table.concat, math.max
 local find, match, sub = string.find, string.match, string.sub
 
 local _M = {}
 
 local CALLOUT = "(?C)"
--- A repeat tries what follows it at each byte that it gives back. This many items go unwatched.
-local RUN = 64
+-- When a repeat backtracks, it retries the following items at each byte. So we insert a callout after at most this many plain items.
+local MAX_PLAIN_ITEMS = 64
 
-local OPENINGS = { "^%(%?[=!>]", "^%(%?<[=!]", "^%(%?P?<[%w_]+>", "^%(%?[-ims]*:", "^(%()[^?*]" }
+-- Lua patterns for the start of a group: lookahead or atomic, lookbehind, named, non-capturing, and plain.
+local GROUP_OPENINGS = { "^%(%?[=!>]", "^%(%?<[=!]", "^%(%?P?<[%w_]+>", "^%(%?[-ims]*:", "^(%()[^?*]" }
 -- A back reference may scan the whole subject, as a repeat does.
 local REFERENCE = "^\\[1-9]%f[%D]"
+-- Lua patterns for one item: an ordinary character, an escape such as \d, escaped punctuation, \xHH, flags such as (?i),
+-- a literal "{", and a back reference.
 local ITEMS = {
     "^[^\\[({*+?]", "^\\[AbBdDfhHnrsStvVwWzZ]", "^\\%W", "^\\x%x%x", "^%(%?[-ims]+%)",
     "^({)[^%s%d,]", REFERENCE,
 }
 local QUANTIFIERS = { "^[*+?][+?]?", "^{%d+,?%d*}[+?]?" }
 
-local function first_of(forms, pattern, at)
+local function match_any(forms, pattern, position)
     for i = 1, #forms do
-        local text = match(pattern, forms[i], at)
+        local text = match(pattern, forms[i], position)
         if text then
             return text
         end
@@ -30,57 +35,58 @@ local function first_of(forms, pattern, at)
     return nil
 end
 
---- The character class that begins at a place; nil if there is none, or it is not plain.
-local function class(pattern, from)
-    local at = match(pattern, "^%[%^?%]?()", from)
-    while at do
-        at = find(pattern, "[]\\[]", at)
-        local special = at and (match(pattern, "^%[:%^?%l+:%]", at) or sub(pattern, at, at + 1))
-        if not at or find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]$") then
+--- Return the character class, such as "[a-z]", that starts at position `from`. Returns nil if there is none, or if it is unsupported.
+local function character_class(pattern, from)
+    local position = match(pattern, "^%[%^?%]?()", from)
+    while position do
+        position = find(pattern, "[]\\[]", position)
+        local special = position and (match(pattern, "^%[:%^?%l+:%]", position) or sub(pattern, position, position + 1))
+        if not position or find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]$") then
             return nil
         elseif find(special, "^%]") then
-            return sub(pattern, from, at)
+            return sub(pattern, from, position)
         end
-        at = at + ((find(special, "^\\") or #special > 2) and #special or 1)
+        position = position + ((find(special, "^\\") or #special > 2) and #special or 1)
     end
     return nil
 end
 
 --- @tparam string pattern
--- @treturn table|nil nil if it has syntax that is not read. watched: the same pattern with a
---   callout wherever matching can branch; repeats: the most of one alternative; anchored: it begins
---   with "^" and has one alternative
+-- @treturn table|nil nil if the pattern has unsupported syntax; otherwise these fields:
+--   watched   the same pattern with a callout wherever matching can branch
+--   repeats   the highest number of repeats in one top-level alternative
+--   anchored  true if the pattern begins with "^" and has only one top-level alternative
 function _M.of(pattern)
-    local parts, at, depth, unwatched = { CALLOUT }, 1, 0, 0
-    local repeats, most, anchored = 0, 0, find(pattern, "^%^[^*+?{]") ~= nil
-    while at <= #pattern do
-        local opening = first_of(OPENINGS, pattern, at)
-        local item = opening or class(pattern, at) or first_of(ITEMS, pattern, at)
+    local parts, position, depth, since_callout = { CALLOUT }, 1, 0, 0
+    local repeats, max_repeats, anchored = 0, 0, find(pattern, "^%^[^*+?{]") ~= nil
+    while position <= #pattern do
+        local opening = match_any(GROUP_OPENINGS, pattern, position)
+        local item = opening or character_class(pattern, position) or match_any(ITEMS, pattern, position)
         if not item then
             return nil
         end
-        local quantifier = not opening and first_of(QUANTIFIERS, pattern, at + #item) or ""
-        at = at + #item + #quantifier
+        local quantifier = not opening and match_any(QUANTIFIERS, pattern, position + #item) or ""
+        position = position + #item + #quantifier
         local scans = find(quantifier, "^[*+{]") or find(item, REFERENCE)
         repeats = repeats + (scans and 1 or 0)
-        most = max(most, repeats)
+        max_repeats = max(max_repeats, repeats)
         if opening then
-            item, depth, unwatched = opening .. CALLOUT, depth + 1, 0
+            item, depth, since_callout = opening .. CALLOUT, depth + 1, 0
         elseif item == ")" then
-            depth, unwatched = depth - 1, RUN
+            depth, since_callout = depth - 1, MAX_PLAIN_ITEMS
         elseif item == "|" then
-            unwatched = 0
+            since_callout = 0
             if depth == 0 then
                 repeats, anchored = 0, false
             end
-        elseif scans or quantifier ~= "" or unwatched >= RUN then
-            item, unwatched = CALLOUT .. item, 0
+        elseif scans or quantifier ~= "" or since_callout >= MAX_PLAIN_ITEMS then
+            item, since_callout = CALLOUT .. item, 0
         else
-            unwatched = unwatched + 1
+            since_callout = since_callout + 1
         end
         parts[#parts + 1] = item .. quantifier
     end
-    return { watched = concat(parts), repeats = most, anchored = anchored }
+    return { watched = concat(parts), repeats = max_repeats, anchored = anchored }
 end
 
 return _M

@@ -1,7 +1,7 @@
---- Bounds the time that one request spends in regexes, while the worker serves nobody else.
--- A short subject is first tried with so few steps that even the most expensive ones end soon. If
--- they do not suffice, or the subject is long, the run is watched: callouts read the clock, and end
--- it when the time is used up.
+--- Limits the time that one request may spend in regexes, because a running regex blocks the whole nginx worker.
+--
+-- A short subject is first matched with a step limit so low that even the most expensive steps finish quickly. If the match hits that
+-- limit, or if the subject is long, the match is "watched": PCRE callouts read the clock, and abort the match when the time is used up.
 local cache = require "headgate.route.regex_cache"
 local pcre = require "headgate.ffi.pcre"
 local shape_of = require("headgate.route.regex_shape").of
@@ -11,11 +11,11 @@ local NO_MATCH, STOPPED = pcre.NO_MATCH, pcre.STOPPED
 
 local _M = {}
 
--- Milliseconds by the cheap clock, which also counts waiting for a core.
+-- We first measure wall-clock time, which is cheap to read but includes waiting for a CPU. After this long, we also measure CPU time.
 local SUSPECT_MS = 1
--- Milliseconds of CPU time after that. With an unwatched run at each end, the sum stays below 20.
-local MOST_MS = 10
-local TOO_SLOW = "the regular expressions took more than " .. MOST_MS .. " ms for one request"
+-- The budget of CPU time from then on. Even with an unwatched match at the start and at the end, the total stays below 20 ms.
+local MAX_CPU_MS = 10
+local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
 local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
     .. "anchor it, or write [^/]* in place of .*"
 local ERRORS = {
@@ -23,26 +23,31 @@ local ERRORS = {
     [pcre.MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.MATCH_LIMIT_2] = TOO_MANY_STEPS,
 }
 
--- The longest subject of an unwatched run, and how many bytes it may compare: 3 ms at 2 ns each.
-local SHORT, MOST_BYTES = 256, 1500000
+-- The longest subject of an unwatched match, and the number of bytes that such a match may compare (3 ms at 2 ns per byte).
+local SHORT_SUBJECT, MAX_COMPARED_BYTES = 256, 1500000
 -- Without its JIT, PCRE recurses on the worker's stack.
-local DEPTH = "(*LIMIT_RECURSION=4000)"
+local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
---- The steps for each starting point. In one step, each repeat may scan the whole subject.
-local function steps(pattern, options, shape)
-    local starts = (shape.anchored or find(options, "a", 1, true)) and 1 or SHORT
-    return floor(MOST_BYTES / (starts * ((shape.repeats + 1) * SHORT + #pattern)))
+--- Compute the match limit, which PCRE applies per starting position. In one step, each repeat may scan the whole subject.
+local function match_limit(pattern, options, shape)
+    local starts = (shape.anchored or find(options, "a", 1, true)) and 1 or SHORT_SUBJECT
+    return floor(MAX_COMPARED_BYTES / (starts * ((shape.repeats + 1) * SHORT_SUBJECT + #pattern)))
 end
 
---- @tparam table o pcre: function(go_on), see pcre.lua; data: function(subject) gives its bytes;
---   place: see handover.lua; clocks: see stall.lua
--- @treturn table run(subject, pattern, options) gives the compiled regex with its captures and
---   their number; or nil, and an error unless there only is no match. timed(phase) wraps the first
---   phase of a request; restart() gives the current one its whole time again
-function _M.new(o)
-    local data_of, place, wall, cpu = o.data, o.place, o.clocks.wall, o.clocks.cpu
-    -- Of one request: while it waits for something, others run, and it starts anew.
-    local request, elapsed, computed = 0, 0, 0
+--- @tparam table deps
+--   pcre    creates the regex engine from a callback, which returns false to abort a match; see ffi/pcre.lua
+--   data    returns the pointer to the bytes of a subject
+--   place   returns a key that identifies the current request
+--   clocks  has the functions wall() and cpu(), which return milliseconds
+-- @treturn table with these functions:
+--   run(subject, pattern, options)  returns the compiled regex, which holds the captures, and the number of captures.
+--                                   It returns nil if there is no match, and nil and a message after an error.
+--   timed(phase)                    wraps the first phase of a request, so that each request starts with a full budget
+--   restart()                       resets the budget of the current request
+function _M.new(deps)
+    local data_of, request_key, wall, cpu = deps.data, deps.place, deps.clocks.wall, deps.clocks.cpu
+    -- We track only the request that last ran a regex. If it yields and another request runs a regex, its budget starts again.
+    local request, elapsed, cpu_used = 0, 0, 0
     -- The last readings of the clocks.
     local wall_read, cpu_read = 0, 0
 
@@ -54,39 +59,39 @@ function _M.new(o)
     end
 
     --- Count the time since the last reading.
-    local function count(now)
+    local function add_elapsed(now)
         local suspect = elapsed >= SUSPECT_MS
         elapsed, wall_read = elapsed + now - wall_read, now
         if elapsed >= SUSPECT_MS then
             local before = cpu_read
             cpu_read = cpu()
-            computed = computed + (suspect and cpu_read - before or 0)
+            cpu_used = cpu_used + (suspect and cpu_read - before or 0)
         end
     end
 
-    local library = o.pcre(function()
+    local library = deps.pcre(function()
         local now = wall()
         if now - wall_read >= SUSPECT_MS then -- the CPU clock is a system call
-            count(now)
+            add_elapsed(now)
         end
-        return computed < MOST_MS
+        return cpu_used < MAX_CPU_MS
     end)
 
     -- Compiling is not counted: it happens once, and must not fail a request after a change.
     local entry_of = cache.new(function(pattern, options)
         local shape = shape_of(pattern)
-        local limit = shape and steps(pattern, options, shape) or 0
+        local limit = shape and match_limit(pattern, options, shape) or 0
         return {
             limited = limit > 0
                 and library.compile(format("(*LIMIT_MATCH=%d)", limit) .. pattern, options),
         }
     end, wall)
 
-    local function watched(entry, pattern, options)
+    local function compile_watched(entry, pattern, options)
         if not entry.watched and not entry.err then
             local shape = shape_of(pattern)
             entry.watched, entry.err = library.compile(
-                DEPTH .. (shape and shape.watched or pattern), shape and options or options .. "C")
+                RECURSION_LIMIT .. (shape and shape.watched or pattern), shape and options or options .. "C")
         end
         return entry.watched
     end
@@ -94,24 +99,24 @@ function _M.new(o)
     local function timed_run(run, regex, subject)
         start()
         local result = run(regex, data_of(subject), #subject)
-        count(wall())
+        add_elapsed(wall())
         return result
     end
 
     local self = {}
 
     function self.run(subject, pattern, options)
-        local at = place()
-        if request ~= at then
-            request, elapsed, computed = at, 0, 0
-        elseif computed >= MOST_MS then
+        local key = request_key()
+        if request ~= key then
+            request, elapsed, cpu_used = key, 0, 0
+        elseif cpu_used >= MAX_CPU_MS then
             return nil, TOO_SLOW
         end
         local entry = entry_of(pattern, options)
-        local regex = #subject <= SHORT and entry.limited
+        local regex = #subject <= SHORT_SUBJECT and entry.limited
         local result = regex and timed_run(library.run, regex, subject)
         if not result or result < NO_MATCH then
-            regex = watched(entry, pattern, options)
+            regex = compile_watched(entry, pattern, options)
             if not regex then
                 return nil, entry.err
             end
@@ -131,7 +136,7 @@ function _M.new(o)
 
     function self.timed(phase)
         return function(scheme)
-            self.restart() -- the next request often has the place of the last
+            self.restart() -- a new request often reuses the key of the previous request
             return phase(scheme)
         end
     end

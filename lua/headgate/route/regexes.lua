@@ -1,102 +1,103 @@
---- Finds the regexes of a host that may match a path, in their order. A host may have thousands,
--- and each run blocks the worker for a microsecond or more. Most begin with literal text
--- (model.LiteralStart), so those with another beginning than the path are skipped. The rest are
--- joined by the dozen into one regex that reports whether any of them matches (model.Joins).
+--- An index that finds, in order, the path regexes of a host that may match a path. A host may have thousands of regexes, and each
+-- match blocks the worker for a microsecond or more. The index avoids most matches in two ways:
+--
+-- - Most regexes begin with literal text, such as "/api/" (model.LiteralStart in Go). They are skipped if the path begins differently.
+-- - Regexes with the same literal prefix are joined with "|" into groups (model.Joins), so that one failed match skips a whole group.
 local find, gsub, lower, sub = string.find, string.gsub, string.lower, string.sub
 local concat, sort = table.concat, table.sort
 local ipairs, pairs = ipairs, pairs
 
 local _M = {}
 
--- Up to this many are run in turn, which is cheaper than an index.
+-- Up to this many regexes are simply tried one by one, which is cheaper than an index.
 _M.FEW = 4
 -- The longest literal text that is indexed. Each distinct length costs one table lookup.
-local MOST_BYTES = 48
--- Bounds of a joined pattern: PCRE compiles it to less than 64 KiB.
+local MAX_PREFIX_BYTES = 48
+-- The most patterns and bytes in one group. These limits keep the compiled group below 64 KiB.
 _M.JOINED = 64
 local JOINED_BYTES = 4000
 
---- @tparam table regex {pattern, route, how many of its bytes write the text that it begins with,
---   1 when it can be joined}
-local function text_of(regex)
-    local text = sub(regex[1], 1, regex[3] or 0)
-    text = gsub(gsub(text, "^%(%?%-i%)", ""), "\\(.)", "%1")
-    return sub(lower(text), 1, MOST_BYTES)
+--- Return the literal prefix of a regex, unescaped and in lower case.
+-- @tparam table regex { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }
+local function literal_prefix(regex)
+    local prefix = sub(regex[1], 1, regex[3] or 0)
+    prefix = gsub(gsub(prefix, "^%(%?%-i%)", ""), "\\(.)", "%1")
+    return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
 
 --- Join the patterns of a list.
--- @treturn table by place in the list where a joined pattern begins: {pattern, after}
-local function joined(regexes, list)
+-- @treturn table maps the list index at which a group starts to its joined `pattern` and to the index `after` its end
+local function join_patterns(regexes, list)
     local groups = {}
     local parts, bytes = {}, 0
-    local function close(after)
+    local function finish_group(after)
         if #parts > _M.FEW then
             groups[after - #parts] = { pattern = concat(parts, "|"), after = after }
         end
         parts, bytes = {}, 0
     end
-    for i, place in ipairs(list) do
-        local regex = regexes[place]
+    for i, position in ipairs(list) do
+        local regex = regexes[position]
         if regex[4] ~= 1 then
-            close(i)
+            finish_group(i)
         else
             if #parts == _M.JOINED or bytes + #regex[1] > JOINED_BYTES then
-                close(i)
+                finish_group(i)
             end
             parts[#parts + 1] = "(?:" .. regex[1] .. ")"
             bytes = bytes + #regex[1]
         end
     end
-    close(#list + 1)
+    finish_group(#list + 1)
     return groups
 end
 
 --- Make the index of a host's patterns.
--- @treturn table|nil lists of places by text, and the lengths of the texts; nil for few patterns
+-- @treturn table|nil `places` maps each prefix to the positions of its regexes, and `lengths` lists the prefix lengths; nil for few regexes
 function _M.index(regexes)
     if not regexes or #regexes <= _M.FEW then
         return nil
     end
-    local places, lengths, known = {}, {}, {}
+    local positions, lengths, known = {}, {}, {}
     for i, regex in ipairs(regexes) do
-        local text = text_of(regex)
-        local list = places[text]
+        local prefix = literal_prefix(regex)
+        local list = positions[prefix]
         if not list then
             list = {}
-            places[text] = list
+            positions[prefix] = list
         end
         list[#list + 1] = i
-        known[#text] = true
+        known[#prefix] = true
     end
-    for _, list in pairs(places) do
-        list.groups = joined(regexes, list)
+    for _, list in pairs(positions) do
+        list.groups = join_patterns(regexes, list)
     end
     for length in pairs(known) do
         lengths[#lengths + 1] = length
     end
     sort(lengths)
-    return { places = places, lengths = lengths }
+    return { places = positions, lengths = lengths }
 end
 
--- The lists for the current path, and the position in each. Matching never yields.
-local lists, read = {}, {}
+-- The candidate lists for the current path, and a cursor into each. Requests can share them, because matching never yields.
+local lists, cursors = {}, {}
 
---- Begin with a path.
--- @treturn number how many lists there are to be read by next
+--- Start a search for a path. Then call next() until it returns nil.
+-- @treturn number the number of candidate lists, which next() needs
 function _M.begin(index, path)
-    local n, length, lengths = 0, #path, index.lengths
-    local text = lower(path:sub(1, MOST_BYTES))
+    local list_count, length, lengths = 0, #path, index.lengths
+    local prefix = lower(path:sub(1, MAX_PREFIX_BYTES))
     for i = 1, #lengths do
         if lengths[i] > length then
             break
         end
-        local list = index.places[sub(text, 1, lengths[i])]
+        local list = index.places[sub(prefix, 1, lengths[i])]
         if list then
-            n = n + 1
-            lists[n], read[n] = list, 1
+            list_count = list_count + 1
+            lists[list_count], cursors[list_count] = list, 1
         end
     end
-    return n
+    return list_count
 end
 
 --- Is it certain that no pattern of a group matches? An error proves nothing.
@@ -111,29 +112,29 @@ local function rules_out(group, path, re_find, options)
     return not from and not err
 end
 
---- The place of the next pattern that may match.
--- @tparam number n of begin
--- @param path the same
--- @tparam function re_find of ngx.re, and its options
+--- Return the position of the next regex that may match. This merges the candidate lists in order.
+-- @tparam number list_count the result of begin()
+-- @param path the path that was passed to begin()
+-- @tparam function re_find works like ngx.re.find, and is called with `options`
 -- @treturn number|nil
-function _M.next(n, path, re_find, options)
+function _M.next(list_count, path, re_find, options)
     while true do
-        local first, from
-        for i = 1, n do
-            local place = lists[i][read[i]]
-            if place and (not first or place < first) then
-                first, from = place, i
+        local lowest, best_list
+        for i = 1, list_count do
+            local position = lists[i][cursors[i]]
+            if position and (not lowest or position < lowest) then
+                lowest, best_list = position, i
             end
         end
-        if not first then
+        if not lowest then
             return nil
         end
-        local group = lists[from].groups[read[from]]
+        local group = lists[best_list].groups[cursors[best_list]]
         if not group or not rules_out(group, path, re_find, options) then
-            read[from] = read[from] + 1
-            return first
+            cursors[best_list] = cursors[best_list] + 1
+            return lowest
         end
-        read[from] = group.after
+        cursors[best_list] = group.after
     end
 end
 
