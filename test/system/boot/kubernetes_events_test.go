@@ -182,9 +182,12 @@ func (s *clusterSite) bootNode(t *testing.T) {
 			t.Errorf("%s follows a redirect:\n%s", edge.name, cache)
 		}
 	}
-	// The boot may have been too quick for a redirect, so provoke one for an unused pod address. The total counts, because the
-	// kernel stops sending redirects to a host that has ignored nine.
+	// The boot may have been too quick for a redirect, so provoke one for an unused pod address. Two rules of the node's kernel matter.
+	// With NAT loaded, it drops the redirect for the first packet of a flow, so the flow needs several packets. And after nine redirects
+	// to a host, dropped ones included, it sends no more until that host has been quiet for 20 s.
+	const provokeRedirect = `bash -c 'for _ in 1 2 3 4; do echo; sleep 0.5; done >/dev/udp/10.244.2.200/9'; ` +
+		`nstat -as IcmpInRedirects | grep IcmpInRedirects || sleep 25`
 	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
-	s.awaitOnEdges(t, "curl -sm1 10.244.2.200; nstat -as IcmpInRedirects", "IcmpInRedirects")
+	s.awaitOnEdges(t, provokeRedirect, "IcmpInRedirects")
 	s.onEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")
 }
