@@ -133,13 +133,27 @@ func pointee(t reflect.Type) reflect.Type {
 	return t
 }
 
+// releasedPackageName returns the name that a renamed Go package has in the names of schemas. Users generate clients from the OpenAPI
+// document, so these names must not change.
+func releasedPackageName(name string) string {
+	released := map[string]string{
+		"auth": "access", "backends": "peers", "bgpconfig": "peering", "conntracksync": "flowsync", "diff": "difference",
+		"drain": "flows", "drift": "agreement", "heartbeat": "detect", "vipclient": "process",
+	}
+	return cmp.Or(released[name], name)
+}
+
 // nameOf gives AdminStatus for admin.Status, and AdminProblemPage for api.Page[admin.Problem].
 func nameOf(t reflect.Type) string {
 	words := path.Base(t.PkgPath()) + "." + t.Name()
 	if generic, argument, found := strings.Cut(t.Name(), "["); found {
 		words = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic
 	}
-	words = strings.Replace(words, "vipclient.", "process.", 1) // as released in 0.2
+	packageName, typeName, _ := strings.Cut(words, ".")
+	words = releasedPackageName(packageName) + "." + typeName
+	if words == "detect.RejectedSender" {
+		return "DetectStranger" // the released name
+	}
 	var name strings.Builder
 	for word := range strings.SplitSeq(words, ".") {
 		name.WriteString(strings.ToUpper(word[:1]) + word[1:])
