@@ -24,15 +24,11 @@ RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/kit/seed|pgregory.net/rapid)"
 # The packages with unit tests: all outside test/. Those that change the kernel's network state run only in `make test-system`.
 UNIT_PACKAGES = $$($(GO_ENV) go run ./test/tiers -list-units)
 
-.PHONY: check-tree programs-lint
-.PHONY: test-integration test-system test-package need-root
-.PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
-	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
-	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-overload bench-regex bench-bouncer bench-webhook bench-policies
-.PHONY: bench-clusters bench-transfers bench-failover-storm bench-tail-latency bench-scrape bench-memory bench-control-plane
+# test/tiers/plan.go says what each tier runs. ONLY=REGEX picks some of its jobs.
+RUN_TIER = $(GO_ENV) go run ./test/tiers -only '$(value ONLY)' $@
 
-help: ## print this list
-	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+##@ Every day
+.PHONY: run build check test test-package generate help check-tree
 
 run: ## install what is needed, build, and show the quick start on 127.0.0.1:8080 and :8443
 	@scripts/install-deps.sh run
@@ -42,112 +38,52 @@ run: ## install what is needed, build, and show the quick start on 127.0.0.1:808
 build: ## build bin/headgate
 	@scripts/build.sh
 
-package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same bytes wherever it is run (SIGNING_KEY=FILE signs them)
-	@packaging/build.sh
-
-# test/tiers/plan.go says what each tier runs. ONLY=REGEX picks some of its jobs.
-RUN_TIER = $(GO_ENV) go run ./test/tiers -only '$(value ONLY)' $@
-
-test: ## run the unit tests, the Lua specs, and the binary with real nginx (no root needed)
-	@scripts/install-deps.sh test
-	@$(MAKE) build
-	@$(RUN_TIER)
-
-test-integration: need-root ## run the race detector, and the tests with an API server or a browser (root)
-	@scripts/install-deps.sh integration
-	@scripts/web-deps.sh
-	@$(RUN_TIER)
-
-test-system: need-root ## run the tests with booted hosts, several hosts and Debian's kernel (root, on an idle machine)
-	@scripts/install-deps.sh system
-	@scripts/web-deps.sh
-	@$(RUN_TIER)
-
-.PHONY: test-proxy
-test-proxy: need-root ## run the tests that depend on the proxy, on Debian 13's nginx (root; PROXY=path: any other; SUITE=unstable)
-	@scripts/install-deps.sh proxy
-	@$(MAKE) build
-	@proxy=$(or $(abspath $(PROXY)),$$(scripts/debian-nginx.sh $(or $(SUITE),trixie))) && "$$proxy" -v && \
-		HEADGATE_TEST_PROXY="$$proxy" $(RUN_TIER)
-
-test-package: ## run one package with the seeds and flags of the tiers (PACKAGE=test/e2e/policy; TESTS=REGEX; RACE=1; FLAGS=…)
-	$(GO_ENV) $(if $(RACE),CGO_ENABLED=1) go test -v -count=1 -parallel 4 -timeout 30m $(if $(RACE),-race) \
-		-shuffle=$(subst random,on,$(or $(HEADGATE_TEST_SEED),1)) -run '$(value TESTS)' ./$(PACKAGE) $(FLAGS)
-
-need-root:
-	@[ "$$(id -u)" -eq 0 ] || { echo 'These tests need root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
-
-test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
-	@scripts/install-deps.sh integration
-	@$(MAKE) testcluster testconformance
-	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/integration/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
-	$(if $(UPDATE),$(GO_ENV) go generate ./test/integration/conformance/...)
-
-test-cache-suite: ## run npm's http-cache-tests against the response cache and plain nginx, side by side
-	mkdir -p build/http-cache-tests && cp -r test/e2e/policy/testdata/http-cache-tests/. build/http-cache-tests && cd build/http-cache-tests && npm ci --silent
-	$(GO_ENV) go test -v -count=1 ./test/e2e/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
-
-test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
-	@scripts/install-deps.sh system
-	@$(MAKE) testcluster
-	$(GO_ENV) go test -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
-
-.PHONY: test-kubernetes
-test-kubernetes: need-root ## run the quick start and a cluster's whole life on complete clusters (root, micromamba, cgroup v1; KUBERNETES=1.34)
-	@scripts/install-deps.sh system
-	@$(MAKE) testcluster
-	for release in $(or $(KUBERNETES),1.34 1.25); do \
-		$(GO_ENV) go test -v -count=1 -timeout 60m ./test/system/boot -run TestTheLifeOfACluster -kubernetes "$$release"; \
-	done
-
-test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
-	@scripts/install-deps.sh system
-	@scripts/test-kernel.sh $(KERNEL)
-
-test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3
-	@$(MAKE) test-kernel
-	@$(MAKE) test-kernel KERNEL=6.12
-	@$(MAKE) test-package PACKAGE=test/integration/cli RACE=1
-	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/doctor -run TestFirewalls -all-firewalls
-	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
-	$(GO_ENV) go test -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
-	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
-	@$(MAKE) test-boot FROM=0.3 TESTS='TestUpgrade|Certificates|BGP'
-	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
-	@$(MAKE) test-boot DEBIAN=13
-	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
-	@$(MAKE) test-kubernetes
-	@$(MAKE) test-traefik
-	@$(MAKE) test-proxy SUITE=unstable
-
-test-traefik: testcluster ## compare conversions with the real Traefik, and move Helm charts off it (root; needs traefik and helm, or micromamba)
-	@export PATH="$$PATH:$(CURDIR)/bin/traefik/bin"; { command -v traefik && command -v helm; } >/dev/null || \
-		micromamba create -y -p $(CURDIR)/bin/traefik -c conda-forge traefik kubernetes-helm || \
-		{ echo "put traefik and helm on the PATH, or install micromamba, which fetches them" >&2; exit 1; }
-	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(GO_ENV) go test -count=1 -tags traefik ./test/integration/migration -run TheRealTraefik
-
-test-random-long: ## run all packages with random tests with fresh seeds, ten times (root; ROUNDS=N)
-	@$(MAKE) deps testcluster testflannel testcollector testprovider
-	for _ in $$(seq $(or $(ROUNDS),10)); do \
-		HEADGATE_TEST_SEED=random RAPID_SEED=0 $(GO_ENV) go test -count=1 -shuffle=on -p 1 -timeout 40m $(RANDOM_PACKAGES); \
-	done
-
-test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
-	@scripts/install-deps.sh integration
-	@$(MAKE) testcluster
-	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(GO_ENV) go test -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/system/chaos
-
-test-protection-long: testcluster ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
-	@scripts/install-deps.sh integration
-	@$(MAKE) testcluster
-	$(GO_ENV) go test -v -count=1 -timeout 0 ./test/e2e/protection -run StayProtected -for $(or $(FOR),1h)
-
 check: ## before a merge: the checks of check-tree, the Lua specs, and the unit tests that your change affects (two minutes)
 check-tree: ## run the linters, and check the generated files, the architecture and the docs
 check check-tree:
 	@scripts/install-deps.sh check
 	@$(MAKE) build
 	@$(RUN_TIER)
+
+test: ## run the unit tests, the Lua specs, and the binary with real nginx (no root needed)
+	@scripts/install-deps.sh test
+	@$(MAKE) build
+	@$(RUN_TIER)
+
+test-package: ## run one package with the seeds and flags of the tiers (PACKAGE=test/e2e/policy; TESTS=REGEX; RACE=1; FLAGS=…)
+	$(GO_ENV) $(if $(RACE),CGO_ENABLED=1) go test -v -count=1 -parallel 4 -timeout 30m $(if $(RACE),-race) \
+		-shuffle=$(subst random,on,$(or $(HEADGATE_TEST_SEED),1)) -run '$(value TESTS)' ./$(PACKAGE) $(FLAGS)
+
+generate: web ## rewrite the generated files
+	$(GO_ENV) go generate ./...
+
+help: ## print this list
+	@awk -F ':[^#]*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-21s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+
+##@ The slower tiers of CI
+.PHONY: test-integration test-proxy test-system need-root
+
+test-integration: need-root ## run the race detector, and the tests with an API server or a browser (root)
+	@scripts/install-deps.sh integration
+	@scripts/web-deps.sh
+	@$(RUN_TIER)
+
+test-proxy: need-root ## run the tests that depend on the proxy, on Debian 13's nginx (root; PROXY=path: any other; SUITE=unstable)
+	@scripts/install-deps.sh proxy
+	@$(MAKE) build
+	@proxy=$(or $(abspath $(PROXY)),$$(scripts/debian-nginx.sh $(or $(SUITE),trixie))) && "$$proxy" -v && \
+		HEADGATE_TEST_PROXY="$$proxy" $(RUN_TIER)
+
+test-system: need-root ## run the tests with booted hosts, several hosts and Debian's kernel (root, on an idle machine)
+	@scripts/install-deps.sh system
+	@scripts/web-deps.sh
+	@$(RUN_TIER)
+
+need-root:
+	@[ "$$(id -u)" -eq 0 ] || { echo 'These tests need root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
+
+##@ Single checks
+.PHONY: lint go-lint programs-lint lua-lint web-lint shell-lint unit arch lua-test generate-check tidy-check vulncheck
 
 lint: lua-lint shell-lint web-lint go-lint programs-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome
 
@@ -168,16 +104,8 @@ programs-lint:
 lua-lint:
 	@if [ -d lua ]; then luacheck --quiet lua; fi
 
-.PHONY: web web-deps web-lint bench-dashboard
-
-web-deps:
-	@scripts/web-deps.sh
-
 web-lint: web-deps
 	cd web && npm run --silent lint
-
-web: web-deps ## build web/dist, the files of the dashboard that the binary embeds
-	cd web && NODE_ENV=production npm run --silent build
 
 shell-lint:
 	shellcheck --severity=warning .ci/run $$(git ls-files -co --exclude-standard '*.sh')
@@ -192,12 +120,6 @@ arch: ## test only the rules of the architecture
 
 lua-test: ## run the Lua specs (busted under LuaJIT)
 	cd lua && luajit /usr/bin/busted
-
-fuzz: ## run every fuzz target for FUZZTIME (10s); FUZZ=REGEX picks some, KEEP=N keeps N new inputs each
-	@scripts/fuzz.sh
-
-generate: web ## rewrite the generated files
-	$(GO_ENV) go generate ./...
 
 generate-check: ## fail when a generated file is not what `make generate` writes
 	@scripts/generate-check.sh
@@ -214,6 +136,93 @@ vulncheck: ## look for known vulnerabilities that our code calls
 	cd tools && $(GO_ENV) go test ./...
 	@$(GO_ENV) scripts/vulncheck.sh
 
+##@ Single suites and long runs
+.PHONY: test-matrix test-boot test-kernel test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
+.PHONY: test-protection-long fuzz
+
+test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3
+	@$(MAKE) test-kernel
+	@$(MAKE) test-kernel KERNEL=6.12
+	@$(MAKE) test-package PACKAGE=test/integration/cli RACE=1
+	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/doctor -run TestFirewalls -all-firewalls
+	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
+	$(GO_ENV) go test -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
+	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
+	@$(MAKE) test-boot FROM=0.3 TESTS='TestUpgrade|Certificates|BGP'
+	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
+	@$(MAKE) test-boot DEBIAN=13
+	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
+	@$(MAKE) test-kubernetes
+	@$(MAKE) test-traefik
+	@$(MAKE) test-proxy SUITE=unstable
+
+test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
+	@scripts/install-deps.sh system
+	@$(MAKE) testcluster
+	$(GO_ENV) go test -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
+
+test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
+	@scripts/install-deps.sh system
+	@scripts/test-kernel.sh $(KERNEL)
+
+test-kubernetes: need-root ## run the quick start and a cluster's whole life on complete clusters (root, micromamba, cgroup v1; KUBERNETES=1.34)
+	@scripts/install-deps.sh system
+	@$(MAKE) testcluster
+	for release in $(or $(KUBERNETES),1.34 1.25); do \
+		$(GO_ENV) go test -v -count=1 -timeout 60m ./test/system/boot -run TestTheLifeOfACluster -kubernetes "$$release"; \
+	done
+
+test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
+	@scripts/install-deps.sh integration
+	@$(MAKE) testcluster testconformance
+	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/integration/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
+	$(if $(UPDATE),$(GO_ENV) go generate ./test/integration/conformance/...)
+
+test-traefik: testcluster ## compare conversions with the real Traefik, and move Helm charts off it (root; needs traefik and helm, or micromamba)
+	@export PATH="$$PATH:$(CURDIR)/bin/traefik/bin"; { command -v traefik && command -v helm; } >/dev/null || \
+		micromamba create -y -p $(CURDIR)/bin/traefik -c conda-forge traefik kubernetes-helm || \
+		{ echo "put traefik and helm on the PATH, or install micromamba, which fetches them" >&2; exit 1; }
+	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(GO_ENV) go test -count=1 -tags traefik ./test/integration/migration -run TheRealTraefik
+
+test-cache-suite: ## run npm's http-cache-tests against the response cache and plain nginx, side by side
+	mkdir -p build/http-cache-tests && cp -r test/e2e/policy/testdata/http-cache-tests/. build/http-cache-tests && cd build/http-cache-tests && npm ci --silent
+	$(GO_ENV) go test -v -count=1 ./test/e2e/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
+
+test-random-long: ## run all packages with random tests with fresh seeds, ten times (root; ROUNDS=N)
+	@$(MAKE) deps testcluster testflannel testcollector testprovider
+	for _ in $$(seq $(or $(ROUNDS),10)); do \
+		HEADGATE_TEST_SEED=random RAPID_SEED=0 $(GO_ENV) go test -count=1 -shuffle=on -p 1 -timeout 40m $(RANDOM_PACKAGES); \
+	done
+
+test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
+	@scripts/install-deps.sh integration
+	@$(MAKE) testcluster
+	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(GO_ENV) go test -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/system/chaos
+
+test-protection-long: testcluster ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
+	@scripts/install-deps.sh integration
+	@$(MAKE) testcluster
+	$(GO_ENV) go test -v -count=1 -timeout 0 ./test/e2e/protection -run StayProtected -for $(or $(FOR),1h)
+
+fuzz: ## run every fuzz target for FUZZTIME (10s); FUZZ=REGEX picks some, KEEP=N keeps N new inputs each
+	@scripts/fuzz.sh
+
+##@ Packages and other builds
+.PHONY: package web web-deps deps testcluster testflannel testcollector testprovider testconformance clean
+
+package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same bytes wherever it is run (SIGNING_KEY=FILE signs them)
+	@packaging/build.sh
+
+web: web-deps ## build web/dist, the files of the dashboard that the binary embeds
+	cd web && NODE_ENV=production npm run --silent build
+
+web-deps:
+	@scripts/web-deps.sh
+
+deps: ## install the Debian and npm packages of all tests and benchmarks
+	@scripts/install-deps.sh all
+	@scripts/web-deps.sh
+
 testcluster: ## build bin/testcluster, the real API server of the tests
 	@test/programs/testcluster/build.sh
 
@@ -229,182 +238,7 @@ testprovider: ## build bin/testprovider, the real OpenID provider of the tests
 testconformance: ## build bin/testconformance, the official suite of Gateway API
 	@test/programs/testconformance/build.sh
 
-.PHONY: bench-report bench-programs
-
-# The programs that bench/report/plan.go runs. One go command builds them all, and links only those that have changed.
-REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 restart overload websockets regex
-
-bench-programs: ## build everything that bench-report runs
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster testflannel bin/headgate-0.4
-	$(GO_ENV) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
-	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
-
-bench-report: need-root bench-programs ## run the main benchmarks and write docs/performance.md (root, idle machine; FOR=13m: time limit; SKIP=NAME,NAME)
-	@bin/bench-report -skip '$(SKIP)' -keep '$(KEEP)' $(if $(FOR),-for $(FOR))
-
-bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
-	@bin/bench-cpu $(if $(FEATURES),-features)
-
-bench-failover-storm: ## measure a storm of TLS clients on a standby host, beside HAProxy (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
-	@bin/bench-cpu -scenario failover-storm
-
-bench-tail-latency: ## measure p99.9 during scrapes and endpoint changes, beside HAProxy (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
-	@bin/bench-cpu -scenario tail-latency
-
-bench-scrape: ## measure the CPU time of a Prometheus scrape, beside release 0.4 (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build bin/headgate-0.4
-	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
-	@bin/bench-cpu -scenario scrape
-
-bin/headgate-0.4:
-	@scripts/build-release.sh a82aa044fea0012c72f7a8571683eddbc4bef510 0.4.0 $@
-
-bench-memory: ## measure the memory of all processes for 200 routes, with 4 and 32 workers (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-idle ./bench/idle
-	@bin/bench-idle -memory
-
-bench-propagation: ## measure how fast a change in a real API server is served (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
-	@bin/bench-propagation
-
-bench-gateway: ## measure changes among 5,000 HTTPRoutes, and a request beside one of an Ingress (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
-	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
-	@bin/bench-cpu -gateway -pairs $(if $(filter-out 0,$(QUICK)),2,7) >bin/bench-gateway-cpu.txt
-	@bin/bench-propagation -cpu bin/bench-gateway-cpu.txt -gateway "$$(go list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)/config/crd/standard"
-
-bench-policies: ## measure changes among 1,000 policies with 100,000 API keys (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
-	@bin/bench-propagation -policies packaging/crd.yaml
-
-bench-webhook: ## measure how long the admission webhook takes among 10,000 Ingresses (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-webhook ./bench/webhook
-	@bin/bench-webhook
-
-bench-churn: ## measure what clients notice while endpoints come and go (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-churn ./bench/churn
-	@bin/bench-churn
-
-bench-rollout: ## measure failed requests during rollouts of a Deployment (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-rollout ./bench/rollout
-	@bin/bench-rollout
-
-bench-restart: ## measure what clients notice of restarts and reloads (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-restart ./bench/restart
-	@bin/bench-restart
-
-bench-scale: ## measure memory and times up to 50,000 routes (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-scale ./bench/scale
-	@bin/bench-scale
-
-bench-vip: ## measure what clients notice of VIP failovers, beside keepalived (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-vip ./bench/vip
-	@bin/bench-vip
-
-bench-idle: ## measure CPU time and wake-ups of an idle host of a pair (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-idle ./bench/idle
-	@bin/bench-idle
-
-bench-reach: ## measure how fast a dead node or a blocked pod network is left (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster testflannel
-	$(GO_ENV) go build -o bin/bench-reach ./bench/reach
-	@bin/bench-reach
-
-bench-clusters: ## replace a cluster under load, and measure the failover when a whole cluster dies (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster testflannel
-	$(GO_ENV) go build -o bin/bench-clusters ./bench/clusters
-	@bin/bench-clusters
-
-bench-control-plane: ## measure failures behind the control plane's VIP, beside keepalived with HAProxy (root, micromamba; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-control-plane ./bench/controlplane
-	@bin/bench-control-plane
-
-bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-l4 ./bench/l4
-	@bin/bench-l4
-
-bench-soak: ## count failed requests and measure the growth of memory in 30 minutes of load and changes (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build testcluster
-	$(GO_ENV) go build -o bin/bench-soak ./bench/soak
-	@bin/bench-soak
-
-bench-overload: ## measure what other Services notice of a hung one and of slow clients, beside HAProxy (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-overload ./bench/overload
-	@bin/bench-overload
-
-bench-transfers: ## measure a distant client's transfers, and the memory of stalled ones, beside HAProxy (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-transfers ./bench/transfers
-	@bin/bench-transfers
-
-bench-websockets: ## measure the memory for 100,000 idle WebSockets (root, 12 GiB free; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-websockets ./bench/websockets
-	@bin/bench-websockets
-
-bench-regex: ## measure how long bad regular expressions hold a worker (root; QUICK=1: short; NGINX=path: another nginx)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-regex ./bench/regex
-	@bin/bench-regex
-
-bench-bouncer: ## measure what the CrowdSec example plugin costs with 100,000 bans (root; QUICK=1: short)
-	@scripts/install-deps.sh bench
-	@$(MAKE) build
-	$(GO_ENV) go build -o bin/bench-bouncer ./bench/bouncer
-	@bin/bench-bouncer
-
-bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost of an open dashboard (root; QUICK=1: short)
-	@$(MAKE) build
-	@cd web && HEADGATE_TEST_BINARY="$(CURDIR)/bin/headgate" unshare --net sh -c 'ip link set lo up && node_modules/.bin/playwright test --project=bench'
-
-deps: ## install the Debian and npm packages of all tests and benchmarks
-	@scripts/install-deps.sh all
-	@scripts/web-deps.sh
-
 clean: ## remove what was built
 	rm -rf bin build dist
+
+include bench/benchmarks.mk

@@ -45,7 +45,7 @@ func TestMakeTargetsOfEveryPage(t *testing.T) {
 
 func targets(t *testing.T) []string {
 	var names []string
-	for _, m := range target.FindAllStringSubmatch(read(t, "Makefile"), -1) {
+	for _, m := range target.FindAllStringSubmatch(read(t, "Makefile")+read(t, "bench/benchmarks.mk"), -1) {
 		names = append(names, m[1])
 	}
 	return names
