@@ -1,5 +1,6 @@
---- Sends some requests of a route to canaries (canary.Filter): by sticky session, then by header
--- and cookie, then by weight. Only the upstream changes, so all other filters of the route apply.
+--- Sends some requests of a route to canary backends (canary.Filter in Go). A sticky session decides first, then a header or cookie,
+-- and then a random draw by weight. Only the upstream changes, so all other filters of the route still apply. docs/internals/pdk.md
+-- describes the hooks and the request object `r`.
 local text = require "headgate.pdk.text"
 
 local format, max = string.format, math.max
@@ -7,8 +8,11 @@ local header_variable, in_place = text.header_variable, text.in_place
 
 local _M = {}
 
-local WORDS = { always = true, never = false }
+-- The header or cookie values with which a client opts in or out.
+local OVERRIDES = { always = true, never = false }
 
+-- Give each canary an interval [from, to) whose length is its share of the traffic. A random number below conf.range selects a canary,
+-- or the main backend if it is in no interval.
 local function build(conf)
     local sum = 0
     for _, canary in ipairs(conf.list) do
@@ -23,6 +27,7 @@ local function build(conf)
     conf.session_variable = conf.session and "cookie_" .. conf.session
 end
 
+-- Describe the choice for `headgate explain`. source[2] and source[3] are the namespace and name of the canary's object.
 local function explain(conf, r, chosen, reason)
     for _, canary in ipairs(conf.list) do
         local source = canary.source
@@ -32,7 +37,7 @@ local function explain(conf, r, chosen, reason)
     end
 end
 
---- An error ends the request, which might have been meant for the canary.
+--- Match a header against a regex. A regex error fails the request, because it is then unknown which backend should get it.
 local function matches(r, header, pattern)
     local found, _, err = r.re.find(header, pattern, "jo")
     if err then
@@ -42,15 +47,15 @@ local function matches(r, header, pattern)
 end
 
 function _M.new(pdk)
-    local read, mark_of, is_for = pdk.get, pdk.builtin.cookie_mark, pdk.builtin.cookie_is_for
+    local read, cookie_mark, cookie_is_for = pdk.get, pdk.builtin.cookie_mark, pdk.builtin.cookie_is_for
 
     local function get(name)
         return read(name, in_place)
     end
 
     --- @treturn boolean|nil true selects the canary, false excludes it, nil leaves it to the weight
-    -- @treturn string|nil what decided
-    local function asked_for(canary, r)
+    -- @treturn string|nil "header" or "cookie"
+    local function client_choice(canary, r)
         local header = canary.header_variable and get(canary.header_variable)
         if header then
             if canary.value or canary.pattern then
@@ -58,61 +63,64 @@ function _M.new(pdk)
                     or canary.pattern and matches(r, header, canary.pattern) then
                     return true, "header"
                 end
-            elseif WORDS[header] ~= nil then
-                return WORDS[header], "header"
+            elseif OVERRIDES[header] ~= nil then
+                return OVERRIDES[header], "header"
             end
         end
         if canary.cookie_variable then
-            return WORDS[get(canary.cookie_variable) or ""], "cookie"
+            return OVERRIDES[get(canary.cookie_variable) or ""], "cookie"
         end
         return nil
     end
 
-    --- A session that began on a canary has its mark, or ingress-nginx's hash of its backend.
-    local function began_on(canary, r, session)
+    --- Report whether a session cookie was issued for a canary. Such a cookie contains the canary's marker or, if ingress-nginx issued
+    -- it, a hash of the canary's backend.
+    local function session_began_on(canary, r, session)
         local upstream = r:upstream(canary.upstream)
-        return upstream and (canary.mark and mark_of(session) == canary.mark
-            or is_for(upstream, session))
+        return upstream and (canary.mark and cookie_mark(session) == canary.mark
+            or cookie_is_for(upstream, session))
     end
 
+    -- Report whether the client has a sticky session with the main backend, and that backend has endpoints.
     local function stays_on_main(conf, r)
         local session = conf.session_variable and get(conf.session_variable) or ""
-        if session == "" or mark_of(session) then
+        if session == "" or cookie_mark(session) then
             return false
         end
+        -- Only a cookie with "|" can contain ingress-nginx's backend hash.
         for i = 1, session:find("|", 1, true) and #conf.list or 0 do
-            if began_on(conf.list[i], r, session) then
+            if session_began_on(conf.list[i], r, session) then
                 return false
             end
         end
         return r:upstream(r.route.backend or "")
     end
 
-    local function pick(conf, r)
+    local function pick_canary(conf, r)
         if stays_on_main(conf, r) then
             return nil
         end
-        local list, lot = conf.list, pdk.random() * conf.range
-        local asked, reason, drawn
+        local list, random = conf.list, pdk.random() * conf.range
+        local requested, reason, drawn
         for i = 1, #list do
             local canary = list[i]
             if r:upstream(canary.upstream) then
-                if canary.mark and began_on(canary, r, get(canary.session_variable) or "") then
+                if canary.mark and session_began_on(canary, r, get(canary.session_variable) or "") then
                     return canary, "its sticky session"
                 end
-                local wanted, by = asked_for(canary, r)
-                if wanted and not asked then
-                    asked, reason = canary, by
-                elseif wanted == nil and lot >= canary.from and lot < canary.to then
+                local wanted, decided_by = client_choice(canary, r)
+                if wanted and not requested then
+                    requested, reason = canary, decided_by
+                elseif wanted == nil and random >= canary.from and random < canary.to then
                     drawn = canary
                 end
             end
         end
-        return asked or drawn, reason or "chance"
+        return requested or drawn, reason or "chance"
     end
 
     local function choose(conf, r)
-        local canary, reason = pick(conf, r)
+        local canary, reason = pick_canary(conf, r)
         if r.explaining then
             explain(conf, r, canary, reason)
         elseif canary then

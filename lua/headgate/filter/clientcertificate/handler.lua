@@ -1,43 +1,44 @@
---- Checks the client certificate of a request (clientcertificate.Filter). nginx has verified it in
--- the handshake, with the authorities of the server that the SNI selected. That result counts only
--- if that SNI is the host of the request, and this worker's server has the route's authority.
-local normal = require("headgate.pdk.text").server_name
+--- Enforces mutual TLS for a route (clientcertificate.Filter in Go). nginx has already verified the client certificate during the
+-- handshake, against the CAs of the server block that the SNI selected. This filter trusts that result only if the SNI equals the
+-- request's host, and if this worker's nginx.conf uses the route's CA bundle (conf.authority) for that host.
+local normalize_name = require("headgate.pdk.text").server_name
 
 local concat, match = table.concat, string.match
 
 local _M = {}
 
 local MISDIRECTED = 421
--- nginx answers both with 400, and a page that says why.
+-- nginx turns both of these internal statuses into a 400 with an explanation.
 local BAD_CERTIFICATE, NO_CERTIFICATE = 495, 496
 
---- Does the route refuse clients without a certificate?
-local function required(conf)
+--- Report whether the route rejects clients without a certificate.
+local function requires_certificate(conf)
     return conf.verify == "on" or #conf.subjects > 0
 end
 
-local function names(server_name, host)
-    return server_name == host or normal(server_name) == host
+local function is_same_host(server_name, host)
+    return server_name == host or normalize_name(server_name) == host
 end
 
---- Has the client's own request passed the same check?
-function _M.skippable(conf, passed)
-    return passed and not passed.cleartext and conf.authority == passed.authority
-        and conf.verify == passed.verify
-        and concat(conf.subjects, "\n") == concat(passed.subjects, "\n")
+--- An auth-url subrequest has no client certificate. It may skip this filter if the client's own request has passed an identical check.
+-- client_route holds the settings of that check.
+function _M.skippable(conf, client_route)
+    return client_route and not client_route.cleartext and conf.authority == client_route.authority
+        and conf.verify == client_route.verify
+        and concat(conf.subjects, "\n") == concat(client_route.subjects, "\n")
 end
 
 function _M.new(pdk)
     local ngx, get, authorities = ngx, pdk.get, pdk.builtin.authorities
 
-    --- Find the authority as nginx finds the server: by the exact name, then by wildcard.
+    --- Return the ID of the CA bundle for a hostname and ingress class. Like nginx, try the exact name first, and then the wildcard.
     local function authority_of(name, class)
         local suffix = class and pdk.builtin.class_suffix(class) or ""
         return authorities[name .. suffix]
             or authorities["*" .. (match(name, "^[^.]+(%..+)$") or "") .. suffix]
     end
 
-    local function refuse(conf, r, status)
+    local function reject(conf, r, status)
         r:note("the path requires a client certificate (auth-tls-secret), and explain sends none")
         if conf.errorPage then
             return r:redirect(conf.errorPage, 302)
@@ -45,23 +46,23 @@ function _M.new(pdk)
         return r:answer(status, "client-certificate")
     end
 
-    --- Replace the headers, also those that a trusted proxy has sent.
-    local function pass_on(conf, result)
-        local set, sent = ngx.req.set_header, result and result ~= "NONE" or nil
+    --- Describe the certificate to the backend. This overwrites any headers of these names, even from a trusted proxy.
+    local function set_certificate_headers(conf, result)
+        local set, has_certificate = ngx.req.set_header, result and result ~= "NONE" or nil
         set("ssl-client-verify", result)
-        set("ssl-client-subject-dn", sent and get("ssl_client_s_dn"))
-        set("ssl-client-issuer-dn", sent and get("ssl_client_i_dn"))
-        set("ssl-client-cert", sent and conf.pass and get("ssl_client_escaped_cert"))
+        set("ssl-client-subject-dn", has_certificate and get("ssl_client_s_dn"))
+        set("ssl-client-issuer-dn", has_certificate and get("ssl_client_i_dn"))
+        set("ssl-client-cert", has_certificate and conf.pass and get("ssl_client_escaped_cert"))
     end
 
     --- @tparam string result "SUCCESS", "NONE" or "FAILED:reason"
-    local function judge(conf, r, result)
+    local function check_result(conf, r, result)
         if result == "NONE" then
             if conf.verify == "on" then
-                return refuse(conf, r, NO_CERTIFICATE)
+                return reject(conf, r, NO_CERTIFICATE)
             end
         elseif result ~= "SUCCESS" and conf.verify ~= "optional_no_ca" then
-            return refuse(conf, r, BAD_CERTIFICATE)
+            return reject(conf, r, BAD_CERTIFICATE)
         end
         for i = 1, #conf.subjects do
             local subject = result ~= "NONE" and get("ssl_client_s_dn")
@@ -71,12 +72,13 @@ function _M.new(pdk)
             end
         end
         r.client_certificate = result ~= "NONE"
-        pass_on(conf, result)
+        set_certificate_headers(conf, result)
     end
 
+    -- The hook `first` runs before the redirect to HTTPS. `r` is the request, and r:note adds a line to `headgate explain`.
     local function first(conf, r)
         if get("https") ~= "on" then
-            return pass_on(conf, nil)
+            return set_certificate_headers(conf, nil)
         end
         local host, sni = get("host") or "", get("ssl_server_name") or ""
         if authority_of(host, r.host.class) ~= conf.authority then
@@ -84,22 +86,23 @@ function _M.new(pdk)
             return r:answer(503, "not-loaded")
         end
         if sni == "" then
-            return judge(conf, r, "NONE")
+            return check_result(conf, r, "NONE")
         end
-        -- Newer nginx resumes a session on every server whose authorities have the same subjects.
+        -- Newer nginx versions resume a TLS session on any server whose CAs have the same subjects. So also check the name under which
+        -- a resumed session began.
         local resumed = get("ssl_session_reused") == "r"
-        if not names(sni, host)
-            or resumed and not names(pdk.builtin.session_name() or "", host) then
+        if not is_same_host(sni, host)
+            or resumed and not is_same_host(pdk.builtin.session_name() or "", host) then
             r:note("a host with client certificates must also be the name in the TLS handshake")
             return r:answer(MISDIRECTED, "misdirected")
         end
-        return judge(conf, r, get("ssl_client_verify") or "NONE")
+        return check_result(conf, r, get("ssl_client_verify") or "NONE")
     end
 
-    -- A request over http that was not redirected to https.
+    -- The hook `limit` runs after the redirect to HTTPS. It rejects plain HTTP requests that were not redirected.
     local function limit(conf, r)
-        if get("https") ~= "on" and required(conf) and not conf.cleartext then
-            return refuse(conf, r, NO_CERTIFICATE)
+        if get("https") ~= "on" and requires_certificate(conf) and not conf.cleartext then
+            return reject(conf, r, NO_CERTIFICATE)
         end
     end
 

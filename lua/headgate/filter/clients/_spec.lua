@@ -1,15 +1,18 @@
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
 describe("clients", function()
+    -- Two named IP lists. "all" contains every IPv4 address, and "none" is empty.
     local lists = { all = { ipv4 = { 0 }, ipv6 = {} }, none = { ipv4 = {}, ipv6 = {} } }
 
+    -- Return the status of a request. `country` is the client's country code, false if GeoIP does not know the client, or nil if there
+    -- is no GeoIP database. Each further argument is the `clients` block of one policy.
     local function status(country, ...)
         local list = { ... }
         for _, entry in ipairs(list) do
             entry.policy = "n/p"
         end
-        local seen = run({ clients = { list = list } }, { objects = lists, country = country })
-        return seen.status or 200
+        local result = run_filter({ clients = { list = list } }, { objects = lists, country = country })
+        return result.status or 200
     end
 
     it("admits by address or country, and lets deny win", function()
@@ -20,7 +23,7 @@ describe("clients", function()
         assert.equal(403, status("DE", { allow = { all = true }, deny = { countries = "DE" } }))
     end)
 
-    it("counts an address without a country as in none", function()
+    it("matches no country list for a client IP without a country", function()
         assert.equal(403, status(false, { allow = { countries = "DE" } }))
         assert.equal(200, status(false, { deny = { countries = "DE" } }))
     end)
@@ -29,7 +32,7 @@ describe("clients", function()
         assert.equal(403, status(nil, { allow = { all = true } }, { deny = { addresses = "all" } }))
     end)
 
-    it("closes without its list or the database", function()
+    it("fails closed if the IP list or the GeoIP database is missing", function()
         assert.equal(503, status(nil, { deny = { addresses = "missing" } }))
         assert.equal(503, status(nil, { deny = { countries = "DE" } }))
     end)

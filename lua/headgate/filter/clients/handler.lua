@@ -1,8 +1,9 @@
---- Admits clients by their address and country (clients.Filter).
+--- Allows or denies requests by client IP and country. This filter enforces the `clients` block of EdgePolicies (clients.Filter in Go).
+-- conf.list has one entry for each policy, and the request `r` must pass all of them.
 local _M = {}
 
---- @treturn number|nil the status of the refusal
-local function judge(entry, r)
+--- @treturn number|nil nil if the client is allowed; 403 if not; 503 (fail closed) if an IP list or the GeoIP database is missing
+local function rejection_status(entry, r)
     local allowed, denied = true, false
     if entry.allow then
         allowed = r:client_among(entry.allow)
@@ -16,6 +17,7 @@ local function judge(entry, r)
     return (denied or not allowed) and 403 or nil
 end
 
+-- Add the result to the output of `headgate explain`.
 local function explain(entry, r, status)
     local client = "client " .. r.get("remote_addr")
     if (entry.allow or {}).countries or (entry.deny or {}).countries then
@@ -26,7 +28,8 @@ local function explain(entry, r, status)
     r:note(client .. verdict .. " clients of EdgePolicy " .. entry.policy)
 end
 
-local function record(verdicts, entry, r, status)
+-- Record a rejection in the metrics and the access log.
+local function record_rejection(verdicts, entry, r, status)
     if status == 503 then
         return verdicts.refused(r, entry.policy, "clients", "unavailable",
             "the address list or the GeoIP database is missing")
@@ -37,22 +40,22 @@ end
 local function access(verdicts, conf, r)
     for _, entry in ipairs(conf.list) do
         if not r:exempt(entry) then
-            local status = judge(entry, r)
+            local status = rejection_status(entry, r)
             if r.explaining then
                 explain(entry, r, status)
             end
             if status then
-                record(verdicts, entry, r, status)
+                record_rejection(verdicts, entry, r, status)
                 return r:answer(status, status == 503 and "route-closed" or "ip-denied")
             end
         end
     end
 end
 
---- A request of auth-url may use a route that would admit the client.
+--- An auth-url subrequest to a route of this gateway runs no filters. It may skip this filter if the original client would pass it.
 function _M.skippable(conf, _, _, r)
     for _, entry in ipairs(conf.list) do
-        if judge(entry, r) then
+        if rejection_status(entry, r) then
             return false
         end
     end
@@ -63,7 +66,7 @@ function _M.new(pdk)
     local verdicts = pdk.verdicts
     return {
         access = function(conf, r) return access(verdicts, conf, r) end,
-        early = function() return true end,
+        early = function() return true end, -- the router may run this filter on its fast path
     }
 end
 

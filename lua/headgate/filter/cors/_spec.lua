@@ -1,20 +1,22 @@
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
 describe("cors", function()
-    local function ask(origin, method)
-        return run({ cors = { origins = { "https://*.a.test" }, methods = "GET" } },
+    local function send_request(origin, method)
+        return run_filter({ cors = { origins = { "https://*.a.test" }, methods = "GET" } },
             { var = { http_origin = origin, request_method = method } })
     end
 
     it("answers the preflight of an allowed origin itself", function()
-        local seen = ask("https://x.a.test", "OPTIONS")
-        assert.same({ 204 }, { seen.status, seen.backend })
-        assert.equal("https://x.a.test", seen.header["Access-Control-Allow-Origin"])
+        local result = send_request("https://x.a.test", "OPTIONS")
+        assert.same({ 204 }, { result.status, result.backend })
+        assert.equal("https://x.a.test", result.header["Access-Control-Allow-Origin"])
     end)
 
-    it("judges an origin by all its bytes", function()
+    it("matches the whole origin, even if it is very long", function()
+        -- The filter reads origins of more than 127 bytes in pieces, and this hostname has 182.
         local long = ("x"):rep(60) .. ("." .. ("y"):rep(60)):rep(2)
         local origins = { "https://*.a.test", "https://*" .. long:sub(61), "http://" .. long }
+        -- Each origin maps to { allowed in the default mode, allowed in strict mode }.
         for origin, granted in pairs({
             ["HTTP://" .. long] = { true, true }, ["http://" .. long .. "y"] = { false, false },
             ["https://" .. long] = { true, true }, ["http://" .. long .. ":80"] = { false, true },
@@ -24,15 +26,15 @@ describe("cors", function()
             ["https://x.y.a.test:443"] = { false, true }, ["https://.a.test"] = { false, false },
         }) do
             for i, strict in ipairs({ false, true }) do
-                local seen = run({ cors = { origins = origins, strict = strict } },
+                local result = run_filter({ cors = { origins = origins, strict = strict } },
                     { var = { http_origin = origin } })
-                local answer = seen.header["Access-Control-Allow-Origin"]
-                assert.equal(granted[i] and origin or nil, answer)
+                local allow_origin = result.header["Access-Control-Allow-Origin"]
+                assert.equal(granted[i] and origin or nil, allow_origin)
             end
         end
     end)
 
-    it("grants another origin nothing", function()
-        assert.same({ Vary = "Origin" }, ask("https://b.test").header)
+    it("adds only Vary for an origin that is not allowed", function()
+        assert.same({ Vary = "Origin" }, send_request("https://b.test").header)
     end)
 end)

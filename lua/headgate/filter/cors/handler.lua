@@ -1,4 +1,8 @@
---- Answers preflight requests and adds the CORS headers to responses (cors.Filter).
+--- Responds to CORS preflight requests, and adds CORS headers to responses (cors.Filter in Go). By default, the filter behaves like the
+-- cors annotations of ingress-nginx. With conf.strict, it follows the Gateway API's rules.
+--
+-- To avoid copies, a long Origin is read as a view of nginx's memory (in_place). `join` and `look_up` work on both views and strings.
+-- r.cors holds the allowed origin of the request `r`.
 local text = require "headgate.pdk.text"
 
 local concat, find, lower, match = table.concat, string.find, string.lower, string.match
@@ -7,49 +11,50 @@ local in_place, join, look_up = text.in_place, text.join, text.look_up
 local _M = {}
 
 local NO_CONTENT = 204
-local USUAL_PORTS = { ["http://"] = ":80", ["https://"] = ":443" }
--- Patterns run on at most this many bytes of an Origin, which make a short string.
-local PIECE = 127
-local GRANTS = {
+local DEFAULT_PORTS = { ["http://"] = ":80", ["https://"] = ":443" }
+-- Lua patterns need a real string. A substring of a view is a real string if it has at most this many bytes.
+local MAX_STRING = 127
+local PERMISSION_HEADERS = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials",
     "Access-Control-Expose-Headers",
 }
 
---- @treturn string|nil the value of Access-Control-Allow-Origin
-local function allowed(conf, origin)
+--- Match an Origin against the allowed origins, where "*" stands for exactly one DNS label.
+-- @treturn string|nil the value for Access-Control-Allow-Origin
+local function match_origin(conf, origin)
     if not origin or origin:find("*", 1, true) then
         return nil
     end
     local name = origin:lower()
     local found = look_up(conf.allowed, name)
     if not found then
-        local scheme, dot = match(name:sub(1, PIECE), "^([%w+.-]+://)[%w-]+()%.")
+        local scheme, dot = match(name:sub(1, MAX_STRING), "^([%w+.-]+://)[%w-]+()%.")
         found = scheme and look_up(conf.allowed, join(scheme, "*", name:sub(dot)))
     end
     return found and tostring(origin) or nil
 end
 
-local function is_host(host)
-    return #host > 0 and #host <= 253 and not find(host:sub(1, PIECE), "[^%w._-]")
-        and not find(host:sub(PIECE + 1), "[^%w._-]")
+local function is_valid_host(host)
+    return #host > 0 and #host <= 253 and not find(host:sub(1, MAX_STRING), "[^%w._-]")
+        and not find(host:sub(MAX_STRING + 1), "[^%w._-]")
 end
 
---- Like allowed(), where a wildcard stands for any number of labels.
-local function allowed_strictly(conf, origin)
+--- Like match_origin, but for strict mode: "*" stands for any number of labels, and a default port is ignored.
+local function match_origin_strict(conf, origin)
     if conf.any or not origin then
         return origin and tostring(origin)
     end
     local name = origin:lower()
-    local scheme = match(name:sub(1, PIECE), "^https?://")
+    local scheme = match(name:sub(1, MAX_STRING), "^https?://")
     if not scheme then
         return nil
     end
     local colon = name:find(":", #scheme, true) or #name + 1
     local host, port = name:sub(#scheme + 1, colon - 1), name:sub(colon)
-    if not is_host(host) or #port > PIECE or not find(port, "^:?%d*$") then
+    if not is_valid_host(host) or #port > MAX_STRING or not find(port, "^:?%d*$") then
         return nil
     end
-    port = port == USUAL_PORTS[scheme] and "" or port
+    port = port == DEFAULT_PORTS[scheme] and "" or port
     local found, dot = look_up(conf.allowed, join(scheme, host, port)), 1
     while dot and not found do
         dot = host:find(".", dot + 1, true)
@@ -58,16 +63,16 @@ local function allowed_strictly(conf, origin)
     return found and tostring(origin) or nil
 end
 
---- Keep caches from giving the response for one origin to another.
-local function vary(header)
-    local before = header["Vary"]
-    if type(before) == "table" then
-        before = concat(before, ", ")
+--- Add Origin to the Vary header, so that caches do not serve one origin's response to another.
+local function vary_on_origin(header)
+    local existing = header["Vary"]
+    if type(existing) == "table" then
+        existing = concat(existing, ", ")
     end
-    if not before then
+    if not existing then
         header["Vary"] = "Origin"
-    elseif not find("," .. lower(before) .. ",", ",%s*origin%s*,") then
-        header["Vary"] = before .. ", Origin"
+    elseif not find("," .. lower(existing) .. ",", ",%s*origin%s*,") then
+        header["Vary"] = existing .. ", Origin"
     end
 end
 
@@ -81,20 +86,21 @@ function _M.new(pdk)
             conf.allowed[origin] = true
         end
         conf.any = conf.allowed["*"]
-        conf.star = conf.any and not (conf.strict and conf.credentials)
+        conf.star = conf.any and not (conf.strict and conf.credentials) -- whether to send a literal "*"
     end
 
-    --- Browsers do not read "*" as a wildcard with credentials, nor ever for Authorization.
-    local function spelled_out(value, variable)
+    --- Replace "*" by the value that the preflight asks for. Browsers do not treat "*" as a wildcard in requests with credentials, and
+    -- it never covers Authorization.
+    local function expand_wildcard(value, variable)
         if value == "*" then
             return get(variable)
         end
         return value
     end
 
-    local function first_strictly(conf, r)
+    local function handle_request_strict(conf, r)
         local origin = get("http_origin", in_place)
-        r.cors = conf.star and "*" or allowed_strictly(conf, origin)
+        r.cors = conf.star and "*" or match_origin_strict(conf, origin)
         r:note(r.cors and "CORS headers are added to the response"
             or "no CORS headers: the Origin is missing or not in allowOrigins")
         if not origin or get("request_method") ~= "OPTIONS"
@@ -105,15 +111,15 @@ function _M.new(pdk)
         if r.cors then
             local header = ngx.header
             header["Access-Control-Allow-Methods"] =
-                spelled_out(conf.methods, "http_access_control_request_method")
+                expand_wildcard(conf.methods, "http_access_control_request_method")
             header["Access-Control-Allow-Headers"] =
-                spelled_out(conf.headers, "http_access_control_request_headers")
+                expand_wildcard(conf.headers, "http_access_control_request_headers")
             header["Access-Control-Max-Age"] = conf.maxAge
         end
         return r:answer(NO_CONTENT)
     end
 
-    local function exposed(conf)
+    local function exposed_headers(conf)
         if conf.expose ~= "*" or not conf.credentials then
             return conf.expose
         end
@@ -125,17 +131,18 @@ function _M.new(pdk)
         return concat(names, ", ")
     end
 
+    -- In strict mode, remove the backend's own CORS permissions from its response.
     function hooks.received(conf)
-        for i = 1, conf.strict and #GRANTS or 0 do
-            ngx.header[GRANTS[i]] = nil
+        for i = 1, conf.strict and #PERMISSION_HEADERS or 0 do
+            ngx.header[PERMISSION_HEADERS[i]] = nil
         end
     end
 
     function hooks.first(conf, r)
         if conf.strict then
-            return first_strictly(conf, r)
+            return handle_request_strict(conf, r)
         end
-        r.cors = conf.any and "*" or allowed(conf, get("http_origin", in_place))
+        r.cors = conf.any and "*" or match_origin(conf, get("http_origin", in_place))
         if not r.cors then
             r:note("no CORS headers: the Origin is missing or not in cors-allow-origin")
         elseif get("request_method") == "OPTIONS" then
@@ -149,7 +156,7 @@ function _M.new(pdk)
     function hooks.header(conf, r)
         local header = ngx.header
         if not conf.star then
-            vary(header)
+            vary_on_origin(header)
         end
         if not r.cors then
             return
@@ -164,7 +171,7 @@ function _M.new(pdk)
             header["Access-Control-Allow-Credentials"] = "true"
         end
         if conf.expose then
-            header["Access-Control-Expose-Headers"] = conf.strict and exposed(conf) or conf.expose
+            header["Access-Control-Expose-Headers"] = conf.strict and exposed_headers(conf) or conf.expose
         end
     end
 

@@ -1,12 +1,13 @@
---- Gives the backend policy of a route (model.Delivery) to the balancer: timeouts, retries,
--- sessions and TLS.
+--- Passes a route's backend policy (model.Delivery in Go) to the load balancer: timeouts, retries, session persistence and backend TLS.
+-- `tries` is the part of the balancer that applies the policy to each attempt. docs/internals/pdk.md describes the hooks and the
+-- request object `r`.
 local concat, match = table.concat, string.match
 
 local _M = {}
 
 local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
--- Where bodies are passed on as they come, one of a known length up to this is kept for retries.
-local KEPT_BODY = 64 * 1024
+-- Even on a route that streams request bodies, a body with a known length up to this size is buffered, so that it can be retried.
+local MAX_BUFFERED_BODY = 64 * 1024
 
 local function seconds(ms)
     return ms and ms / 1000
@@ -40,12 +41,13 @@ function _M.new(pdk)
         end
     end
 
-    local function streamed(r)
+    -- Buffer a small request body. Return true if the body is streamed instead, so that it cannot be sent again.
+    local function buffer_or_stream_body(r)
         local length = r.body_length()
         if length == 0 or not r:streams() then
             return false
         end
-        if length < 0 or length > KEPT_BODY then
+        if length < 0 or length > MAX_BUFFERED_BODY then
             return true
         end
         ngx.req.read_body()
@@ -53,11 +55,13 @@ function _M.new(pdk)
     end
 
     function hooks.build(conf)
+        -- The statuses whose responses are discarded and retried, such as " 500 503 ".
         conf.dropped = conf.codes and " " .. concat(conf.codes, " ") .. " "
     end
 
     function hooks.first(conf, r)
-        -- A push may replace the TLS settings while another filter waits.
+        -- Look up the TLS settings now, because a configuration update may replace them while another filter waits. `try` is the
+        -- timeout of one attempt, and `bound` identifies the endpoint of the client's sticky session.
         r.delivery = {
             began = pdk.now(), tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
             try = seconds(conf.tryMs), retries = conf.attempts, codes = conf.dropped,
@@ -70,36 +74,37 @@ function _M.new(pdk)
         if r.explaining then
             return explain(conf, r)
         end
-        local d = r.delivery
-        d.total = conf.requestMs and seconds(conf.requestMs) - (pdk.now() - d.began)
-        if d.total and d.total <= 0 then
-            return tries.fail(GATEWAY_TIMEOUT, d)
+        local policy = r.delivery
+        policy.total = conf.requestMs and seconds(conf.requestMs) - (pdk.now() - policy.began)
+        if policy.total and policy.total <= 0 then
+            return tries.fail(GATEWAY_TIMEOUT, policy)
         end
-        d.streamed = conf.attempts and streamed(r)
+        policy.streamed = conf.attempts and buffer_or_stream_body(r)
         if not conf.tls then
-            return tries.begin(d)
+            return tries.begin(policy)
         end
         local http2 = r.route.pool == "headgate_grpcs_unkept"
-        local pool = tries.secure(conf.tls, builtin.upstream(), http2, d)
+        local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
         if not pool then
             return r:answer(503, "route-closed")
         end
-        -- The target of the request may follow the name of the pool.
-        local current, target = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")
-        if current ~= "limited_https" then -- that pool keeps no connections, so anybody may use it
+        -- $hg_pool holds the name of the nginx upstream (connection pool), optionally followed by the request's path and query.
+        local current_pool, target = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")
+        if current_pool ~= "limited_https" then -- That pool reuses no connections, so it is safe with any TLS settings.
             ngx.var.hg_pool = pool .. target
         end
     end
 
     function hooks.header(conf, r)
-        local d = r.delivery
-        if not d then
+        local policy = r.delivery
+        if not policy then
             return
         end
-        if d.new_peer then
-            sessions.begin(conf.session, d.new_peer, r:scheme())
+        if policy.new_peer then
+            sessions.begin(conf.session, policy.new_peer, r:scheme())
         end
-        if (d.total or d.try) and ngx.status == SWITCHING_PROTOCOLS then
+        -- The timeouts must not end an upgraded connection, such as a WebSocket.
+        if (policy.total or policy.try) and ngx.status == SWITCHING_PROTOCOLS then
             tries.lift_deadline()
         end
     end

@@ -1,19 +1,22 @@
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
 describe("errorpages", function()
-    local function ask(o)
-        return run({ error_pages = { upstream = "pages", statuses = "504", standby = true } }, o)
+    -- Send a request to a route whose upstream "pages" serves the page for 504, and replaces a backend without endpoints.
+    -- options.error is the status that nginx reports. In the result, `sent` holds the headers for the chosen upstream.
+    local function send_request(options)
+        return run_filter({ error_pages = { upstream = "pages", statuses = "504", standby = true } }, options)
     end
 
     it("stands in for a backend without endpoints", function()
-        local seen = ask({ objects = { pages = { count = 1 } } })
-        assert.same({ "pages", 503 }, { seen.backend, seen.sent["x-code"] })
+        local result = send_request({ objects = { pages = { count = 1 } } })
+        assert.same({ "pages", 503 }, { result.backend, result.sent["x-code"] })
     end)
 
-    it("takes a refused retry after a timeout for 504", function()
-        local seen = ask({ error = 502, var = { headgate_peer = "t-" } })
-        assert.same({ "pages", 504 }, { seen.backend, seen.sent["x-code"] })
-        assert.equal(502, ask({ error = 502 }).status)
+    it("treats a 502 as 504 if the request timed out and was not retried", function()
+        -- In $headgate_peer, the balancer records a timeout ("t") and then a retry that it refused ("-").
+        local result = send_request({ error = 502, var = { headgate_peer = "t-" } })
+        assert.same({ "pages", 504 }, { result.backend, result.sent["x-code"] })
+        assert.equal(502, send_request({ error = 502 }).status)
     end)
 end)
 
@@ -23,29 +26,30 @@ describe("the pages of a policy", function()
         ["503.html"] = "later", ["5xx.json"] = "json",
     }
 
-    local function ask(status, var, steps)
-        steps = steps or {}
-        steps.pages = { policy = "a/b", pages = "texts", statuses = "404,500,503" }
-        return run(steps, { error = status, var = var, objects = { texts = texts } })
+    -- Let a request with the ID "1" fail with a status, given optional nginx variables and further filters of the route.
+    local function fail_with(status, variables, filters)
+        filters = filters or {}
+        filters.pages = { policy = "a/b", pages = "texts", statuses = "404,500,503" }
+        return run_filter(filters, { error = status, var = variables, objects = { texts = texts } })
     end
 
-    it("choose the format by Accept, and then the status before its class", function()
+    it("are chosen by Accept first, and then by exact status before 5xx", function()
         local json, browser = { http_accept = "application/json" }, "text/html, application/json"
         assert.same({ "later", "html", "html", "json", "no 404 1 ${other}" }, {
-            ask(503).body, ask(500).body, ask(500, { http_accept = browser }).body,
-            ask(503, json).body, ask(404, json).body,
+            fail_with(503).body, fail_with(500).body, fail_with(500, { http_accept = browser }).body,
+            fail_with(503, json).body, fail_with(404, json).body,
         })
-        assert.is_nil(ask(403).body)
+        assert.is_nil(fail_with(403).body)
     end)
 
     it("keep Retry-After, and leave out a request ID that could be markup", function()
-        assert.equal("7", ask(503, { upstream_http_retry_after = "7" }).header["Retry-After"])
-        assert.equal("no 404  ${other}", ask(404, { headgate_request_id = '<b>"' }).body)
+        assert.equal("7", fail_with(503, { upstream_http_retry_after = "7" }).header["Retry-After"])
+        assert.equal("no 404  ${other}", fail_with(404, { headgate_request_id = '<b>"' }).body)
     end)
 
-    it("come after the Service of custom-http-errors", function()
-        local function steps() return { error_pages = { upstream = "own", statuses = "404" } } end
-        assert.equal("own", ask(404, nil, steps()).backend)
-        assert.equal("html", ask(500, nil, steps()).body)
+    it("have a lower priority than the Service of custom-http-errors", function()
+        local function filters() return { error_pages = { upstream = "own", statuses = "404" } } end
+        assert.equal("own", fail_with(404, nil, filters()).backend)
+        assert.equal("html", fail_with(500, nil, filters()).body)
     end)
 end)

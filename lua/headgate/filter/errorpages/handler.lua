@@ -1,12 +1,15 @@
---- Lets another upstream answer for errors, and for a backend without endpoints
--- (errorpages.Filter). It gets the same headers as in ingress-nginx.
+--- Implements the annotations custom-http-errors and default-backend (errorpages.Filter in Go). Another upstream, conf.upstream, serves
+-- the error pages for the listed statuses. With conf.standby, it also replaces a backend that has no endpoints. It receives the same
+-- X-Code and similar headers as in ingress-nginx.
+--
+-- docs/internals/pdk.md describes the hooks and the request object `r`.
 local headers = require "headgate.pdk.headers"
 
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE = 502, 503
 
---- Make a set of a model.Statuses.
+--- Parse a list of statuses, such as "404,503", into a set.
 function _M.statuses(text)
     local set = {}
     for status in text:gmatch("%d+") do
@@ -15,8 +18,8 @@ function _M.statuses(text)
     return set
 end
 
---- The hook header, for profiles that intercept errors, but neither 502 nor 504
--- (nginxconf.errorPages).
+--- A `header` hook that restores the real status where nginx reports a 502, for example 504 after a timeout. It is needed in nginx
+-- locations that intercept errors, but neither 502 nor 504 (nginxconf.errorPages).
 function _M.correct_status(_, r)
     if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
         ngx.status = r:real_status(BAD_GATEWAY)
@@ -27,7 +30,7 @@ function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = { header = _M.correct_status }
 
-    local function describe(r, status)
+    local function set_error_headers(r, status)
         local set, source = headers.replace, r.route.made_by
         set(r, "X-Code", status)
         set(r, "X-Format", get("http_accept"))
@@ -43,7 +46,8 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        r.intercepts = r.intercepts or conf.intercepts -- those of a snippet include them
+        -- A configuration snippet may already have set a list that includes these statuses.
+        r.intercepts = r.intercepts or conf.intercepts
         if r.explaining and conf.statuses ~= "" then
             r:note("responses with status " .. conf.statuses .. " are replaced by those of "
                 .. (conf.upstream or "the gateway"))
@@ -55,7 +59,7 @@ function _M.new(pdk)
         if conf.standby and id and (conf.missing or not r:upstream(id))
             and conf.upstream and r:upstream(conf.upstream) then
             r.backend = conf.upstream
-            describe(r, UNAVAILABLE)
+            set_error_headers(r, UNAVAILABLE)
             r:note("the Service has no endpoints, so default-backend answers")
         end
     end
@@ -64,11 +68,11 @@ function _M.new(pdk)
         if not conf.upstream or not conf.intercepts[r.status] then
             return false
         end
-        -- Or nginx would store it first, even one that was refused for its size.
+        -- Discard the request body. Otherwise nginx would first buffer it, even if it was rejected as too large.
         if not pcall(ngx.req.discard_body) then
             return false
         end
-        describe(r, r.status)
+        set_error_headers(r, r.status)
         local args = get("args") or ""
         return r:divert({
             id = conf.upstream, target = args == "" and "/" or "/?" .. args,

@@ -1,5 +1,6 @@
---- Answers errors with the pages of a policy (errorpages.Pages), unless a snippet or the Service of
--- custom-http-errors has answered.
+--- Responds to errors with the static error pages of an EdgePolicy (errorpages.Pages in Go). A page has a name such as "404.html" or
+-- "5xx.json". Error pages from a configuration snippet or from the annotation custom-http-errors take precedence.
+-- docs/internals/pdk.md describes the hooks and the request object `r`.
 local handler = require "headgate.filter.errorpages.handler"
 
 local find, floor, gsub, lower = string.find, math.floor, string.gsub, string.lower
@@ -8,19 +9,19 @@ local _M = {}
 
 local NONE = {}
 local TYPES = { html = "text/html; charset=utf-8", json = "application/json" }
--- nginx drops all headers of the response that it replaces, except WWW-Authenticate.
-local KEPT = { ["Retry-After"] = "upstream_http_retry_after", Allow = "upstream_http_allow" }
+-- When nginx replaces a backend's response, it drops all headers except WWW-Authenticate. These headers are restored from variables.
+local RESTORED_HEADERS = { ["Retry-After"] = "upstream_http_retry_after", Allow = "upstream_http_allow" }
 
-local function by_name(decoded)
-    local texts = {}
+local function index_by_name(decoded)
+    local pages = {}
     for _, page in ipairs(decoded.pages) do
-        texts[page.name] = page.text
+        pages[page.name] = page.text
     end
-    return texts
+    return pages
 end
 
---- The formats, that which the client names first in Accept ahead. Without either it is HTML.
-local function formats(accept)
+--- Return both page formats, in the order in which the Accept header names them. HTML comes first by default.
+local function preferred_formats(accept)
     accept = lower(accept or "")
     local json, html = find(accept, "json", 1, true), find(accept, "html", 1, true)
     if json and (not html or json < html) then
@@ -29,12 +30,12 @@ local function formats(accept)
     return "html", "json"
 end
 
-local function page_in(texts, status, format)
-    return texts[status .. "." .. format] or texts[floor(status / 100) .. "xx." .. format]
+local function find_page(pages, status, format)
+    return pages[status .. "." .. format] or pages[floor(status / 100) .. "xx." .. format]
 end
 
---- Add the statuses of other filters of the route to those of the pages.
-local function with(conf, others)
+--- Return the union of the pages' statuses and `others`, the statuses that other filters intercept. conf.joined caches the result.
+local function merge_statuses(conf, others)
     local all = conf.joined[others]
     if not all then
         all = handler.statuses(conf.statuses)
@@ -47,7 +48,7 @@ local function with(conf, others)
 end
 
 function _M.new(pdk)
-    local ngx, get, shared = ngx, pdk.get, pdk.setting(by_name)
+    local ngx, get, page_sets = ngx, pdk.get, pdk.setting(index_by_name)
     local hooks = { header = handler.correct_status }
 
     function hooks.build(conf)
@@ -55,25 +56,25 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        r.intercepts = with(conf, r.intercepts or NONE)
-        -- A push may replace them while the backend is silent.
-        r.pages = shared:get(conf.pages, r.stamp)
+        r.intercepts = merge_statuses(conf, r.intercepts or NONE)
+        -- Look up the pages now, because a configuration update may replace them while the request waits for the backend.
+        r.pages = page_sets:get(conf.pages, r.stamp)
         if r.explaining then
             r:note("policy " .. conf.policy .. ": errors are answered with its pages")
         end
     end
 
     function hooks.error(conf, r)
-        local texts = r.pages or shared:get(conf.pages, r.stamp) or NONE
-        local format, other = formats(get("http_accept"))
-        local page = page_in(texts, r.status, format)
+        local pages = r.pages or page_sets:get(conf.pages, r.stamp) or NONE
+        local format, other = preferred_formats(get("http_accept"))
+        local page = find_page(pages, r.status, format)
         if not page then
-            format, page = other, page_in(texts, r.status, other)
+            format, page = other, find_page(pages, r.status, other)
         end
         if not page then
             return false
         end
-        for name, variable in pairs(r.forwarded and KEPT or NONE) do
+        for name, variable in pairs(r.forwarded and RESTORED_HEADERS or NONE) do
             ngx.header[name] = get(variable) or ngx.header[name]
         end
         r.response.add("Vary", "Accept")

@@ -1,5 +1,8 @@
---- Tells the backend who the client is (forward.Filter). The backend trusts these headers, so they
--- are declared as identity headers: what a client sends under their names is removed at the entry.
+--- Passes the authenticated client's claims to the backend in request headers (forward.Filter in Go). conf.list has one entry for each
+-- policy, whose `headers` are pairs of a header name and a claim, such as { "X-User", "sub" }.
+--
+-- The backend trusts these headers. So they are declared as identity headers, which makes the proxy remove any values that the client
+-- sent, before any filter runs.
 local claims = require "headgate.pdk.claims"
 local credentials = require "headgate.pdk.credentials"
 local encode = require("headgate.pdk.text").encode
@@ -14,7 +17,8 @@ pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 
 local SPACE = byte(" ")
 
---- Removing a header is the check, and no path is exempt from it.
+--- Return the names of the headers that this route protects from forgery. The router uses them to compare the protection of two routes.
+-- A policy's exempt paths do not matter here, because the client's values are always removed.
 function _M.checks(conf)
     local names = {}
     for _, entry in ipairs(conf.list) do
@@ -25,26 +29,26 @@ function _M.checks(conf)
     return unpack(names)
 end
 
---- Percent-encode what could end a header, and the spaces at its ends, which a backend would drop:
--- "admin " is not "admin".
-local function field_value(text)
+--- Percent-encode control characters, which could end the header. Also encode a leading or trailing space, because the backend would
+-- trim it and mistake "admin " for "admin".
+local function escape_value(text)
     if C.strcspn(text, CONTROLS) < #text or byte(text) == SPACE or byte(text, -1) == SPACE then
         text = gsub(gsub(encode(text, "%c"), "^ ", "%%20"), " $", "%%20")
     end
     return text
 end
 
-local function nothing() end
+local function noop() end
 
---- Chain the work for one header behind that for others. LuaJIT compiles short loops badly.
-local function add(conf, entry, name, read)
+--- Extend conf.set so that it also sets one more header. Chained closures replace a loop, because LuaJIT compiles short loops badly.
+local function add_header_setter(conf, entry, name, read_claim)
     local req = ngx.req
-    local set = conf.set
+    local set_previous = conf.set
     function conf.set(r)
-        set(r)
-        local value = not r:exempt(entry) and read(r:claims_of(entry))
+        set_previous(r)
+        local value = not r:exempt(entry) and read_claim(r:claims_of(entry))
         if value and value ~= "" then
-            req.set_header(name, field_value(value))
+            req.set_header(name, escape_value(value))
         end
     end
 end
@@ -53,10 +57,10 @@ function _M.new()
     local hooks = {}
 
     function hooks.build(conf, route)
-        conf.set = nothing
+        conf.set = noop
         for _, entry in ipairs(conf.list) do
             for _, header in ipairs(entry.headers) do
-                add(conf, entry, header[1], claims.reader(header[2], route))
+                add_header_setter(conf, entry, header[1], claims.reader(header[2], route))
                 credentials.declare_identity(route, header[1]:lower(), "policy")
             end
         end

@@ -1,10 +1,15 @@
---- Asks an authentication server about a request, as nginx's auth_request does in ingress-nginx
--- (forwardauth.Server).
+--- Implements the auth-url annotation (forwardauth.Server in Go). Like nginx's auth_request, it sends a subrequest to an authentication
+-- server, whose status decides whether the client's request `r` may pass.
+--
+-- Important fields of `conf`:
+--   copied  the response headers that are passed on to the backend
+--   kept    further response headers that are saved in the result
+--   relays  true if the server's rejections, including redirects, are passed on to the client
 local buffer = require "string.buffer"
 local cache = require "headgate.filter.forwardauth.cache"
 local encode = require("headgate.pdk.text").encode
 local http = require "headgate.pdk.http"
-local question = require "headgate.filter.forwardauth.question"
+local subrequest = require "headgate.filter.forwardauth.question"
 local template = require "headgate.pdk.template"
 
 local concat, gsub, lower = table.concat, string.gsub, string.lower
@@ -12,28 +17,29 @@ local concat, gsub, lower = table.concat, string.gsub, string.lower
 local _M = {}
 
 local FAILED, NONE = { status = 500 }, {}
--- Variables that hold a piece of a URL already.
+-- The values of these variables are already URL-encoded.
 local ENCODED = {
     args = true, best_http_host = true, escaped_request_uri = true, host = true, http_host = true,
     is_args = true, query_string = true, request_uri = true,
 }
 
---- Keep a value that the client chose from adding parameters to a URL.
-local function in_url(value, name)
+--- Escape a variable's value for a URL, so that a client cannot inject query parameters.
+local function escape_for_url(value, name)
     if ENCODED[name] then
         return value
     end
     return encode(value, name == "uri" and "[^%w/._~-]" or "[%c #&;?]")
 end
 
-local function from_vouch(i)
+-- Vouch Proxy sends the three VOUCH_HEADERS with a 401, and its sign-in URL uses them as variables. Return a reader for the i-th.
+local function vouch_reader(i)
     return function(r) return r.auth and r.auth.vouch and r.auth.vouch[i] end
 end
 
 local VOUCH_HEADERS = { "x-vouch-err", "x-vouch-failcount", "x-vouch-jwt" }
-local VOUCH = {
-    auth_resp_err = from_vouch(1), auth_resp_failcount = from_vouch(2),
-    auth_resp_jwt = from_vouch(3),
+local VOUCH_VARIABLES = {
+    auth_resp_err = vouch_reader(1), auth_resp_failcount = vouch_reader(2),
+    auth_resp_jwt = vouch_reader(3),
 }
 
 local ALWAYS_READ = { ["set-cookie"] = true, ["www-authenticate"] = true }
@@ -41,50 +47,50 @@ for _, name in ipairs(VOUCH_HEADERS) do
     ALWAYS_READ[name] = true
 end
 
---- The headers of an answer that result_of and the cache read.
-local function wanted_by(rule)
+--- Return the set of response headers that result_of and the cache need.
+local function needed_headers(conf)
     local names = {}
-    for _, list in ipairs({ rule.copied, rule.kept }) do
+    for _, list in ipairs({ conf.copied, conf.kept }) do
         for _, name in ipairs(list) do
             names[lower(name)], names[(gsub(lower(name), "_", "-"))] = true, true
         end
     end
-    return http.wanted(ALWAYS_READ, names, rule.cache and cache.READS)
+    return http.wanted(ALWAYS_READ, names, conf.cache and cache.READS)
 end
 
---- Prepare the pushed settings in place.
--- @tparam table|nil verified a call.Target, if the certificate of the server must be verified
-function _M.build(rule, verified)
-    rule.through = verified
-    rule.write_target = template.writer(rule.target, in_url, ENCODED)
-    rule.wanted = not rule.relays and wanted_by(rule) or nil
-    rule.fill_sign_in = rule.signIn and template.compile(rule.signIn, VOUCH, in_url)
-    rule.write_key = rule.cache and cache.key_writer(rule.cache, rule.write_target)
-    rule.sent = question.prepare(rule.headers, not rule.upstream)
-    local keep = rule.keepalive
-    rule.pool = keep and { size = keep[1], requests = keep[2], seconds = keep[3] / 1000 }
-    rule.dashed = {}
-    for i, name in ipairs(rule.copied) do
-        rule.dashed[i] = gsub(lower(name), "_", "-")
+--- Compile the settings in place.
+-- @tparam table|nil verified the target (call.Target in Go) through which the server is called if its certificate must be verified
+function _M.build(conf, verified)
+    conf.through = verified
+    conf.write_target = template.writer(conf.target, escape_for_url, ENCODED)
+    conf.wanted = not conf.relays and needed_headers(conf) or nil
+    conf.fill_sign_in = conf.signIn and template.compile(conf.signIn, VOUCH_VARIABLES, escape_for_url)
+    conf.write_key = conf.cache and cache.key_writer(conf.cache, conf.write_target)
+    conf.sent = subrequest.prepare(conf.headers, not conf.upstream)
+    local keepalive = conf.keepalive
+    conf.pool = keepalive and { size = keepalive[1], requests = keepalive[2], seconds = keepalive[3] / 1000 }
+    conf.dashed = {}
+    for i, name in ipairs(conf.copied) do
+        conf.dashed[i] = gsub(lower(name), "_", "-")
     end
 end
 
---- What is needed of an answer. It can be written as JSON.
-local function result_of(rule, answer)
-    local headers = answer.headers
-    local result = { status = answer.status, cookies = headers["set-cookie"] }
-    result.kept = rule.kept and {}
-    for _, name in ipairs(rule.kept or NONE) do
+--- Reduce the server's response to a result that can be cached as JSON.
+local function result_of(conf, response)
+    local headers = response.headers
+    local result = { status = response.status, cookies = headers["set-cookie"] }
+    result.kept = conf.kept and {}
+    for _, name in ipairs(conf.kept or NONE) do
         local values = headers[gsub(name, "_", "-")] or headers[name]
         result.kept[name] = values and concat(values, ", ")
     end
-    if answer.status < 300 then
+    if response.status < 300 then
         result.status, result.copied = 200, {}
-        for i, name in ipairs(rule.copied) do
-            local values = headers[lower(name)] or headers[rule.dashed[i]]
+        for i, name in ipairs(conf.copied) do
+            local values = headers[lower(name)] or headers[conf.dashed[i]]
             result.copied[i] = values and concat(values, ", ") or ""
         end
-    elseif answer.status == 401 then
+    elseif response.status == 401 then
         result.challenges, result.vouch = headers["www-authenticate"], {}
         for i, name in ipairs(VOUCH_HEADERS) do
             result.vouch[i] = headers[name] and headers[name][1] or ""
@@ -93,31 +99,33 @@ local function result_of(rule, answer)
     return result
 end
 
---- @treturn table check(rule, r) gives the result: status (200, 401, 403 or 500), and perhaps
---   copied, cookies and challenges; with relays, any answer from 300 to 499 as refusal.
---   locate(rule, r) gives the upstream of the server, or nil, error
+--- @treturn table two functions:
+--   check(conf, r): returns a result with `status` (200, 401, 403 or 500), and optionally `copied`, `cookies` and `challenges`.
+--     With conf.relays, the status can be any from 300 to 499, and `refusal` holds the whole response.
+--   locate(conf, r): returns the server's upstream, or nil and an error
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
-    local answers = cache.new(ngx.shared.headgate_verdicts, pdk.now)
-    -- All requests use it, so nothing may yield while it holds something.
-    local text = buffer.new()
+    local results = cache.new(ngx.shared.headgate_verdicts, pdk.now)
+    -- All requests share this buffer, so the code must not yield while it is in use.
+    local scratch = buffer.new()
 
-    --- @return[1] the upstream, and the request with its target, but without its head
+    --- Find the server. If it has no upstream of its own, the URL points to a route of this gateway.
+    -- @return[1] the upstream, and the subrequest without its headers
     -- @return[2] nil and an error
-    local function locate(rule, r)
-        r:refresh() -- the check of a password may have waited
-        local name = rule.host or get("host")
-        rule.write_target(text:reset(), r)
+    local function locate(conf, r)
+        r:refresh() -- the configuration may have changed while a password check was waiting
+        local name = conf.host or get("host")
+        conf.write_target(scratch:reset(), r)
         local request = {
-            method = rule.method, target = rule.upstream and text or text:get(),
-            tls = rule.tls and not rule.through, through = rule.through,
-            host = rule.sent.host and rule.sent.host(r) or name, head = false,
-            timeout = rule.timeoutMs / 1000, keepalive = rule.pool, wanted = rule.wanted,
-            max_answer = rule.relays and http.MAX_ANSWER,
+            method = conf.method, target = conf.upstream and scratch or scratch:get(),
+            tls = conf.tls and not conf.through, through = conf.through,
+            host = conf.sent.host and conf.sent.host(r) or name, head = false,
+            timeout = conf.timeoutMs / 1000, keepalive = conf.pool, wanted = conf.wanted,
+            max_answer = conf.relays and http.MAX_ANSWER,
         }
-        local id, err = rule.upstream, nil
+        local id, err = conf.upstream, nil
         if not id then
-            id, err = pdk.builtin.own_route(name, request, r, rule.class)
+            id, err = pdk.builtin.own_route(name, request, r, conf.class)
         end
         local upstream = id and r:upstream(id)
         if not upstream then
@@ -126,39 +134,39 @@ function _M.new(pdk)
         return upstream, request
     end
 
-    local function ask(rule, r)
-        if get("hg_loop") == "" then
+    local function call_server(conf, r)
+        if get("hg_loop") == "" then -- the CDN-Loop header shows a request loop
             return nil, "it leads back to a path that needs authentication"
         end
-        local upstream, request = locate(rule, r)
+        local upstream, request = locate(conf, r)
         if not upstream then
             return nil, request
         end
-        request.head = question.head(rule.sent, request, r)
+        request.head = subrequest.head(conf.sent, request, r)
         r:permit(request, "check")
-        local answer, err = pdk.call(upstream, request)
-        local status = answer and answer.status or 0
-        if status >= (rule.relays and 500 or 300) and status ~= 401 and status ~= 403 then
+        local response, err = pdk.call(upstream, request)
+        local status = response and response.status or 0
+        if status >= (conf.relays and 500 or 300) and status ~= 401 and status ~= 403 then
             return nil, "it answered " .. status .. " instead of 2xx, 401 or 403"
         end
-        return answer, err
+        return response, err
     end
 
-    local function check(rule, r)
-        local key = rule.write_key and rule.write_key(text:reset(), r) and pdk.sign(text)
-        local result = key and answers:get(key, r.stamp)
+    local function check(conf, r)
+        local key = conf.write_key and conf.write_key(scratch:reset(), r) and pdk.sign(scratch)
+        local result = key and results:get(key, r.stamp)
         if result then
             return result
         end
-        local answer, err = ask(rule, r)
-        if not answer then
+        local response, err = call_server(conf, r)
+        if not response then
             ngx.log(ngx.ERR, "auth-url failed: ", err)
             return FAILED
         end
-        result = result_of(rule, answer)
-        result.refusal = rule.relays and answer.status >= 300 and answer or nil
+        result = result_of(conf, response)
+        result.refusal = conf.relays and response.status >= 300 and response or nil
         if key then
-            answers:set(key, result, cache.lifetime(rule.cache.times, answer))
+            results:set(key, result, cache.lifetime(conf.cache.times, response))
         end
         return result
     end

@@ -1,5 +1,5 @@
---- Caches the responses of authentication servers for all workers. Keys are keyed hashes, so the
--- dict holds no credentials. A full dict evicts the least recently used entries.
+--- Caches the responses of external authentication servers (auth-url) in a dict that all workers share. The cache keys are hashed with
+-- a secret, so they expose no credentials. A full dict evicts the least recently used entries.
 local cjson = require "cjson.safe"
 local clear = require "table.clear"
 local ffi = require "ffi"
@@ -9,18 +9,18 @@ local template = require "headgate.pdk.template"
 local find, gmatch, lower, match = string.find, string.gmatch, string.lower, string.match
 local concat, min, sort = table.concat, math.min, table.sort
 
---- The headers of an answer that lifetime() reads.
+--- READS is the set of response headers that _M.lifetime needs.
 local _M = { READS = { ["cache-control"] = true, ["set-cookie"] = true, vary = true } }
 local mt = { __index = _M }
 
 local NONE = {}
 local MAX_BYTES = 16 * 1024
--- How long a worker uses an answer without looking at the dict again.
-local REMEMBER_SECONDS = 1
+-- How long a worker reuses a result without reading the shared dict again.
+local WORKER_CACHE_TTL = 1
 
--- Headers that differ among the requests of one client and identify nobody. Any other header may
--- hold a credential.
-local INCIDENTAL = {}
+-- These headers are left out of the key, because they vary between one client's requests and do not identify a user. Any other header
+-- may hold a credential.
+local IGNORED_HEADERS = {}
 for name in gmatch([[
     accept accept-encoding accept-language cache-control pragma priority purpose referer
     upgrade-insecure-requests x-requested-with service-worker last-event-id early-data
@@ -34,10 +34,10 @@ for name in gmatch([[
     request-id x-correlation-id x-request-id x-request-start
     cdn-loop cf-ray via x-amz-cf-id x-azure-ref x-forwarded-for x-varnish
 ]], "%S+") do
-    INCIDENTAL[name] = true
+    IGNORED_HEADERS[name] = true
 end
 
---- End a part of a key with its length: "ab" and "c" differ from "a" and "bc".
+--- Append the length of the last part, so that "ab", "c" and "a", "bc" give different keys.
 -- @tparam number from the length of the key before the part
 local function end_part(out, from)
     out:put(":", #out - from)
@@ -56,9 +56,9 @@ end
 local verify = template.reader("ssl_client_verify")
 local fingerprint = template.reader("ssl_client_fingerprint")
 
---- What two requests must have in common besides their headers, whatever the key says. The query
--- may hold a token.
-local function write_circumstances(out, r)
+--- Write the properties of the request `r` that are always part of the key, regardless of the configured template. The query is
+-- included because it may hold a token.
+local function write_fixed_parts(out, r)
     write_text(out, r:scheme())
     write_text(out, r:authority())
     write_variable(out, r, "request_method")
@@ -68,8 +68,8 @@ local function write_circumstances(out, r)
     write_text(out, fingerprint(r))
 end
 
--- For write_headers: the names; the position of the last header of each name; and for each
--- position the one before it with the same name.
+-- Scratch tables for write_headers. They link repeated headers: last[name] is the position of the last header with a name, and
+-- earlier[position] is the position of the previous header with that name.
 local names, last, earlier = {}, {}, {}
 
 --- Write the headers sorted by name, because some clients shuffle them.
@@ -78,39 +78,40 @@ local function write_headers(out, headers, n)
     clear(last)
     for i = 0, n - 1 do
         local name = ffi.string(headers[i].key.data, headers[i].key.len)
-        if not INCIDENTAL[name] then
+        if not IGNORED_HEADERS[name] then
             names[#names + 1], earlier[i + 1], last[name] = name, last[name] or 0, i + 1
         end
     end
     sort(names)
     for _, name in ipairs(names) do
-        local at = last[name]
-        local value = headers[at - 1].value
+        local position = last[name]
+        local value = headers[position - 1].value
         write_text(out, name)
         out:putcdata(value.data, value.len):put(":", value.len)
-        last[name] = earlier[at]
+        last[name] = earlier[position]
     end
 end
 
---- Does a variable say who asks, as opposed to what for or from where?
-local function identifies(name)
+--- Report whether an nginx variable can identify the user, like $cookie_session and unlike $uri or $remote_addr.
+local function identifies_user(name)
     return name == "remote_user" or find(name, "^cookie_") or find(name, "^arg_")
         or find(name, "^http_") and name ~= "http_host"
         or find(name, "^ssl_client_") and name ~= "ssl_client_verify"
 end
 
---- Make the function that writes the key of a request. Only requests with the same credentials get
--- the same key; the template can only divide them further. Other paths share it only if the
--- template names a credential, and not the path.
--- @tparam table settings key: the template; scope: a hash that also covers its literal text
--- @tparam function write_target of template.writer
--- @treturn function function(buffer, r) gives false if the request has none of the credentials that
---   the template names, or if it may be the test of a cluster
+--- Return a function that writes a request's cache key. Requests share a key only if they have the same credentials; the template can
+-- only make keys more specific. Different paths share a key only if the template contains a credential and does not contain the path.
+-- @tparam table settings
+--   key: the template, such as "${http_authorization}"
+--   scope: a hash that also covers the template's literal text
+-- @tparam function write_target writes the path and query of the auth-url
+-- @treturn function function(buffer, r). It returns false if the request must not be cached: it has none of the template's
+-- credentials, or it selects a cluster for testing with the Headgate-Cluster header.
 function _M.key_writer(settings, write_target)
     local parts, credentials = {}, {}
     for name in gmatch(settings.key, "%${([%w_]+)}") do
         parts[#parts + 1] = template.writer("${" .. name .. "}")
-        credentials[#parts] = identifies(name) or nil
+        credentials[#parts] = identifies_user(name) or nil
     end
     local anonymous = next(credentials) == nil
     parts[#parts + 1] = anonymous and template.writer("${request_uri}") or nil
@@ -120,7 +121,7 @@ function _M.key_writer(settings, write_target)
         local from = #out
         write_target(out, r)
         end_part(out, from)
-        write_circumstances(out, r)
+        write_fixed_parts(out, r)
         for i = 1, #parts do
             from = #out
             parts[i](out, r)
@@ -132,12 +133,12 @@ function _M.key_writer(settings, write_target)
     end
 end
 
---- How long an answer may be kept. Its headers can shorten the time.
--- @tparam table times pairs of a status (0: any) and milliseconds
--- @tparam table answer of upstream/client.lua
--- @treturn number seconds; 0 if it must not be kept
-function _M.lifetime(times, answer)
-    local headers = answer.headers
+--- Return how long a response may be cached. Its headers can shorten the configured time.
+-- @tparam table times pairs of a status (0 matches any) and milliseconds
+-- @tparam table response the server's status and headers
+-- @treturn number seconds; 0 if the response must not be cached
+function _M.lifetime(times, response)
+    local headers = response.headers
     local control = lower(concat(headers["cache-control"] or NONE, ","))
     if headers["set-cookie"] or find(control, "no%-cache") or find(control, "no%-store")
         or find(control, "private") then
@@ -150,36 +151,37 @@ function _M.lifetime(times, answer)
     end
     local age = match(control, "s%-maxage=(%d+)") or match(control, "max%-age=(%d+)")
     for _, time in ipairs(times) do
-        if time[1] == answer.status or time[1] == 0 then
+        if time[1] == response.status or time[1] == 0 then
             return min(time[2] / 1000, tonumber(age) or math.huge)
         end
     end
     return 0
 end
 
---- @tparam table dict shared
--- @tparam function now gives monotonic seconds
+--- @tparam table dict a dict that all workers share
+-- @tparam function now returns monotonic seconds
 function _M.new(dict, now)
     return setmetatable({ dict = dict, recent = memory.new(now) }, mt)
 end
 
---- @treturn table|nil the result. Requests share it, so it must not be changed
+--- @param stamp the configuration version; the worker's copies expire when it changes
+-- @treturn table|nil the cached result. Requests share it, so it must not be changed.
 function _M:get(key, stamp)
     local result = self.recent:get(key, stamp)
     if result then
         return result
     end
-    -- The time is read first: that of a later answer must not prolong this one.
+    -- Read the TTL before the value. In the other order, an old value could get the TTL of a newer entry.
     local seconds = self.dict:ttl(key)
     local text = seconds and self.dict:get(key)
     result = text and cjson.decode(text)
     if result then
-        self.recent:set(key, stamp, result, min(seconds, REMEMBER_SECONDS), #text)
+        self.recent:set(key, stamp, result, min(seconds, WORKER_CACHE_TTL), #text)
     end
     return result
 end
 
---- Keep a result, if there is room.
+--- Cache a result, unless it is too large.
 function _M:set(key, result, seconds)
     local text = seconds > 0 and cjson.encode(result)
     if text and #text <= MAX_BYTES then

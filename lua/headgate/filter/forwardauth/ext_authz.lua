@@ -1,12 +1,14 @@
---- Asks the servers of Gateway API's ExternalAuth whether a request may pass (forwardauth.Filter).
--- Every failure ends in 500.
+--- Implements the Gateway API's ExternalAuth filter with Envoy's ext_authz protocols (forwardauth.Filter in Go). Each `check` describes
+-- one authorization server that must allow the request `r`. If a server fails, the client gets a 500.
 --
--- A protocol is a module with two functions:
+-- An "edit" is a header change: { "set", "add" or "remove", name, value }. check.after is the number of the route's own header edits
+-- that are applied before the server is called.
 --
---   request(check, r, asked)  turns method, target, headers and body of the client's request into
---                             those for the server
---   result(check, answer)    raises an error, or gives response (edits of headers), and either
---                             admitted, request (edits) and query, or status and body
+-- The modules for HTTP and gRPC each have two functions:
+--   request(check, r, original)  converts the client's method, target, headers and body into the request for the server
+--   result(check, response)      raises an error, or returns a table whose `response` lists edits for the client's response.
+--                                If the request is allowed, it also has admitted, request (edits) and query.
+--                                Otherwise it has status and body.
 local auth_reason = require "headgate.pdk.auth_reason"
 local read_body = require("headgate.pdk.body").whole
 local credentials = require "headgate.pdk.credentials"
@@ -19,7 +21,8 @@ local target = require "headgate.pdk.target"
 local _M = {}
 
 local NONE = {}
--- For all servers of one request. Each edit searches all headers, and may copy one.
+-- These limits apply to all servers of one request together. They bound the CPU time, because each edit scans all headers and may copy
+-- one.
 local MAX_EDITS, MAX_EDIT_BYTES = 256, 64 * 1024
 
 --- Like assert, without the name of this file in the message.
@@ -27,16 +30,16 @@ local function must(value, err)
     return value or error(err, 0)
 end
 
---- A server may not change how a message is framed, nor where it goes.
-local function allowed(edit)
+--- Report whether a server may make an edit. It may not change headers that control framing or routing.
+local function is_allowed_edit(edit)
     local key = edit[2]:lower()
     return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http.head.NOT_PASSED[key]
         and key ~= "cdn-loop"
 end
 
---- Raise an error for edits that would hold up the worker, or begin another header.
--- @tparam table used counts those of the request
-local function vet(edits, used)
+--- Raise an error if the edits exceed the limits, or if a value could inject another header.
+-- @tparam table used the request's running totals of edits and bytes
+local function validate_edits(edits, used)
     for _, edit in ipairs(edits) do
         used.edits, used.bytes = used.edits + 1, used.bytes + #edit[2] + #edit[3]
         must(used.edits <= MAX_EDITS and used.bytes <= MAX_EDIT_BYTES,
@@ -45,41 +48,43 @@ local function vet(edits, used)
     end
 end
 
---- The edits of a response that pass on the headers of a server's refusal. It may raise an error.
-function _M.relayed(answer)
-    local all, edits = over_http.result(nil, answer).response, {}
-    vet(all, { edits = 0, bytes = 0 })
+--- Return the edits that copy the headers of a server's rejection to the client's response. This function may raise an error.
+function _M.relayed(response)
+    local all, edits = over_http.result(nil, response).response, {}
+    validate_edits(all, { edits = 0, bytes = 0 })
     for _, edit in ipairs(all) do
-        edits[#edits + 1] = allowed(edit) and edit or nil
+        edits[#edits + 1] = is_allowed_edit(edit) and edit or nil
     end
     return edits
 end
 
---- The headers of a request, which only the gateway and the route's filters may describe.
-local function described(check, r)
+--- Return the request's headers for the server. Headers that describe the original request, such as X-Forwarded-Host, are trusted by
+-- the server. So their values come only from the gateway or the route's header edits, never from the client.
+local function sanitized_headers(check, r)
     local all, get = headers.all(r), r.get
-    local own = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
+    local overrides = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
     for _, name in ipairs(http.DESCRIBING) do
-        own[name] = false
+        overrides[name] = false -- false removes the header
     end
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
-        own["x-forwarded-port"] = false
+        overrides["x-forwarded-port"] = false
     end
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
         local key = edit[2]:lower()
-        if own[key] ~= nil then
-            own[key] = edit[1] ~= "remove" and edit[3]
+        if overrides[key] ~= nil then
+            overrides[key] = edit[1] ~= "remove" and edit[3]
         end
     end
-    for name, value in pairs(own) do
+    for name, value in pairs(overrides) do
         all[name] = value or nil
     end
     return all
 end
 
+-- Return the headers that the server receives: Host and the headers in check.headers, or all if that list is empty.
 local function headers_for(check, r)
-    local all = described(check, r)
+    local all = sanitized_headers(check, r)
     if not check.headers[1] then
         return all
     end
@@ -104,46 +109,47 @@ local function change_query(r, changes)
     ngx.req.set_uri_args(table.concat(kept, "&"))
 end
 
---- Each server is a check. It sees the headers that were set before it is asked.
+--- Return one fingerprint for each server, so that the router can compare the protection of two routes. It includes the route's header
+-- edits if the server sees their result.
 function _M.checks(conf, route, describe)
-    local texts = {}
+    local fingerprints = {}
     for i, check in ipairs(conf.checks) do
         local edits = check.after > 0 and route.steps.request_headers or NONE
-        texts[i] = describe(check) .. (edits.id or "")
+        fingerprints[i] = describe(check) .. (edits.id or "")
     end
-    return unpack(texts)
+    return unpack(fingerprints)
 end
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = {}
 
-    local function ask(check, r, body)
-        r:refresh() -- an earlier check may have waited
+    local function call_server(check, r, body)
+        r:refresh() -- the configuration may have changed during an earlier check
         local upstream = must(r:upstream(check.to.upstream), "it has no endpoints")
         must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and over_grpc or over_http
-        local asked = protocol.request(check, r, {
+        local subrequest = protocol.request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for(check, r),
         })
-        asked.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
-        local request = http.request(check.to, asked.method, asked.target, asked.headers)
-        request.body, request.repeatable = asked.body, true
+        subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
+        local request = http.request(check.to, subrequest.method, subrequest.target, subrequest.headers)
+        request.body, request.repeatable = subrequest.body, true
         r:permit(request, "check")
-        local answer = must(pdk.call(upstream, request))
-        if request.through and answer.status == 502 then -- nginx repeats no POST by itself
-            answer = must(pdk.call(upstream, request))
+        local response = must(pdk.call(upstream, request))
+        if request.through and response.status == 502 then -- retry once, because nginx never retries a POST
+            response = must(pdk.call(upstream, request))
         end
-        local result = protocol.result(check, answer)
-        vet(result.request or NONE, r.ext_authz)
-        vet(result.response, r.ext_authz)
+        local result = protocol.result(check, response)
+        validate_edits(result.request or NONE, r.ext_authz)
+        validate_edits(result.response, r.ext_authz)
         return result
     end
 
-    local function admit(r, result)
+    local function apply_request_changes(r, result)
         for _, edit in ipairs(result.request) do
-            if allowed(edit) and not credentials.holds_identity(r, edit[2]:lower()) then
+            if is_allowed_edit(edit) and not credentials.holds_identity(r, edit[2]:lower()) then
                 headers.change(r, edit[1], edit[2], edit[3])
             end
         end
@@ -153,7 +159,7 @@ function _M.new(pdk)
     end
 
     --- @treturn boolean|nil true if the request was answered
-    local function run(check, r)
+    local function run_check(check, r)
         headers.apply(r, check.after)
         local body, status
         if check.maxBody then
@@ -162,34 +168,34 @@ function _M.new(pdk)
                 return r:answer(status, status == 507 and "no-body-space" or auth_reason(status))
             end
         end
-        local ok, result = pcall(ask, check, r, body)
+        local ok, result = pcall(call_server, check, r, body)
         if not ok then
             ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", result)
             return r:answer(500, "auth-unavailable")
         end
         for _, edit in ipairs(result.response) do
-            r.ext_authz[#r.ext_authz + 1] = allowed(edit) and edit or nil
+            r.ext_authz[#r.ext_authz + 1] = is_allowed_edit(edit) and edit or nil
         end
         if not result.admitted then
             return r:respond(result.status, auth_reason(result.status), result.body or "")
         end
-        admit(r, result)
+        apply_request_changes(r, result)
     end
 
     function hooks.access(conf, r)
-        r.ext_authz = { edits = 0, bytes = 0 } -- and the list of edits for the response
+        r.ext_authz = { edits = 0, bytes = 0 } -- its array part collects the edits for the response
         r:pin_host()
         for _, check in ipairs(conf.checks) do
             if r.explaining then
                 r:note("the authentication server " .. check.to.upstream
                     .. " must admit the request (ExternalAuth); explain does not ask it")
-            elseif run(check, r) then
+            elseif run_check(check, r) then
                 return true
             end
         end
     end
 
-    --- The peer must get the path that was checked, not one with dot segments.
+    --- The backend must receive the normalized path that was checked, not the original path with dot segments.
     function hooks.send(_, r)
         local checked = target.of(r)
         if checked ~= get("request_uri") then

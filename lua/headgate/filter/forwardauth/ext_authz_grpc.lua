@@ -1,5 +1,7 @@
---- Envoy's ext_authz over gRPC: envoy.service.auth.v3.Authorization.
--- filter/forwardauth/ext_authz.lua describes the two functions.
+--- A client for Envoy's external authorization protocol over gRPC (envoy.service.auth.v3.Authorization). ext_authz.lua calls it.
+--
+-- Messages are encoded without a schema. field(n, value) encodes field number n. read(bytes) returns two tables by field number: the
+-- last value, and the list of all values. The comments give the field names from Envoy's .proto files.
 local joined = require("headgate.pdk.headers").joined
 local protobuf = require "headgate.filter.forwardauth.protobuf"
 
@@ -11,33 +13,36 @@ local _M = {}
 local NONE = {}
 local METHOD = "/envoy.service.auth.v3.Authorization/Check"
 
+-- Add gRPC's message prefix: a zero byte for "uncompressed", and the big-endian length.
 local function frame(message)
     local n = #message
     return char(0, floor(n / 2 ^ 24), floor(n / 2 ^ 16) % 256, floor(n / 256) % 256, n % 256)
         .. message
 end
 
+-- The regex option "u" makes PCRE fail on invalid UTF-8.
 local function is_utf8(text)
     return not text:find("[\128-\255]") or ngx.re.find(text, "^", "ou") ~= nil
 end
 
---- AttributeContext.Peer
-local function peer(address, port)
+--- Encode an AttributeContext.Peer: address (1) > socket_address (1) > address (2) and port_value (3).
+local function encode_peer(address, port)
     return field(1, field(1, field(2, address) .. field(3, tonumber(port or ""))))
 end
 
---- AttributeContext.HttpRequest
-local function http_request(r, asked)
+--- Encode an AttributeContext.HttpRequest: id (1), method (2), headers (3), path (4), host (5), scheme (6), size (9), protocol (10),
+-- body (11) and raw_body (12).
+local function encode_http_request(r, original)
     local get = r.get
-    -- Servers refuse strings that are not UTF-8. Envoy writes "!" as well.
+    -- Servers reject strings that are not valid UTF-8. Like Envoy, replace the bytes by "!".
     local function text(number, value)
         return field(number, is_utf8(value) and value or value:gsub("[\128-\255]", "!"))
     end
-    local headers, host, body = asked.headers, asked.headers.host or "", asked.body
+    local headers, host, body = original.headers, original.headers.host or "", original.body
     headers.host, headers[":authority"], headers[":scheme"] = nil, host, r:scheme()
-    headers[":method"], headers[":path"] = asked.method, asked.target
+    headers[":method"], headers[":path"] = original.method, original.target
     local parts = {
-        text(1, get("headgate_request_id")), field(2, asked.method), text(4, asked.target),
+        text(1, get("headgate_request_id")), field(2, original.method), text(4, original.target),
         text(5, host), field(6, r:scheme()), field(9, r.body_length()),
         field(10, (get("server_protocol"):gsub("([23])%.0", "%1"))),
         field(11, body and is_utf8(body) and body), field(12, body),
@@ -48,12 +53,14 @@ local function http_request(r, asked)
     return concat(parts)
 end
 
-function _M.request(check, r, asked)
+-- Build the CheckRequest for the client's request, whose method, target, headers and body are in `original`. Its AttributeContext has
+-- source (1), destination (2) and request (4).
+function _M.request(check, r, original)
     local get, began = r.get, ngx.req.start_time()
     local time = field(1, floor(began)) .. field(2, floor(began % 1 * 1000) * 1e6)
-    local attributes = field(1, peer(get("remote_addr"), get("remote_port")))
-        .. field(2, peer(get("server_addr"), get("server_port")))
-        .. field(4, field(1, time) .. field(2, http_request(r, asked)))
+    local attributes = field(1, encode_peer(get("remote_addr"), get("remote_port")))
+        .. field(2, encode_peer(get("server_addr"), get("server_port")))
+        .. field(4, field(1, time) .. field(2, encode_http_request(r, original)))
     local namespace, service = check.to.upstream:match("^([^/]*)/([^/]*)")
     return {
         method = "POST", target = METHOD, body = frame(field(1, attributes)),
@@ -63,7 +70,8 @@ function _M.request(check, r, asked)
     }
 end
 
---- Turn each HeaderValueOption into an edit.
+--- Convert HeaderValueOptions into header edits of the form { action, name, value }. An option has header (1) and append (2). A header
+-- has key (1), value (2) and raw_value (3).
 local function edits_of(options)
     local edits = {}
     for i, text in ipairs(options or NONE) do
@@ -75,8 +83,9 @@ local function edits_of(options)
     return edits
 end
 
---- OkHttpResponse
-local function admission(text)
+--- Decode an OkHttpResponse: headers (2), headers_to_remove (5), response_headers_to_add (6), query_parameters_to_set (7) and
+-- query_parameters_to_remove (8).
+local function decode_ok_response(text)
     local _, lists = read(text)
     local result = { admitted = true, request = edits_of(lists[2]), response = edits_of(lists[6]) }
     for _, name in ipairs(lists[5] or NONE) do
@@ -93,16 +102,18 @@ local function admission(text)
     return result
 end
 
-function _M.result(_, answer)
-    local code = (answer.trailers or NONE)["grpc-status"]
-        or (answer.headers["grpc-status"] or NONE)[1]
-    local message = answer.body and answer.body:sub(6)
-    if answer.status ~= 200 or code ~= "0" or not message or frame(message) ~= answer.body then
-        error("no CheckResponse: HTTP " .. answer.status .. ", grpc-status " .. (code or "none"), 0)
+-- Decode a CheckResponse: status (1), denied_response (2) and ok_response (3). A DeniedHttpResponse has status (1), headers (2) and
+-- body (3).
+function _M.result(_, reply)
+    local code = (reply.trailers or NONE)["grpc-status"]
+        or (reply.headers["grpc-status"] or NONE)[1]
+    local message = reply.body and reply.body:sub(6)
+    if reply.status ~= 200 or code ~= "0" or not message or frame(message) ~= reply.body then
+        error("no CheckResponse: HTTP " .. reply.status .. ", grpc-status " .. (code or "none"), 0)
     end
     local response = read(message)
     if (read(response[1])[1] or 0) == 0 and not response[2] then
-        return admission(response[3])
+        return decode_ok_response(response[3])
     end
     local denied, lists = read(response[2])
     local status = read(denied[1])[1] or 0

@@ -1,52 +1,58 @@
---- Envoy's ext_authz over HTTP: the server gets the request itself, and admits it with 200.
--- filter/forwardauth/ext_authz.lua describes the two functions.
+--- Envoy's external authorization protocol over HTTP. The server receives a copy of the client's request, and allows it by responding
+-- with 200. ext_authz.lua calls this module, and passes the server's settings as `check`. An "edit" is a header change: { "set", "add"
+-- or "remove", name, value }.
 local joined = require("headgate.pdk.headers").joined
 
 local _M = {}
 
-local REMOVALS = "x-envoy-auth-headers-to-remove"
--- These describe the answer. In the request they would misdescribe the client's body.
-local OF_ANSWER = {
+local REMOVE_HEADER = "x-envoy-auth-headers-to-remove"
+-- These headers describe the server's own response, so they are not copied into the request to the backend.
+local NOT_COPIED = {
     ["content-encoding"] = true, ["content-type"] = true, date = true, server = true,
-    [REMOVALS] = true,
+    [REMOVE_HEADER] = true,
 }
 
-function _M.request(check, _, asked)
-    asked.target, asked.body = (check.prefix or "") .. asked.target, asked.body or ""
-    return asked
+-- Turn a copy of the client's request into the request for the server.
+function _M.request(check, _, request)
+    request.target, request.body = (check.prefix or "") .. request.target, request.body or ""
+    return request
 end
 
-local function admission(check, headers)
+-- Build the result for an allowed request. The server's response headers are copied to the backend request: the headers in
+-- check.copied, or all if that list is empty.
+local function allowed_result(check, headers)
     local edits = {}
-    -- The backend trusts these, so the client's go even if the server sends none.
+    -- The backend trusts these headers, so remove the client's value even if the server sends none.
     for i, name in ipairs(check.copied) do
         edits[i] = { headers[name] and "set" or "remove", name, joined(name, headers[name]) or "" }
     end
     for name, values in pairs(headers) do
-        if not check.copied[1] and not OF_ANSWER[name] then
+        if not check.copied[1] and not NOT_COPIED[name] then
             edits[#edits + 1] = { "set", name, joined(name, values) }
         end
     end
-    for name in (joined(REMOVALS, headers[REMOVALS]) or ""):gmatch("[^%s,]+") do
+    for name in (joined(REMOVE_HEADER, headers[REMOVE_HEADER]) or ""):gmatch("[^%s,]+") do
         edits[#edits + 1] = { "remove", name, "" }
     end
     return { admitted = true, request = edits, response = {} }
 end
 
-function _M.result(check, answer)
-    local status, edits = answer.status, {}
+-- Interpret the server's response. A 5xx raises an error. Any other rejection is passed on to the client, but a 2xx other than 200
+-- becomes 403.
+function _M.result(check, response)
+    local status, edits = response.status, {}
     if status == 200 then
-        return admission(check, answer.headers)
+        return allowed_result(check, response.headers)
     elseif status >= 500 then
         error("it answered " .. status, 0)
     end
-    answer.headers.date, answer.headers.server = nil, nil
-    for name, values in pairs(answer.headers) do
+    response.headers.date, response.headers.server = nil, nil
+    for name, values in pairs(response.headers) do
         for i, value in ipairs(values) do
             edits[#edits + 1] = { i == 1 and "set" or "add", name, value }
         end
     end
-    return { status = status < 300 and 403 or status, response = edits, body = answer.body }
+    return { status = status < 300 and 403 or status, response = edits, body = response.body }
 end
 
 return _M

@@ -1,47 +1,52 @@
---- Asks the server of auth-url about a request (the part "external" of basicauth.Filter), and
--- combines its result with that of the filter basicauth as nginx's "satisfy" does. Only an explicit
--- 200 admits a request.
+--- The filter for the auth-url annotation (the `external` part of basicauth.Filter in Go). It asks an authentication server about the
+-- request `r`, and fails closed: only an explicit success allows the request.
+--
+-- If the route also has a password, the basicauth filter has left its result in r.password_status. As with nginx's `satisfy`, one
+-- success is enough if conf.any is set; otherwise both checks must pass. docs/internals/pdk.md describes the hooks.
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 
+-- `ignored` lists the settings that do not affect who is allowed.
 local _M = {
     part = "external", ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
 }
 
 local NONE = {}
 local CHECK_ID = "auth-url"
--- A server may replace these, but what the client sends in them is not a forged identity.
+-- The server may replace these headers. But clients send them legitimately, so they are not removed as forged identity headers.
 local CLIENT_HEADERS = { authorization = true, cookie = true }
 
---- The same server is another check if it is asked about another object.
-function _M.checks(rule, route, describe)
-    local text = describe(rule)
+--- Return a fingerprint of the check, so that the router can compare the protection of two routes. If the settings contain a variable
+-- such as ${namespace}, the fingerprint also depends on the route's Kubernetes object.
+function _M.checks(external, route, describe)
+    local fingerprint = describe(external)
     for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
-        if text:find(variable, 1, true) then
-            return text .. describe(route.source)
+        if fingerprint:find(variable, 1, true) then
+            return fingerprint .. describe(route.source)
         end
     end
-    return text
+    return fingerprint
 end
 
---- Say what would be checked. The server is not asked, and the request goes on as if it had passed.
+--- Describe the check for `headgate explain`. The server is not called, and the request continues as if it had passed.
 local function explain(conf, r, server)
-    local rule, optional = conf.external, conf.any and conf.password
-    local upstream, err = server.locate(rule, r)
+    local external, optional = conf.external, conf.any and conf.password
+    local upstream, err = server.locate(external, r)
     if not upstream then
         r:note("auth-url cannot be asked: " .. err)
         return not optional and r:answer(500, "auth-unavailable")
     end
     r:note((optional and "failing that, " or "") .. "the authentication server "
-        .. (rule.host or "on this host") .. " must admit the request; explain does not ask it")
-    if rule.signIn then
-        local page = rule.fill_sign_in(r):match("^[^?]*") -- the query may hold a token
+        .. (external.host or "on this host") .. " must admit the request; explain does not ask it")
+    if external.signIn then
+        local page = external.fill_sign_in(r):match("^[^?]*") -- the query may hold a token
         r:note("a client that is not signed in is redirected to " .. page)
     end
 end
 
---- @treturn number status
--- @treturn table|nil challenges
+--- Call the server, unless the password result already decides, and combine both results.
+-- @treturn number the HTTP status
+-- @treturn table|nil the WWW-Authenticate challenges
 local function authenticate(conf, r, server)
     local status = r.password_status or 500
     if conf.password and status ~= (conf.any and 401 or 200) then
@@ -60,8 +65,9 @@ function _M.new(pdk)
     local hooks = {}
 
     function hooks.build(conf, route, owner)
-        conf.judges_clients = conf.any
+        conf.judges_clients = conf.any -- this filter then checks the IP allow-list itself
         auth_url.build(conf.external)
+        -- `dashed` has the lower-case names of the response headers that are copied to the backend.
         for _, name in ipairs(conf.external.dashed) do
             if not CLIENT_HEADERS[name] then
                 credentials.declare_identity(route, name, "server")
@@ -71,8 +77,8 @@ function _M.new(pdk)
         end
     end
 
-    --- Give the backend the headers of the server's response, in place of any others.
-    local function admit(conf, r)
+    --- Copy the configured headers from the server's response to the backend request, and remove any earlier values.
+    local function set_backend_headers(conf, r)
         if conf.password then
             ngx.req.clear_header("Authorization")
         end
@@ -89,7 +95,7 @@ function _M.new(pdk)
 
     function hooks.access(conf, r)
         if r:allowed_by_address(conf) then
-            return admit(conf, r)
+            return set_backend_headers(conf, r)
         end
         r:pin_host()
         if r.explaining then
@@ -97,7 +103,7 @@ function _M.new(pdk)
         end
         local status, challenges = authenticate(conf, r, server)
         if status == 200 then
-            return admit(conf, r)
+            return set_backend_headers(conf, r)
         elseif status == 401 and conf.external.signIn then
             return r:redirect(conf.external.fill_sign_in(r), 302)
         end

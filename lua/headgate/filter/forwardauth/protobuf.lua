@@ -1,13 +1,14 @@
---- The wire format of Protocol Buffers, as far as filter/forwardauth/ext_authz_grpc.lua needs it.
--- Distributions package no library for it.
+--- A minimal encoder and decoder for the Protocol Buffers wire format, as much as ext_authz_grpc.lua needs. Linux distributions package
+-- no Lua library for it.
 local byte, char, floor, sub = string.byte, string.char, math.floor, string.sub
 
 local _M = {}
 
+-- The wire types. Types 1 and 5 have a fixed size in bytes.
 local VARINT, BYTES = 0, 2
 local FIXED_SIZES = { [1] = 8, [5] = 4 }
 local MAX_REPEATS = 1024
-local MINUS_ONE = ("\255"):rep(9) .. "\1"
+local MINUS_ONE = ("\255"):rep(9) .. "\1" -- the encoding of -1, which is also the longest varint
 
 local function varint(n)
     if n < 128 then
@@ -16,8 +17,8 @@ local function varint(n)
     return char(n % 128 + 128) .. varint(floor(n / 128))
 end
 
---- Write a field.
--- @tparam string|number|nil value bytes, an integer from -1 up, or nil for nothing
+--- Encode a field.
+-- @tparam string|number|nil value bytes, or an integer of at least -1; nil omits the field
 function _M.field(number, value)
     if type(value) == "number" then
         return varint(number * 8 + VARINT) .. varint(value)
@@ -25,13 +26,13 @@ function _M.field(number, value)
     return value and varint(number * 8 + BYTES) .. varint(#value) .. value or ""
 end
 
-local function read_varint(text, at)
+local function read_varint(text, pos)
     local n = 0
     for i = 0, #MINUS_ONE - 1 do
-        local b = assert(byte(text, at + i), "the message ends too early")
+        local b = assert(byte(text, pos + i), "the message ends too early")
         n = n + b % 128 * 128 ^ i
         if b < 128 then
-            return n, at + i + 1
+            return n, pos + i + 1
         end
     end
     error("a number is too long", 0)
@@ -40,22 +41,22 @@ end
 --- Read a message. Raises an error if it is broken.
 -- @tparam string|nil text
 -- @treturn table the last value of each field, by number
--- @treturn table the list of all its values, by number
+-- @treturn table the list of all values of each field, by number
 function _M.read(text)
-    local last, all, at = {}, {}, 1
-    while text and at <= #text do
+    local last, all, pos = {}, {}, 1
+    while text and pos <= #text do
         local tag, value, size
-        tag, at = read_varint(text, at)
-        local number, kind = floor(tag / 8), tag % 8
-        if kind == VARINT then
-            value, at = read_varint(text, at)
+        tag, pos = read_varint(text, pos)
+        local number, wire_type = floor(tag / 8), tag % 8
+        if wire_type == VARINT then
+            value, pos = read_varint(text, pos)
         else
-            size = FIXED_SIZES[kind]
-            if kind == BYTES then
-                size, at = read_varint(text, at)
+            size = FIXED_SIZES[wire_type]
+            if wire_type == BYTES then
+                size, pos = read_varint(text, pos)
             end
-            assert(size and at + size - 1 <= #text, "a field is broken")
-            value, at = sub(text, at, at + size - 1), at + size
+            assert(size and pos + size - 1 <= #text, "a field is broken")
+            value, pos = sub(text, pos, pos + size - 1), pos + size
         end
         last[number], all[number] = value, all[number] or {}
         assert(#all[number] < MAX_REPEATS, "a field is repeated too often")

@@ -1,5 +1,6 @@
---- Writes the head of the request to the server of auth-url. What describes the client's request
--- comes from the gateway and the route's author alone, even behind a trusted proxy.
+--- Writes the request line and headers of the subrequest to an authentication server (auth-url). The server trusts headers such as
+-- X-Original-URL that describe the client's request `r`. So their values come only from the gateway or the route's configuration,
+-- never from the client or even from a trusted proxy.
 local buffer = require "string.buffer"
 local http = require "headgate.pdk.http"
 local template = require "headgate.pdk.template"
@@ -8,7 +9,7 @@ local head, huge, lower = http.head, math.huge, string.lower
 
 local _M = {}
 
--- The client's headers of these names are left out.
+-- The client's values of these headers are dropped.
 local REPLACED = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
@@ -17,80 +18,82 @@ for name in ([[
 ]] .. table.concat(http.DESCRIBING, " ")):gmatch("%S+") do
     REPLACED[name] = true
 end
--- These are about the backend's resource; the server could answer 304, 412 or 416.
+-- Conditional headers refer to the backend's resource. They are dropped, because the server could respond with 304, 412 or 416.
 local CONDITIONS = {
     ["if-match"] = true, ["if-none-match"] = true, ["if-modified-since"] = true,
     ["if-unmodified-since"] = true, ["if-range"] = true, range = true,
 }
 local DROPPED = head.names(head.NOT_PASSED, REPLACED, CONDITIONS)
 
--- All requests use these: nothing in here yields.
+-- All requests share these buffers, which is safe because no function here yields.
 local uri, value = buffer.new(), buffer.new()
 
---- @tparam table headers the author's pairs of name and template. The last pair of a name counts,
---   and an empty value removes the header
--- @tparam boolean to_backend the server is a backend of this gateway
--- @treturn table for head(); host(r) gives the Host if the author sets one
+--- Compile the custom headers of a route.
+-- @tparam table headers pairs of a name and a value template. The last pair for a name wins, and an empty value removes the header.
+-- @tparam boolean to_backend whether the server is a backend of this gateway
+-- @treturn table the argument `prepared` of _M.head. If there is a custom Host header, its function host(r) returns the value.
 function _M.prepare(headers, to_backend)
-    local own = {}
+    local custom = {}
     for _, pair in ipairs(headers) do
-        own[lower(pair[1])] = pair
+        custom[lower(pair[1])] = pair
     end
-    local sent = { own = own, to_backend = to_backend, dropped = DROPPED }
+    local prepared = { own = custom, to_backend = to_backend, dropped = DROPPED }
     if headers[1] then
-        sent.dropped = head.names(head.NOT_PASSED, REPLACED, CONDITIONS, own)
+        prepared.dropped = head.names(head.NOT_PASSED, REPLACED, CONDITIONS, custom)
     end
-    for key, pair in pairs(own) do
+    for key, pair in pairs(custom) do
         if pair[2] ~= "" and key == "host" then
-            sent.host = template.compile(pair[2])
+            prepared.host = template.compile(pair[2])
         elseif pair[2] ~= "" then
-            sent[#sent + 1] = { name = pair[1], write = template.writer(pair[2]) }
+            prepared[#prepared + 1] = { name = pair[1], write = template.writer(pair[2]) }
         end
     end
-    return sent
+    return prepared
 end
 
-local function add(own, name, text)
-    if #text > 0 and not own[lower(name)] then
+-- Add a header, unless its value is empty or a custom header overrides it.
+local function add_default(custom, name, text)
+    if #text > 0 and not custom[lower(name)] then
         head.add(name, text)
     end
 end
 
-local function variable(r, name, into)
+local function read_variable(r, name, into)
     r.append(into:reset(), name, huge)
     return into
 end
 
---- A loop over templates would cost twice as much: LuaJIT needs a trace for each kind of them.
-local function describe(sent, r)
-    local own, scheme, host, client = sent.own, r:scheme(), r:authority(), r.get("remote_addr")
-    variable(r, "request_uri", uri)
-    add(own, "X-Sent-From", "nginx-ingress-controller")
-    add(own, "X-Original-URL", value:reset():put(scheme, "://", host, uri))
-    add(own, "X-Original-URI", uri)
-    add(own, "X-Auth-Request-Redirect", uri)
-    add(own, "X-Original-Method", variable(r, "request_method", value))
-    add(own, "X-Scheme", scheme)
-    add(own, "X-Real-IP", client)
-    add(own, "X-Forwarded-For", client)
-    add(own, "X-Forwarded-Host", host)
-    -- A backend expects this one, as it gets it with any other request.
-    add(own, "X-Forwarded-Proto", sent.to_backend and scheme or "")
-    add(own, "CDN-Loop", variable(r, "hg_loop", value))
-    add(own, "X-Request-ID", variable(r, "headgate_request_id", value))
+--- Add the headers that describe the client's request. A loop over templates would take twice as long, because LuaJIT compiles a
+-- separate trace for each kind of template.
+local function add_default_headers(prepared, r)
+    local custom, scheme, host, client = prepared.own, r:scheme(), r:authority(), r.get("remote_addr")
+    read_variable(r, "request_uri", uri)
+    add_default(custom, "X-Sent-From", "nginx-ingress-controller")
+    add_default(custom, "X-Original-URL", value:reset():put(scheme, "://", host, uri))
+    add_default(custom, "X-Original-URI", uri)
+    add_default(custom, "X-Auth-Request-Redirect", uri)
+    add_default(custom, "X-Original-Method", read_variable(r, "request_method", value))
+    add_default(custom, "X-Scheme", scheme)
+    add_default(custom, "X-Real-IP", client)
+    add_default(custom, "X-Forwarded-For", client)
+    add_default(custom, "X-Forwarded-Host", host)
+    -- A backend expects X-Forwarded-Proto, because all its other requests have it.
+    add_default(custom, "X-Forwarded-Proto", prepared.to_backend and scheme or "")
+    add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value))
+    add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value))
 end
 
---- @tparam table sent of prepare()
--- @tparam table request method, target and host; through: a callee of upstream/calls.lua, or nil
--- @treturn table the head for pdk.call
-function _M.head(sent, request, r)
+--- @tparam table prepared the result of _M.prepare
+-- @tparam table request method, target and host; and `through` if the call is proxied through nginx (upstream/calls.lua)
+-- @treturn table the pieces of the request line and headers, for pdk.call
+function _M.head(prepared, request, r)
     head.begin(request.method, request.target, request.host)
-    head.pass_on(sent.dropped, r.header_list(true))
-    describe(sent, r)
-    for i = 1, #sent do
-        sent[i].write(value:reset(), r)
+    head.pass_on(prepared.dropped, r.header_list(true))
+    add_default_headers(prepared, r)
+    for i = 1, #prepared do
+        prepared[i].write(value:reset(), r)
         if #value > 0 then
-            head.add(sent[i].name, value)
+            head.add(prepared[i].name, value)
         end
     end
     if request.through then
