@@ -1,3 +1,4 @@
+-- Tests the load-balancing algorithms. A peer is an endpoint: `load` is its requests in flight, and `share` its progress in slow start.
 local crowd = require "spec.support.crowd"
 local ewma = require "headgate.upstream.algorithm.ewma"
 local least_conn = require "headgate.upstream.algorithm.least_conn"
@@ -5,19 +6,21 @@ local p2c = require "headgate.upstream.algorithm.p2c"
 local random_balancer = require "headgate.upstream.algorithm.random"
 local work = require "spec.support.work"
 
+-- peers({"a", {"b", 2}}) builds peers from addresses or {address, weight} pairs; crowd.pods(n) builds n equal peers.
+-- picks(balancer, n) returns the next n picks as a string, and counts(balancer, n) counts them by address.
 local peers, picks, counts = crowd.peers, crowd.picks, crowd.counts
 
-local ALL = { "chash", "ewma", "least_conn", "p2c", "random", "round_robin" }
+local ALGORITHMS = { "chash", "ewma", "least_conn", "p2c", "random", "round_robin" }
 
 describe("every algorithm", function()
-    for _, name in ipairs(ALL) do
+    for _, name in ipairs(ALGORITHMS) do
         local algorithm = require("headgate.upstream.algorithm." .. name)
 
-        it("picks whom it may: " .. name, function()
+        it("picks only eligible peers: " .. name, function()
             local random = crowd.random()
-            local ctx, b = {}, nil
+            local ctx, balancer = {}, nil
             for _ = 1, 400 do
-                local list, free = {}, 0
+                local list, allowed_count = {}, 0
                 for i = 1, random(6) do
                     list[i] = {
                         address = "10.0.0." .. random(9) + 10 * i, weight = random(3),
@@ -25,102 +28,102 @@ describe("every algorithm", function()
                         share = random(4) == 1 and random() or nil,
                     }
                 end
-                b = algorithm.new(list, b, crowd.options({ random = random, subset = random(3) }))
-                assert.equal(list, b.peers)
+                balancer = algorithm.new(list, balancer, crowd.options({ random = random, subset = random(3) }))
+                assert.equal(list, balancer.peers)
                 ctx.tried, ctx.any = nil, random(2) == 1
                 ctx.key = random(2) == 1 and "k" .. random(99) or nil
                 if random(2) == 1 then
                     ctx.tried = { [list[1].address] = true }
                 end
-                local may = {}
-                for _, p in ipairs(list) do
-                    if (ctx.any or not p.blocked) and not (ctx.tried and ctx.tried[p.address]) then
-                        may[p], free = true, free + 1
+                local allowed = {}
+                for _, peer in ipairs(list) do
+                    if (ctx.any or not peer.blocked) and not (ctx.tried and ctx.tried[peer.address]) then
+                        allowed[peer], allowed_count = true, allowed_count + 1
                     end
                 end
                 for _ = 1, 5 do
-                    local peer = b:pick(ctx)
-                    if free == 0 then
+                    local peer = balancer:pick(ctx)
+                    if allowed_count == 0 then
                         assert.is_nil(peer)
                     else
-                        assert.is_true(may[peer])
+                        assert.is_true(allowed[peer])
                     end
                 end
             end
         end)
 
-        it("gives to equals equally: " .. name, function()
+        it("spreads requests evenly over equal peers: " .. name, function()
             local n = 10
-            local b = algorithm.new(crowd.pods(n), nil, crowd.options())
-            local all = counts(b, 20000)
-            for _, p in ipairs(b.peers) do
-                assert.is_true(math.abs(all[p.address] / 2000 - 1) < 0.1, all[p.address])
+            local balancer = algorithm.new(crowd.pods(n), nil, crowd.options())
+            local pick_counts = counts(balancer, 20000)
+            for _, peer in ipairs(balancer.peers) do
+                assert.is_true(math.abs(pick_counts[peer.address] / 2000 - 1) < 0.1, pick_counts[peer.address])
             end
         end)
 
-        it("serves by one peer, and by 2,000 at the price of 100: " .. name, function()
+        it("works with one peer, and scales from 100 to 2,000 peers: " .. name, function()
             local options = crowd.options()
             local one = algorithm.new(peers({ "a" }), nil, options)
             assert.equal("a a a", picks(one, 3, { key = "x" }))
 
-            --- What a crowd costs: to build and to renew a peer, a pick, and for each peer a pick
-            -- that finds none.
-            local function prices(n)
-                local many, b = crowd.pods(n), nil
+            --- Count the instructions that the algorithm needs for n peers. `picked` is per pick. The others are per peer:
+            -- the first build, a rebuild, and a pick that finds all peers blocked.
+            local function measure_costs(n)
+                local many, balancer = crowd.pods(n), nil
                 local function renew()
-                    b = algorithm.new(many, b, options)
+                    balancer = algorithm.new(many, balancer, options)
                 end
                 local built, renewed = work.count(renew) / n, work.count(renew) / n
                 local picked = work.count(function()
                     for i = 1, 50 do
-                        assert(b:pick({ key = "k" .. i }))
+                        assert(balancer:pick({ key = "k" .. i }))
                     end
                 end) / 50
-                for _, p in ipairs(many) do
-                    p.blocked = true
+                for _, peer in ipairs(many) do
+                    peer.blocked = true
                 end
-                local searched = work.count(function() assert(not b:pick({ key = "x" })) end) / n
+                local searched = work.count(function() assert(not balancer:pick({ key = "x" })) end) / n
                 many[n - 7].blocked = false
-                assert.equal(many[n - 7], b:pick({ key = "x" }))
+                assert.equal(many[n - 7], balancer:pick({ key = "x" }))
                 return { built = built, renewed = renewed, picked = picked, searched = searched }
             end
 
-            local few, many = prices(100), prices(2000)
-            for what, price in pairs(many) do
-                assert.is_true(price <= 2 * few[what],
-                    what .. " for " .. price .. " instructions, among few for " .. few[what])
+            local few, many = measure_costs(100), measure_costs(2000)
+            for operation, cost in pairs(many) do
+                assert.is_true(cost <= 2 * few[operation],
+                    operation .. ": " .. cost .. " instructions with 2,000 peers; with 100: " .. few[operation])
             end
         end)
     end
 
     for _, name in ipairs({ "ewma", "least_conn", "p2c", "random", "round_robin" }) do
-        it("heeds weights: " .. name, function()
+        it("respects weights: " .. name, function()
             local algorithm = require("headgate.upstream.algorithm." .. name)
-            local b = algorithm.new(peers({ { "a", 1 }, { "b", 2 }, { "c", 5 } }), nil,
+            local balancer = algorithm.new(peers({ { "a", 1 }, { "b", 2 }, { "c", 5 } }), nil,
                 crowd.options())
-            local all = counts(b, 16000)
+            local pick_counts = counts(balancer, 16000)
             for address, share in pairs({ a = 2000, b = 4000, c = 10000 }) do
-                assert.is_true(math.abs(all[address] / share - 1) < 0.1, address .. all[address])
+                assert.is_true(math.abs(pick_counts[address] / share - 1) < 0.1, address .. pick_counts[address])
             end
         end)
     end
 end)
 
 describe("random", function()
-    it("gives a peer in slow start its share, also where draws fail", function()
+    it("gives a peer in slow start its share, even if most peers are blocked", function()
         local list = peers({ { "a", 2 }, { "b", 1 }, { "c", 1 } })
         list[1].share = 0.1
-        local b = random_balancer.new(list, nil, crowd.options())
-        local all = counts(b, 20000)
-        assert.is_true(math.abs(all.a / all.b - 0.2) < 0.05, all.a / all.b)
+        local balancer = random_balancer.new(list, nil, crowd.options())
+        local pick_counts = counts(balancer, 20000)
+        assert.is_true(math.abs(pick_counts.a / pick_counts.b - 0.2) < 0.05, pick_counts.a / pick_counts.b)
         list = crowd.pods(100)
         for i = 3, 100 do
             list[i].blocked = true
         end
         list[1].share = 0.5
-        b = random_balancer.new(list, nil, crowd.options())
-        all = counts(b, 9000)
-        assert.is_true(math.abs(all[list[1].address] / 3000 - 1) < 0.1, all[list[1].address])
+        balancer = random_balancer.new(list, nil, crowd.options())
+        pick_counts = counts(balancer, 9000)
+        assert.is_true(math.abs(pick_counts[list[1].address] / 3000 - 1) < 0.1, pick_counts[list[1].address])
     end)
 end)
 
@@ -135,6 +138,7 @@ describe("slow start", function()
                 list[4].share = 0.1
                 local algorithm = require("headgate.upstream.algorithm." .. name)
                 local got = counts(algorithm.new(list, nil, crowd.options()), 31000)
+                -- The new peer's expected part of the requests is 0.1 / 3.1.
                 assert.near(1000, got[list[4].address], 250)
             end)
         end
@@ -145,22 +149,22 @@ describe("least_conn", function()
     it("picks the least loaded for its weight", function()
         local list = peers({ { "a", 1 }, { "b", 4 }, { "c", 1 } })
         list[1].load, list[2].load, list[3].load = 1, 3, 2
-        local b = least_conn.new(list, nil, crowd.options())
-        assert.equal("b b", picks(b, 2))
+        local balancer = least_conn.new(list, nil, crowd.options())
+        assert.equal("b b", picks(balancer, 2))
         list[2].load = 5
-        assert.equal("a", picks(b, 1))
+        assert.equal("a", picks(balancer, 1))
     end)
 
     it("keeps requests in flight in proportion to the weights", function()
         local random = crowd.random()
         local list = peers({ { "a", 1 }, { "b", 2 }, { "c", 1 } })
-        local b, open = least_conn.new(list, nil, crowd.options()), {}
+        local balancer, in_flight = least_conn.new(list, nil, crowd.options()), {}
         for i = 1, 4000 do
-            local p = b:pick({})
-            p.load = p.load + 1
-            open[#open + 1] = p
+            local peer = balancer:pick({})
+            peer.load = peer.load + 1
+            in_flight[#in_flight + 1] = peer
             if i > 40 then
-                local done = table.remove(open, random(#open))
+                local done = table.remove(in_flight, random(#in_flight))
                 done.load = done.load - 1
                 local a, c = list[1].load, list[3].load
                 assert.is_true(math.abs(a - c) <= 6 and math.abs(list[2].load - 2 * a) <= 12)
@@ -168,56 +172,56 @@ describe("least_conn", function()
         end
     end)
 
-    it("lets even peers take turns, over changes too", function()
+    it("breaks ties by round robin, also across rebuilds", function()
         local list = peers({ "a", "b", "c" })
-        local b = least_conn.new(list, nil, crowd.options({ random = function() return 1 end }))
-        assert.equal("a b c a", picks(b, 4))
+        local balancer = least_conn.new(list, nil, crowd.options({ random = function() return 1 end }))
+        assert.equal("a b c a", picks(balancer, 4))
         local weighted = peers({ { "a", 3 }, { "b", 1 } })
         local count = { a = 0, b = 0 }
-        b = nil
+        balancer = nil
         for _ = 1, 40 do
-            b = least_conn.new(weighted, b, crowd.options())
-            local address = b:pick({}).address
+            balancer = least_conn.new(weighted, balancer, crowd.options())
+            local address = balancer:pick({}).address
             count[address] = count[address] + 1
         end
         assert.same({ a = 30, b = 10 }, count)
     end)
 
-    it("finds the idle ones of many within some requests", function()
+    it("finds the idle peers among 1,000", function()
         local list = crowd.pods(1000)
-        for i, p in ipairs(list) do
-            p.load = i % 100 == 0 and 0 or 5
+        for i, peer in ipairs(list) do
+            peer.load = i % 100 == 0 and 0 or 5
         end
-        local b = least_conn.new(list, nil, crowd.options())
+        local balancer = least_conn.new(list, nil, crowd.options())
         for _ = 1, 10 do
-            assert.equal(0, b:pick({}).load)
+            assert.equal(0, balancer:pick({}).load)
         end
     end)
 end)
 
 describe("p2c", function()
-    it("avoids the loaded", function()
+    it("avoids busy peers", function()
         local list = crowd.pods(10)
         list[1].load = 100
-        local all = counts(p2c.new(list, nil, crowd.options()), 1000)
-        assert.is_nil(all[list[1].address])
+        local pick_counts = counts(p2c.new(list, nil, crowd.options()), 1000)
+        assert.is_nil(pick_counts[list[1].address])
         list = peers({ { "a", 1 }, { "b", 10 } })
         list[1].load, list[2].load = 1, 5
         assert.is_nil(counts(p2c.new(list, nil, crowd.options()), 100).a)
     end)
 
-    it("keeps the most loaded close to the mean", function()
+    it("keeps the highest load close to the mean", function()
         local random = crowd.random()
-        local list, open = crowd.pods(50), {}
-        local b = p2c.new(list, nil, crowd.options({ random = random }))
+        local list, in_flight = crowd.pods(50), {}
+        local balancer = p2c.new(list, nil, crowd.options({ random = random }))
         for i = 1, 5000 do
-            local p = b:pick({})
-            p.load = p.load + 1
-            open[#open + 1] = p
-            if i > 500 then -- 10 a peer
-                local done = table.remove(open, random(#open))
+            local peer = balancer:pick({})
+            peer.load = peer.load + 1
+            in_flight[#in_flight + 1] = peer
+            if i > 500 then -- keep 10 requests per peer in flight
+                local done = table.remove(in_flight, random(#in_flight))
                 done.load = done.load - 1
-                assert.is_true(p.load <= 15, p.load)
+                assert.is_true(peer.load <= 15, peer.load)
             end
         end
     end)
@@ -233,69 +237,69 @@ describe("ewma", function()
 
     it("prefers the faster of two", function()
         local list = peers({ "fast", "slow" })
-        local b = ewma.new(list, nil, options())
+        local balancer = ewma.new(list, nil, options())
         for _ = 1, 50 do
             clock = clock + 0.1
-            b:observe(list[1], 0.01)
-            b:observe(list[2], 0.2)
+            balancer:observe(list[1], 0.01)
+            balancer:observe(list[2], 0.2)
         end
-        assert.same({ fast = 100 }, counts(b, 100))
-        -- Requests in flight count: a fast peer is not buried.
+        assert.same({ fast = 100 }, counts(balancer, 100))
+        -- Requests in flight also count, so that a fast peer is not overloaded.
         list[1].load = 60
-        assert.same({ slow = 100 }, counts(b, 100))
+        assert.same({ slow = 100 }, counts(balancer, 100))
     end)
 
     it("decays in 10 s, so that a slow peer gets another chance", function()
         local list = peers({ "a", "b" })
-        local b = ewma.new(list, nil, options())
+        local balancer = ewma.new(list, nil, options())
         clock = clock + 10
-        b:observe(list[1], 1)
-        local at_once = b:average(list[1])
+        balancer:observe(list[1], 1)
+        local at_once = balancer:average(list[1])
         assert.is_true(math.abs(at_once - (1 - math.exp(-1))) < 1e-9)
         clock = clock + 10
-        assert.is_true(math.abs(b:average(list[1]) - at_once * math.exp(-1)) < 1e-9)
+        assert.is_true(math.abs(balancer:average(list[1]) - at_once * math.exp(-1)) < 1e-9)
         clock = clock - 100 -- a clock that goes back does no harm
-        assert.equal(at_once, b:average(list[1]))
+        assert.equal(at_once, balancer:average(list[1]))
     end)
 
-    it("does not take failing at once for speed", function()
+    it("does not treat a peer that fails immediately as fast", function()
         local list = peers({ "good", "bad" })
-        local b = ewma.new(list, nil, options())
+        local balancer = ewma.new(list, nil, options())
         for _ = 1, 100 do
             clock = clock + 0.05
-            b:observe(list[1], 3)
-            b:observe(list[2], 0.001, true)
+            balancer:observe(list[1], 3)
+            balancer:observe(list[2], 0.001, true)
         end
-        assert.is_true(b:average(list[2]) > b:average(list[1]))
-        assert.same({ good = 50 }, counts(b, 50))
-        -- However long it fails, its average stays within reach.
+        assert.is_true(balancer:average(list[2]) > balancer:average(list[1]))
+        assert.same({ good = 50 }, counts(balancer, 50))
+        -- However long the peer fails, its average stays bounded.
         for _ = 1, 10000 do
             clock = clock + 1
-            b:observe(list[1], 3)
-            b:observe(list[2], 0.001, true)
+            balancer:observe(list[1], 3)
+            balancer:observe(list[2], 0.001, true)
         end
-        assert.is_true(b:average(list[2]) < 10)
+        assert.is_true(balancer:average(list[2]) < 10)
     end)
 
     it("keeps the averages of peers that stay; a new one begins with their mean", function()
         local list = peers({ "a", "b", "c" })
-        local b = ewma.new(list, nil, options())
+        local balancer = ewma.new(list, nil, options())
         clock = clock + 1000
-        b:observe(list[1], 0.1)
-        b:observe(list[2], 0.3)
-        b:observe(list[3], 5)
-        local again = ewma.new(peers({ "a", "b", "d" }), b, options())
-        assert.is_true(math.abs(again:average({ address = "a" }) - 0.1) < 1e-6)
-        assert.is_true(math.abs(again:average({ address = "b" }) - 0.3) < 1e-6)
-        assert.is_true(math.abs(again:average({ address = "d" }) - 0.2) < 1e-6)
-        assert.equal(0, again:average({ address = "c" }))
-        again:observe({ address = "c" }, 1) -- it answers after it left
-        assert.equal(0, again:average({ address = "c" }))
+        balancer:observe(list[1], 0.1)
+        balancer:observe(list[2], 0.3)
+        balancer:observe(list[3], 5)
+        local updated = ewma.new(peers({ "a", "b", "d" }), balancer, options())
+        assert.is_true(math.abs(updated:average({ address = "a" }) - 0.1) < 1e-6)
+        assert.is_true(math.abs(updated:average({ address = "b" }) - 0.3) < 1e-6)
+        assert.is_true(math.abs(updated:average({ address = "d" }) - 0.2) < 1e-6)
+        assert.equal(0, updated:average({ address = "c" }))
+        updated:observe({ address = "c" }, 1) -- a response from a removed peer is ignored
+        assert.equal(0, updated:average({ address = "c" }))
     end)
 
-    it("keeps averages over any edits", function()
+    it("keeps averages through random changes of the peers", function()
         local random = crowd.random()
-        local b, model = nil, {}
+        local balancer, model = nil, {}
         for _ = 1, 300 do
             clock = clock + random()
             local list, present = {}, {}
@@ -305,19 +309,19 @@ describe("ewma", function()
                     present["p" .. i] = true
                 end
             end
-            b = ewma.new(list, b, options())
+            balancer = ewma.new(list, balancer, options())
             for address, value in pairs(model) do
                 if present[address] then
-                    assert.is_true(math.abs(b:average({ address = address })
+                    assert.is_true(math.abs(balancer:average({ address = address })
                         - value.average * math.exp((value.at - clock) / 10)) < 1e-9)
                 end
             end
             model = {}
-            for _, p in ipairs(list) do
+            for _, peer in ipairs(list) do
                 if random(2) == 1 then
-                    b:observe(p, random())
+                    balancer:observe(peer, random())
                 end
-                model[p.address] = { average = b:average(p), at = clock }
+                model[peer.address] = { average = balancer:average(peer), at = clock }
             end
         end
     end)

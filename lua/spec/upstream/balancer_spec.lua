@@ -1,8 +1,9 @@
+-- Tests how the balancer picks peers (endpoints) and decides on retries, against a fake nginx.
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
 
-local BUSY = -3
+local BUSY = -3 -- NGX_BUSY, the exit code with which the balancer gives up
 
 describe("balancer", function()
     local proxy, peers, build
@@ -22,54 +23,64 @@ describe("balancer", function()
         return peer and peer.address
     end
 
-    --- Run the phase once; gives the peer that was set and the calls that were made.
-    local function run(upstream, o)
+    --- Run the balancer phase once. `request` describes the request so far, and all of its fields are optional:
+    --   failed, status  how the last try ended: "failed", or "next" for a status that asks for a retry. nil means the first try.
+    --   addr, sent, received, header_time, connect_time, times, statuses
+    --                   nginx's $upstream_… variables, with one value per try
+    --   policy          "connect,send,read,tries,total", with timeouts in milliseconds
+    --   mark            $headgate_peer: "+" if admitted under a concurrency limit, followed by the address of the current peer.
+    --                   The balancer appends "-" when it gives up, or "t-" after a timeout.
+    --   kept            whether the last try reused a keepalive connection
+    --   no_spare        this nginx build grants no extra try after a dropped keepalive connection
+    --   refused         set_current_peer() fails
+    -- Returns the balancer's actions: peer, more (the further tries granted), timeouts, exit, logged, and the variables in var.
+    local function run_phase(upstream, request)
         local calls = {}
         local api = {
-            get_last_failure = function() return o.failed, o.status or 502 end,
+            get_last_failure = function() return request.failed, request.status or 502 end,
             set_current_peer = function(p)
                 calls.peer = p
-                return not o.refused, "refused"
+                return not request.refused, "refused"
             end,
             set_more_tries = function(n) calls.more = n return true end,
             set_timeouts = function(...) calls.timeouts = { ... } return true end,
         }
         calls.var = {
-            headgate_policy = o.policy or "", upstream_addr = o.addr,
-            upstream_bytes_sent = o.sent, upstream_bytes_received = o.received or "0 : ",
-            upstream_header_time = o.header_time or "- : ", headgate_peer = o.mark or "",
-            upstream_response_time = o.times or "0.001 : -",
-            upstream_connect_time = o.connect_time or "0.000 : ",
-            upstream_status = o.statuses or (o.status or 502) .. " : ",
+            headgate_policy = request.policy or "", upstream_addr = request.addr,
+            upstream_bytes_sent = request.sent, upstream_bytes_received = request.received or "0 : ",
+            upstream_header_time = request.header_time or "- : ", headgate_peer = request.mark or "",
+            upstream_response_time = request.times or "0.001 : -",
+            upstream_connect_time = request.connect_time or "0.000 : ",
+            upstream_status = request.statuses or (request.status or 502) .. " : ",
         }
-        if upstream and o.policy then
+        if upstream and request.policy then
             upstream.runtime.policies = true
         end
-        local handed = fixture.handover()
-        handed.give("u")
+        local handover = fixture.handover()
+        handover.give("u")
         balancer.new({
-            get = function(name) return calls.var[name] end, handover = handed,
+            get = function(name) return calls.var[name] end, handover = handover,
             ngx = {
-                var = calls.var, ctx = o.ctx or {},
+                var = calls.var, ctx = request.ctx or {},
                 log = function() calls.logged = true end, ERR = 1,
                 exit = function(code) calls.exit = code end,
             },
             api = api, state = { stamp = function() return 1 end },
             upstreams = { get = function() return upstream end, last = function() end },
-            spare = { given = not o.no_spare }, was_kept = function() return o.kept end,
+            spare = { given = not request.no_spare }, was_kept = function() return request.kept end,
         })()
         return calls
     end
 
-    --- What of a run is not always the same.
-    local function essence(calls)
+    --- Summarize a result of run_phase as {picked peer, further tries granted, exit code}.
+    local function outcome(calls)
         return { calls.peer, calls.more or 0, calls.exit }
     end
 
     it("keeps the status of a response whose retry it refuses", function()
-        local u = build({ peers = { "a:1", "b:1" }, budget = { percent = 0, min = 0 } }, "u")
+        local upstream = build({ peers = { "a:1", "b:1" }, budget = { percent = 0, min = 0 } }, "u")
         for _, status in ipairs({ 403, 404, 429, 500, 502, 503, 504 }) do
-            local calls = run(u, {
+            local calls = run_phase(upstream, {
                 failed = "next", status = status, addr = "a:1 : ", header_time = "0.001 : ",
             })
             assert.equal(BUSY, calls.exit)
@@ -78,154 +89,154 @@ describe("balancer", function()
     end)
 
     it("builds upstreams", function()
-        local u = build({ peers = { "a:1", "b:1" }, draining = { "c:1" } }, "abc")
-        assert.equal(3, u.count)
-        assert.equal("00_http", u.pool)
-        assert.equal("round_robin", u.kind)
-        assert.is_nil(u.affinity)
+        local upstream = build({ peers = { "a:1", "b:1" }, draining = { "c:1" } }, "abc")
+        assert.equal(3, upstream.count)
+        assert.equal("00_http", upstream.pool)
+        assert.equal("round_robin", upstream.kind)
+        assert.is_nil(upstream.affinity)
         assert.equal(0, build({}, "x").count)
         assert.is_nil(build({ algorithm = "magic", peers = {} }, "x"))
         for _, kind in ipairs({ "least_conn", "p2c", "ewma", "random", "chash" }) do
-            local v = build({ algorithm = kind, peers = { "a:1" } }, "x", u)
-            assert.equal(kind, v.kind)
-            assert.equal("a:1", pick(v))
+            local rebuilt = build({ algorithm = kind, peers = { "a:1" } }, "x", upstream)
+            assert.equal(kind, rebuilt.kind)
+            assert.equal("a:1", pick(rebuilt))
         end
     end)
 
-    it("goes on where the one before was", function()
-        local u = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
-        assert.same({ "a:1", "b:1" }, { pick(u), pick(u) })
-        assert.equal("c:1", pick(build({ peers = { "a:1", "b:1", "c:1", "d:1" } }, "u", u)))
+    it("continues the round robin after a rebuild", function()
+        local upstream = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
+        assert.same({ "a:1", "b:1" }, { pick(upstream), pick(upstream) })
+        assert.equal("c:1", pick(build({ peers = { "a:1", "b:1", "c:1", "d:1" } }, "u", upstream)))
     end)
 
     it("uses draining peers only when no ready one is left", function()
-        local u = build({ peers = { "a:1" }, draining = { "b:1" } }, "x")
-        assert.equal("a:1", pick(u))
-        assert.equal("a:1", pick(u))
-        assert.equal("b:1", pick(u, { ["a:1"] = true }))
+        local upstream = build({ peers = { "a:1" }, draining = { "b:1" } }, "x")
+        assert.equal("a:1", pick(upstream))
+        assert.equal("a:1", pick(upstream))
+        assert.equal("b:1", pick(upstream, { ["a:1"] = true }))
         assert.equal("b:1", pick(build({ draining = { "b:1" } }, "y")))
-        assert.is_nil(pick(u, { ["a:1"] = true, ["b:1"] = true }))
+        assert.is_nil(pick(upstream, { ["a:1"] = true, ["b:1"] = true }))
         assert.is_nil(pick(build({}, "z")))
     end)
 
     it("uses blocked peers when all others were tried, but no full ones", function()
-        local u = build({ peers = { "a:1", "b:1" } }, "x")
-        u.ready.peers[2].blocked = true
-        assert.same({ "a:1", "a:1" }, { pick(u), pick(u) })
-        assert.equal("b:1", pick(u, { ["a:1"] = true }))
-        u = build({ peers = { "a:1", "b:1" }, limits = { peer = 1 } }, "y")
-        u.ready.peers[2].blocked = true
-        assert.is_nil(pick(u, { ["a:1"] = true }))
+        local upstream = build({ peers = { "a:1", "b:1" } }, "x")
+        upstream.ready.peers[2].blocked = true
+        assert.same({ "a:1", "a:1" }, { pick(upstream), pick(upstream) })
+        assert.equal("b:1", pick(upstream, { ["a:1"] = true }))
+        upstream = build({ peers = { "a:1", "b:1" }, limits = { peer = 1 } }, "y")
+        upstream.ready.peers[2].blocked = true
+        assert.is_nil(pick(upstream, { ["a:1"] = true }))
     end)
 
     it("sets a peer, and one more try at a time", function()
-        local three = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
-        assert.same({ "a:1", 1 }, essence(run(three, {})))
-        local tuned = run(three, { policy = "1000,2000,500,1,0" })
-        assert.same({ "b:1", 0 }, essence(tuned))
+        local three_peers = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
+        assert.same({ "a:1", 1 }, outcome(run_phase(three_peers, {})))
+        local tuned = run_phase(three_peers, { policy = "1000,2000,500,1,0" })
+        assert.same({ "b:1", 0 }, outcome(tuned))
         assert.same({ 1, 2, 0.5 }, tuned.timeouts)
         -- A single peer needs no second try.
-        assert.same({ "a:1", 0 }, essence(run(build({ peers = { "a:1" } }, "v"), {})))
+        assert.same({ "a:1", 0 }, outcome(run_phase(build({ peers = { "a:1" } }, "v"), {})))
     end)
 
     it("retries on another peer, as often as the policy and the peers allow", function()
-        local three = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
-        assert.same({ "b:1", 1 }, essence(run(three, { failed = "failed", addr = "a:1 : " })))
+        local three_peers = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
+        assert.same({ "b:1", 1 }, outcome(run_phase(three_peers, { failed = "failed", addr = "a:1 : " })))
         assert.same({ "c:1", 0 },
-            essence(run(three, { failed = "failed", addr = "a:1, b:1 : " })))
-        local two = { failed = "failed", addr = "a:1 : ", policy = "1,1,1,2,0" }
+            outcome(run_phase(three_peers, { failed = "failed", addr = "a:1, b:1 : " })))
+        local with_two_tries = { failed = "failed", addr = "a:1 : ", policy = "1,1,1,2,0" }
         proxy.clock.at = proxy.clock.at + 1
-        assert.equal(0, run(three, two).more or 0)
+        assert.equal(0, run_phase(three_peers, with_two_tries).more or 0)
     end)
 
     it("tries a peer again when nginx asks once more though all were tried", function()
-        local one = build({ peers = { "a:1" } }, "u")
-        assert.same({ "a:1", 0 }, essence(run(one, { failed = "failed", addr = "a:1 : " })))
+        local one_peer = build({ peers = { "a:1" } }, "u")
+        assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, { failed = "failed", addr = "a:1 : " })))
     end)
 
     it("refuses a retry so that the client gets 502", function()
-        local two = build({ peers = { "a:1", "b:1" }, budget = { percent = 1, min = 1 } }, "u")
+        local two_peers = build({ peers = { "a:1", "b:1" }, budget = { percent = 1, min = 1 } }, "u")
         local retry = { failed = "failed", addr = "a:1 : " }
-        assert.same({ "b:1", 0 }, essence(run(two, retry)))
-        local refused = run(two, retry)
-        assert.same({ nil, 0, BUSY }, essence(refused))
+        assert.same({ "b:1", 0 }, outcome(run_phase(two_peers, retry)))
+        local refused = run_phase(two_peers, retry)
+        assert.same({ nil, 0, BUSY }, outcome(refused))
         assert.equal("-", refused.var.headgate_peer)
-        assert.equal(1, two.runtime.counts.retries)
-        assert.equal(1, two.runtime.counts.refused)
+        assert.equal(1, two_peers.runtime.counts.retries)
+        assert.equal(1, two_peers.runtime.counts.refused)
         -- Nothing is promised any more, until the next second.
-        assert.same({ "a:1", 0 }, essence(run(two, {})))
+        assert.same({ "a:1", 0 }, outcome(run_phase(two_peers, {})))
         proxy.clock.at = proxy.clock.at + 1
-        assert.same({ "b:1", 1 }, essence(run(two, {})))
+        assert.same({ "b:1", 1 }, outcome(run_phase(two_peers, {})))
     end)
 
-    it("counts no try that was refused, and tries every peer", function()
-        local peers_of = { peers = { "a:1", "b:1", "c:1", "d:1", "e:1" },
+    it("does not count refused connections as tries, and tries every peer", function()
+        local config = { peers = { "a:1", "b:1", "c:1", "d:1", "e:1" },
             budget = { percent = 1, min = 0 } }
-        local five = build(peers_of, "u")
+        local five_peers = build(config, "u")
         local function refused(addr, sent, status)
             return { failed = "failed", status = status or 502, addr = addr .. " : ",
                 sent = sent .. " : ", policy = "1,1,1,2,0" }
         end
-        assert.same({ "b:1", 1 }, essence(run(five, refused("a:1", "0"))))
-        assert.same({ "c:1", 1 }, essence(run(five, refused("a:1, b:1", "0, 0"))))
-        assert.same({ "d:1", 1 }, essence(run(five, refused("a:1, b:1, c:1", "0, 0, 0"))))
-        -- The last one of all.
+        assert.same({ "b:1", 1 }, outcome(run_phase(five_peers, refused("a:1", "0"))))
+        assert.same({ "c:1", 1 }, outcome(run_phase(five_peers, refused("a:1, b:1", "0, 0"))))
+        assert.same({ "d:1", 1 }, outcome(run_phase(five_peers, refused("a:1, b:1, c:1", "0, 0, 0"))))
+        -- After the last peer, no further try is granted.
         assert.same({ "e:1", 0 },
-            essence(run(five, refused("a:1, b:1, c:1, d:1", "0, 0, 0, 0"))))
-        assert.equal(4, five.runtime.counts.retries)
-        -- What was sent counts, and so does a time-out; the budget has none.
-        assert.equal(BUSY, run(five, refused("a:1", "120")).exit)
-        assert.equal(BUSY, run(five, refused("a:1", "0", 504)).exit)
+            outcome(run_phase(five_peers, refused("a:1, b:1, c:1, d:1", "0, 0, 0, 0"))))
+        assert.equal(4, five_peers.runtime.counts.retries)
+        -- A try that has sent data or timed out needs the retry budget, which is empty.
+        assert.equal(BUSY, run_phase(five_peers, refused("a:1", "120")).exit)
+        assert.equal(BUSY, run_phase(five_peers, refused("a:1", "0", 504)).exit)
         assert.same({ 2, true }, { balancer.unsent("0, 120, 0 : ") })
         assert.same({ 1, false }, { balancer.unsent("0, 120 : ") })
         assert.same({ 0, false }, { balancer.unsent(nil) })
     end)
 
-    it("gives a connection up early only if another one can follow", function()
-        local one = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
-        local call = run(one, {})
+    it("uses the short connect timeout only if another try can follow", function()
+        local one_peer = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
+        local call = run_phase(one_peer, {})
         assert.same({ 1, { 0.5 } }, { call.more, call.timeouts })
         for policy, connect in pairs({
             ["2000,1,1,3,0"] = 0.5, ["2000,1,1,1,0"] = 2, ["2000,1,1,3,0,1"] = 2,
             ["2000,1,1,3,400"] = 2, ["100,1,1,3,0"] = 0.1,
         }) do
-            assert.equal(connect, run(one, { policy = policy }).timeouts[1], policy)
+            assert.equal(connect, run_phase(one_peer, { policy = policy }).timeouts[1], policy)
         end
-        local function after(n)
-            return run(one, {
+        local function after_connect_timeouts(n)
+            return run_phase(one_peer, {
                 failed = "failed", status = 504, addr = ("a:1, "):rep(n), sent = ("0, "):rep(n),
                 statuses = ("504, "):rep(n), connect_time = ("-, "):rep(n),
             })
         end
         for n = 1, 7 do
-            call = after(n)
+            call = after_connect_timeouts(n)
             assert.same({ "a:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
         end
-        -- The last connection waits in full. If its peer leaves meanwhile, another one follows.
-        call = after(8)
+        -- The last connection gets the full timeout. Another try follows only if its peer is removed in the meantime.
+        call = after_connect_timeouts(8)
         assert.same({ "a:1", 1, { 5 } }, { call.peer, call.more, call.timeouts })
-        assert.equal(BUSY, after(9).exit)
-        one = build({ peers = { "b:1" }, reconnectMs = 500 }, "u")
-        assert.equal("b:1", after(9).peer)
+        assert.equal(BUSY, after_connect_timeouts(9).exit)
+        one_peer = build({ peers = { "b:1" }, reconnectMs = 500 }, "u")
+        assert.equal("b:1", after_connect_timeouts(9).peer)
     end)
 
-    it("gives up early on the last peer, too, after a connection broke", function()
-        local two = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
-        local call = run(two, { failed = "failed", addr = "a:1 : ", sent = "90 : " })
+    it("also uses the short connect timeout for the last peer after a connection broke", function()
+        local two_peers = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
+        local call = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", sent = "90 : " })
         assert.same({ "b:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
-        call = run(two, {
+        call = run_phase(two_peers, {
             failed = "failed", addr = "a:1, b:1 : ", sent = "90, 90 : ", statuses = "502, 502 : ",
             connect_time = "0.000, 0.000 : ", header_time = "-, - : ",
         })
         assert.is_nil(call.more)
     end)
 
-    it("does not charge the budget for a retry after a peer that has left", function()
-        local two = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
+    it("does not charge the budget for a retry after a peer was removed", function()
+        local two_peers = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
         local function retried(address)
             local n = 0
             for _ = 1, 50 do
-                local call = run(two, { failed = "failed", addr = address .. " : ", sent = "80" })
+                local call = run_phase(two_peers, { failed = "failed", addr = address .. " : ", sent = "80" })
                 n = n + (call.peer and 1 or 0)
             end
             return n
@@ -235,84 +246,84 @@ describe("balancer", function()
     end)
 
     it("keeps a promised retry over refused connections while the budget is used up", function()
-        local three = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
+        local three_peers = build({ peers = { "a:1", "b:1", "c:1" } }, "u")
         for _ = 1, 50 do
-            run(three, { failed = "failed", addr = "a:1 : ", sent = "80" })
+            run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "80" })
         end
-        assert.is_nil(run(three, {}).more)
-        assert.equal(1, run(three, { failed = "failed", addr = "a:1 : ", sent = "0" }).more)
+        assert.is_nil(run_phase(three_peers, {}).more)
+        assert.equal(1, run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "0" }).more)
     end)
 
-    it("makes no more tries when the time is over", function()
-        local two = build({ peers = { "a:1", "b:1" } }, "u")
+    it("makes no more tries after the total timeout", function()
+        local two_peers = build({ peers = { "a:1", "b:1" } }, "u")
         local retry = {
             failed = "failed", addr = "a:1 : ", policy = "1,1,1,3,1500", times = "1.499 : -",
         }
-        assert.equal("b:1", run(two, retry).peer)
+        assert.equal("b:1", run_phase(two_peers, retry).peer)
         retry.times = "1.500 : -"
-        assert.equal(BUSY, run(two, retry).exit)
+        assert.equal(BUSY, run_phase(two_peers, retry).exit)
     end)
 
     it("counts failures against the peer", function()
-        local three = build({ peers = { "a:1", "b:1", "c:1" }, ejection = { failures = 1 } }, "u")
-        run(three, { failed = "failed", addr = "a:1 : " })
-        assert.is_true(three.ready.peers[1].blocked)
-        run(three, { failed = "next", addr = "b:1 : ", header_time = "0.010 : " })
-        assert.is_false(three.ready.peers[2].blocked)
+        local three_peers = build({ peers = { "a:1", "b:1", "c:1" }, ejection = { failures = 1 } }, "u")
+        run_phase(three_peers, { failed = "failed", addr = "a:1 : " })
+        assert.is_true(three_peers.ready.peers[1].blocked)
+        run_phase(three_peers, { failed = "next", addr = "b:1 : ", header_time = "0.010 : " })
+        assert.is_false(three_peers.ready.peers[2].blocked)
     end)
 
-    it("counts what is in flight, try by try", function()
-        local two = build({ peers = { "a:1", "b:1" }, algorithm = "least_conn" }, "u")
-        local a, b = two.ready.peers[1], two.ready.peers[2]
-        local call = run(two, {})
+    it("moves the in-flight count from peer to peer with each try", function()
+        local two_peers = build({ peers = { "a:1", "b:1" }, algorithm = "least_conn" }, "u")
+        local a, b = two_peers.ready.peers[1], two_peers.ready.peers[2]
+        local call = run_phase(two_peers, {})
         assert.equal("a:1", call.var.headgate_peer)
         assert.same({ 1, 0 }, { peers.load(a), peers.load(b) })
-        call = run(two, { failed = "failed", addr = "a:1 : ", mark = "a:1" })
+        call = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", mark = "a:1" })
         assert.equal("b:1", call.var.headgate_peer)
         assert.same({ 0, 1 }, { peers.load(a), peers.load(b) })
-        -- One that the router let in.
-        call = run(two, { mark = "+" })
+        -- A request that was admitted under a concurrency limit keeps its "+".
+        call = run_phase(two_peers, { mark = "+" })
         assert.equal("+a:1", call.var.headgate_peer)
-        call = run(two, { refused = true })
+        call = run_phase(two_peers, { refused = true })
         assert.is_true(call.logged)
         assert.equal("", call.var.headgate_peer)
         assert.same({ 1, 1 }, { peers.load(a), peers.load(b) })
     end)
 
-    it("grants the try that nginx takes back", function()
-        local one = build({ peers = { "a:1" } }, "one")
-        assert.same({ "a:1", 0 }, essence(run(one, {})))
-        assert.same({ "a:1", 1 }, essence(run(one, { no_spare = true })))
-        local function retry(o)
-            o.failed, o.no_spare, o.addr = o.failed or "failed", true, o.addr or "a:1 : "
-            return essence(run(one, o))
+    it("grants the extra try for a dropped connection if nginx does not", function()
+        local one_peer = build({ peers = { "a:1" } }, "one")
+        assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, {})))
+        assert.same({ "a:1", 1 }, outcome(run_phase(one_peer, { no_spare = true })))
+        local function retry(request)
+            request.failed, request.no_spare, request.addr = request.failed or "failed", true, request.addr or "a:1 : "
+            return outcome(run_phase(one_peer, request))
         end
-        -- The peer had closed the connection, as far as one can guess.
+        -- It looks as if the peer had closed a keepalive connection, so the try is repeated.
         local ctx = {}
         assert.same({ "a:1", 1 }, retry({ ctx = ctx, sent = "120 : " }))
-        -- And the new one, too.
+        -- The new connection fails too, so the balancer gives up.
         assert.same({ nil, 0, BUSY }, retry({
             ctx = ctx,
             addr = "a:1, a:1 : ", sent = "120, 120 : ", connect_time = "0.000, 0.000 : ",
             header_time = "-, - : ", statuses = "502, 502 : ",
         }))
-        -- Nobody listens; no answer in time.
+        -- A failure to connect must not use the extra try.
         assert.same({ nil, 0, BUSY }, retry({ sent = "0 : ", connect_time = "- : " }))
-        -- Its answer asks for a retry: nginx has dropped it.
+        -- If the status asks for a retry, nginx has already discarded the response, so the retry must go ahead.
         assert.same({ "a:1", 0 }, retry({
             failed = "next", status = 503, sent = "120 : ", header_time = "0.001 : ",
         }))
     end)
 
     it("counts no closed connection among the tries", function()
-        local two = build({ peers = { "a:1", "b:1" } }, "two")
-        local again = run(two, {
+        local two_peers = build({ peers = { "a:1", "b:1" } }, "two")
+        local again = run_phase(two_peers, {
             no_spare = true, failed = "failed", addr = "a:1 : ", policy = "1,1,1,1,1000",
             sent = "120 : ", connect_time = "0.000 : ", header_time = "- : ",
         })
-        assert.same({ "a:1", 1 }, essence(again)) -- one try allows no other peer
+        assert.same({ "a:1", 1 }, outcome(again)) -- one try allows no other peer
         -- A time-out with one try allowed ends the request.
-        again = run(two, {
+        again = run_phase(two_peers, {
             no_spare = true, failed = "failed", status = 504, addr = "a:1 : ",
             policy = "1,1,1,1,1000", sent = "120 : ",
         })
@@ -321,17 +332,17 @@ describe("balancer", function()
 
     for _, no_spare in ipairs({ false, true }) do
         it("repeats tries over dropped connections, no_spare " .. tostring(no_spare), function()
-            local one, ctx = build({ peers = { "a:1" } }, "one"), {}
-            local function fail(n, o)
-                o.failed, o.no_spare, o.ctx = "failed", no_spare, ctx
-                o.addr, o.sent = ("a:1, "):rep(n), ("120, "):rep(n)
-                return essence(run(one, o))
+            local one_peer, ctx = build({ peers = { "a:1" } }, "one"), {}
+            local function fail(n, request)
+                request.failed, request.no_spare, request.ctx = "failed", no_spare, ctx
+                request.addr, request.sent = ("a:1, "):rep(n), ("120, "):rep(n)
+                return outcome(run_phase(one_peer, request))
             end
-            one.runtime.retry = function() return false end -- the budget is used up
+            one_peer.runtime.retry = function() return false end -- the budget is used up
             for n = 1, 32 do
                 assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true }))
             end
-            assert.is_nil(one.ready.peers[1].until_when) -- not ejected
+            assert.is_nil(one_peer.ready.peers[1].until_when) -- not ejected
             assert.same({ nil, 0, BUSY }, fail(33, { kept = true }))
             ctx = {}
             assert.same({ nil, 0, BUSY }, fail(1, { kept = true, received = "9 : " }))
@@ -341,35 +352,35 @@ describe("balancer", function()
     end
 
     it("marks a refused retry after a time-out", function()
-        local one = build({ peers = { "a:1", "b:1" } }, "u")
-        local refused = run(one, {
+        local one_peer = build({ peers = { "a:1", "b:1" } }, "u")
+        local refused = run_phase(one_peer, {
             failed = "failed", addr = "a:1 : ", status = 504, times = "2.0 : ",
             policy = "1,1,1,3,1000",
         })
         assert.same({ BUSY, "t-" }, { refused.exit, refused.var.headgate_peer })
     end)
 
-    it("takes another peer for a full one, and none when all are", function()
-        local two = build({ peers = { "a:1", "b:1" }, limits = { peer = 1 } }, "u")
-        assert.equal("a:1", run(two, {}).peer)
-        assert.equal("b:1", run(two, {}).peer)
-        assert.is_nil(run(two, {}).peer)
-        -- What failed is not tried again, though it is free now.
-        local retry = run(two, { failed = "failed", addr = "a:1 : ", mark = "+a:1" })
+    it("skips peers at their concurrency limit", function()
+        local two_peers = build({ peers = { "a:1", "b:1" }, limits = { peer = 1 } }, "u")
+        assert.equal("a:1", run_phase(two_peers, {}).peer)
+        assert.equal("b:1", run_phase(two_peers, {}).peer)
+        assert.is_nil(run_phase(two_peers, {}).peer)
+        -- The failed peer is not tried again, although it has capacity now.
+        local retry = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", mark = "+a:1" })
         assert.equal(BUSY, retry.exit)
         assert.equal("+-", retry.var.headgate_peer)
         assert.same({ 0, 1 },
-            { peers.load(two.ready.peers[1]), peers.load(two.ready.peers[2]) })
+            { peers.load(two_peers.ready.peers[1]), peers.load(two_peers.ready.peers[2]) })
     end)
 
     it("sets no peer where there is none", function()
-        for _, u in ipairs({ build({}, "x"), false }) do
-            assert.same({ nil, 0 }, essence(run(u or nil, {})))
-            assert.same({ nil, 0 }, essence(run(u or nil, { failed = "failed", addr = "a:1" })))
+        for _, upstream in ipairs({ build({}, "x"), false }) do
+            assert.same({ nil, 0 }, outcome(run_phase(upstream or nil, {})))
+            assert.same({ nil, 0 }, outcome(run_phase(upstream or nil, { failed = "failed", addr = "a:1" })))
         end
     end)
 
-    it("reads what nginx tells of the tries", function()
+    it("parses nginx's upstream variables", function()
         local tried, last, n = balancer.tried("a:1, [::1]:2 : ")
         assert.same({ ["a:1"] = true, ["[::1]:2"] = true }, tried)
         assert.same({ "[::1]:2", 2 }, { last, n })
@@ -385,7 +396,7 @@ describe("balancer", function()
         assert.same({ tries = 3 }, balancer.parse_policy("odd"))
     end)
 
-    it("lets a tunnel be silent for at least an hour", function()
+    it("lets an upgraded connection be idle for at least an hour", function()
         assert.same({ connect = 5, send = 3600, read = 3600, tries = 3 },
             balancer.parse_policy(balancer.OF_TUNNEL))
         assert.same({ connect = 1, send = 3600, read = 7200, tries = 4, total = 1.5 },

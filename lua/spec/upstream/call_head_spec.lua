@@ -1,3 +1,4 @@
+-- Tests the writer of the request line and headers (the "head") for requests that the proxy itself sends.
 local buffer = require "string.buffer"
 local fixture = require "spec.support.fixture"
 local head = require "headgate.upstream.call_head"
@@ -13,7 +14,7 @@ describe("the head of a request", function()
         return table.concat(pieces)
     end
 
-    it("keeps the order and spelling of the client's headers, and leaves out some", function()
+    it("keeps the order and spelling of the client's headers, and omits the excluded headers", function()
         head.begin("GET", "?a b", "a.test")
         head.pass_on(DROPPED, fixture.header_list({
             { "cOOkie", "a=1" }, { "X-OWN", "forged" }, { "Content-Length", "7" }, { "X-Owl", "" },
@@ -24,26 +25,26 @@ describe("the head of a request", function()
             .. "Cookie: b=2\r\nX-Own: a%0D%0AB: c\r\n", finish())
     end)
 
-    it("holds nothing of a head that was not finished", function()
+    it("discards a previous head that was not finished", function()
         head.begin("GET", "/secret", "a.test")
         head.begin("PUT", "", "b.test")
         assert.equal("PUT / HTTP/1.1\r\nHost: b.test\r\n", finish())
     end)
 
-    it("gets no further line or word from any input", function()
+    it("encodes random input so that it cannot inject a header or split the request line", function()
         math.randomseed(tonumber(os.getenv("LUA_SEED") or 1))
         local random = math.random
-        local BITS = { "\r", "\n", "\r\n", "\r\n\r\n", "\0", " ", "\t", "#", ":", "/", "\127" }
-        local function draw()
+        local SPECIAL_STRINGS = { "\r", "\n", "\r\n", "\r\n\r\n", "\0", " ", "\t", "#", ":", "/", "\127" }
+        local function random_text()
             local text = ""
             for _ = 1, random(0, 4) do
                 local kind = random(5)
-                text = text .. (kind == 1 and BITS[random(#BITS)]
+                text = text .. (kind == 1 and SPECIAL_STRINGS[random(#SPECIAL_STRINGS)]
                     or kind == 2 and string.char(random(0, 255)) or ("a"):rep(random(90)))
             end
             return text
         end
-        local function either_type(text)
+        local function string_or_buffer(text)
             return random(2) == 1 and text or buffer.new():put(text)
         end
         local function encoded(text, class)
@@ -53,18 +54,18 @@ describe("the head of a request", function()
             return encoded(name .. ": " .. value, "[%z\r\n]") .. "\r\n"
         end
         for _ = 1, tonumber(os.getenv("LUA_ROUNDS") or 3000) do
-            local method, target, host, name, value = draw(), draw(), draw(), draw(), draw()
+            local method, target, host, name, value = random_text(), random_text(), random_text(), random_text(), random_text()
             local want = encoded(method, "[%z\1-\32\127#]") .. " "
                 .. encoded(target:gsub("^/?", "/", 1), "[%z\1-\32\127#]") .. " HTTP/1.1\r\n"
                 .. line("Host", host)
             local sent = {}
             for i = 1, random(0, 4) do
-                sent[i] = { draw(), draw() }
+                sent[i] = { random_text(), random_text() }
                 want = want .. line(sent[i][1], sent[i][2])
             end
-            head.begin(method, either_type(target), host)
+            head.begin(method, string_or_buffer(target), host)
             head.pass_on(DROPPED, fixture.header_list(sent))
-            head.add(name, either_type(value))
+            head.add(name, string_or_buffer(value))
             assert.equal(want .. line(name, value), finish())
         end
     end)

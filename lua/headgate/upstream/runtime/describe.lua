@@ -1,4 +1,5 @@
---- Describes the runtime state of an upstream and its peers, for GET /v1/peers.
+--- Adds the reporting methods to an upstream's runtime state (upstream/runtime.lua). They describe the health and load of the
+-- upstream and its peers (endpoints), for GET /v1/peers on the proxy's control socket.
 local base = require "headgate.upstream.runtime"
 
 local ceil, ipairs, max = math.ceil, ipairs, math.max
@@ -6,52 +7,53 @@ local ceil, ipairs, max = math.ceil, ipairs, math.max
 local runtime = base.class
 local key_of = base.key_of
 
---- @treturn table of a peer, for GET /v1/peers
-function runtime:describe_peer(p, draining)
+--- Describe one peer. In the result, ejectedMs is the remaining time of its ejection, share is its progress through slow start,
+-- and ewmaMs is its average response time, if the algorithm measures that.
+function runtime:describe_peer(peer, draining)
     local registry = self.registry
-    local times, failures = registry.ejections:history(key_of(self, p))
-    local left = p.until_when and max(0, p.until_when - registry.now()) or 0
+    local ejections, failures = registry.ejections:history(key_of(self, peer))
+    local seconds_left = peer.until_when and max(0, peer.until_when - registry.now()) or 0
     return {
-        address = p.address, weight = p.weight, draining = draining, down = p.down,
-        cluster = p.cluster and p.cluster.name,
-        ejectedMs = ceil(left * 1000), ejections = times, failures = failures,
-        inFlight = self.tracked and registry.load(p) or nil, share = p.share or 1,
+        address = peer.address, weight = peer.weight, draining = draining, down = peer.down,
+        cluster = peer.cluster and peer.cluster.name,
+        ejectedMs = ceil(seconds_left * 1000), ejections = ejections, failures = failures,
+        inFlight = self.tracked and registry.load(peer) or nil, share = peer.share or 1,
         ewmaMs = self.observer and self.observer.average
-            and self.observer:average(p) * 1000 or nil,
+            and self.observer:average(peer) * 1000 or nil,
     }
 end
 
---- @treturn table|nil the clusters with their present part of the requests, for GET /v1/peers
+--- Describe the clusters, with the percentage of new requests that each one currently gets. Returns nil without multi-cluster balancing.
 function runtime:describe_clusters()
     if not self.clusters then
         return nil
     end
-    local function part(cluster)
+    local function effective_weight(cluster)
         return cluster.serving and cluster.size > 0 and max(cluster.weight, 1) or 0
     end
     local list, total = {}, 0
     for _, cluster in ipairs(self.clusters) do
-        total = total + part(cluster)
+        total = total + effective_weight(cluster)
     end
     for i, cluster in ipairs(self.clusters) do
         list[i] = {
             name = cluster.name, weight = cluster.weight, standby = cluster.standby,
-            endpoints = cluster.size, percent = 100 * part(cluster) / max(total, 1),
+            endpoints = cluster.size, percent = 100 * effective_weight(cluster) / max(total, 1),
         }
     end
     return list
 end
 
---- @treturn table of the upstream, for GET /v1/peers
+--- Summarize the upstream. `panic` means that ejections are being ignored, because too many peers are ejected.
 function runtime:describe()
-    self:look()
+    self:look() -- apply the latest ejections of other workers
     local down, ejected, in_flight = 0, 0, nil
     for _, peers in ipairs({ self.ready, self.draining }) do
-        for _, p in ipairs(peers) do
-            down = down + (p.down and 1 or 0)
-            ejected = ejected + (p.until_when and 1 or 0)
+        for _, peer in ipairs(peers) do
+            down = down + (peer.down and 1 or 0)
+            ejected = ejected + (peer.until_when and 1 or 0)
             if self.tracked then
-                in_flight = (in_flight or 0) + self.registry.load(p)
+                in_flight = (in_flight or 0) + self.registry.load(peer)
             end
         end
     end

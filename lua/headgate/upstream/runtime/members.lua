@@ -1,4 +1,6 @@
---- Applies a push to the runtime state of an upstream: its peers, weights and limits.
+--- Applies the configuration that the daemon pushes to the runtime state of an upstream: its peers (endpoints), weights and limits.
+-- The entry point is runtime:update(). `self` is always the runtime, whose fields upstream/runtime.lua describes.
+-- set(table, field, value) assigns only if the value differs, so that default values take no memory.
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local clusters = require "headgate.upstream.runtime.clusters"
@@ -12,26 +14,27 @@ local ipairs, min, pairs = ipairs, math.min, pairs
 local _M = {}
 local runtime = base.class
 local by_address, key_of, known_of, set = base.by_address, base.key_of, base.known_of, base.set
-local LEAST_SHARE, NONE, OPEN = base.LEAST_SHARE, base.NONE, base.OPEN
+local LEAST_SHARE, NONE, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.OPEN
 local CLIENT_CLOSED = base.CLIENT_CLOSED
 
--- Ejection of gateway/model.
+-- These must match the defaults of Ejection in gateway/model.
 local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
--- Algorithms that ask for the requests in flight.
-local LOAD = { least_conn = true, p2c = true, ewma = true }
+-- The algorithms that need to know the number of requests in flight.
+local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
 
+-- Fill in the defaults of the ejection settings. Also return the lowest status that the log phase must examine.
 local function read_ejection(pushed)
-    local statuses, alarm
-    for _, s in ipairs(pushed.statuses or {}) do
+    local statuses, lowest_status
+    for _, status in ipairs(pushed.statuses or {}) do
         statuses = statuses or {}
-        statuses[s] = true
-        alarm = min(alarm or CLIENT_CLOSED, s)
+        statuses[status] = true
+        lowest_status = min(lowest_status or CLIENT_CLOSED, status)
     end
     return {
         off = pushed.off == true, failures = pushed.failures or DEFAULT_FAILURES,
         base = (pushed.baseMs or DEFAULT_BASE_MS) / 1000,
         max = (pushed.maxMs or DEFAULT_MAX_MS) / 1000, statuses = statuses,
-    }, alarm or CLIENT_CLOSED
+    }, lowest_status or CLIENT_CLOSED
 end
 
 runtime.ejection = read_ejection({})
@@ -43,84 +46,85 @@ local function ejection_of(pushed)
     return read_ejection(pushed)
 end
 
---- How many keepalive connections to one peer each worker may have. Together they stay below the
--- limit, so the peer always has a thread for a new connection: 3 each for 100 and 32 workers.
+--- Return how many keepalive connections to one peer each worker may have. Their total stays below the peer's concurrency limit,
+-- so that the peer always has a free thread for a new connection. For example, a limit of 100 and 32 workers give 3 each.
 local function keepalive_share(limit, workers)
     return workers == 1 and limit or math.floor((limit - 1) / workers)
 end
 
---- A table for a peer: the one that there was, or a new one.
-local function peer_of(self, known, address)
-    local p = known[address]
-    if p and not p.gone then
-        return p
+--- Return the existing peer with this address, or create one.
+local function get_or_create_peer(self, known, address)
+    local peer = known[address]
+    if peer and not peer.gone then
+        return peer
     end
     local registry = self.registry
-    if p then
-        p.gone, p.down, p.full = false, false, false
+    if peer then
+        peer.gone, peer.down, peer.full = false, false, false
     else
-        p = base.peer(address)
-        known[address] = p
+        peer = base.peer(address)
+        known[address] = peer
     end
-    -- Without any event, no peer was ever ejected.
+    -- If no worker has published any event yet, no peer can be ejected, and the lookup is unnecessary.
     if registry.counters:events() ~= 0 then
-        self:refresh_peer(p)
+        self:refresh_peer(peer)
     end
-    return p
+    return peer
 end
 
-local function begin_slow_start(self, p)
-    local added_at = slow_start.added_at(self.registry.dict, self.id, p.address)
-    if added_at and added_at > (p.slow_from or 0) then
-        p.slow_from = added_at
-        p.share = LEAST_SHARE
+local function begin_slow_start(self, peer)
+    local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
+    if added_at and added_at > (peer.slow_from or 0) then
+        peer.slow_from = added_at
+        peer.share = LEAST_SHARE
     end
 end
 
---- The peers of a list that was pushed.
+--- Convert a list of addresses to a list of peers.
 -- @tparam table|nil addresses
--- @tparam table|nil weights nil: all are 1
--- @tparam table known by address: peers that there were, and from now on these
--- @tparam table kept by address: gets these
-local function list_of(self, addresses, weights, known, kept)
+-- @tparam table|nil weights nil gives every peer the weight 1
+-- @tparam table known the existing peers by address. New peers are added to it.
+-- @tparam table current receives all peers of this list, by address
+local function build_peer_list(self, addresses, weights, known, current)
     if not addresses or #addresses == 0 then
         return NONE
     end
     local list = new_table(#addresses, 0)
     for i, address in ipairs(addresses) do
-        local p = peer_of(self, known, address)
-        set(p, "weight", weights and weights[i] or 1)
-        set(p, "down", false)
-        set(p, "pod", nil)
+        local peer = get_or_create_peer(self, known, address)
+        set(peer, "weight", weights and weights[i] or 1)
+        set(peer, "down", false)
+        set(peer, "pod", nil)
         if self.slow_start then
-            begin_slow_start(self, p)
+            begin_slow_start(self, peer)
         end
-        kept[address] = p
-        list[i] = p
+        current[address] = peer
+        list[i] = peer
     end
     return list
 end
 
---- Drop removed peers as soon as they have no requests in flight.
-local function forget(self, known, kept)
-    local left = false
-    for address, p in pairs(known) do
-        if not kept[address] then
-            p.gone, p.until_when, p.share, p.slow_from = true, nil, nil, nil
-            set(p, "silence", nil)
-            self:set_watched(p, false)
-            if self.registry.load(p) <= 0 then
+--- Mark the peers that are not in `current` as gone, and forget those that have no requests in flight.
+-- Returns whether any removed peer still has requests in flight.
+local function drop_removed_peers(self, known, current)
+    local any_in_flight = false
+    for address, peer in pairs(known) do
+        if not current[address] then
+            peer.gone, peer.until_when, peer.share, peer.slow_from = true, nil, nil, nil
+            set(peer, "silence", nil)
+            self:set_watched(peer, false)
+            if self.registry.load(peer) <= 0 then
                 known[address] = nil
             else
-                left = true
+                any_in_flight = true
             end
         end
     end
-    return left
+    return any_in_flight
 end
 
---- Give a holder the shared counter of a key, or release its counter if the key is nil.
-local function place(counters, holder, key, count)
+--- Set holder.counter to the shared counter of a key, and publish this worker's count in it. A nil key releases the counter.
+local function assign_counter(counters, holder, key, count)
     local counter = key and counters:find(key)
     if counter ~= holder.counter then
         if holder.counter then
@@ -148,20 +152,20 @@ local function share_budget(self)
     end
 end
 
---- Find the counters in which requests are counted for all workers.
+--- Assign or renew the shared counters of the peers, the concurrency limit, the queue and the retry budget.
 function _M.find_counters(self)
-    local counters, a = self.registry.counters, self.admission
+    local counters, limiter = self.registry.counters, self.admission
     if self.tracked or self.placed then
-        for _, p in pairs(known_of(self)) do
-            place(counters, p, self.tracked and key_of(self, p) or nil, p.mine)
+        for _, peer in pairs(known_of(self)) do
+            assign_counter(counters, peer, self.tracked and key_of(self, peer) or nil, peer.mine)
         end
         self.placed = self.tracked
     end
-    if a ~= OPEN then
-        place(counters, a, a.bounded and self.id or nil, a.running)
-        for name, field in pairs({ queue = a.queue.length, ticket = a.queue.oldest }) do
-            local key = a.queue_size > 0 and ejections.key(self.id, name) or nil
-            place(counters, field, key, field.value)
+    if limiter ~= NO_LIMITS then
+        assign_counter(counters, limiter, limiter.bounded and self.id or nil, limiter.running)
+        for name, field in pairs({ queue = limiter.queue.length, ticket = limiter.queue.oldest }) do
+            local key = limiter.queue_size > 0 and ejections.key(self.id, name) or nil
+            assign_counter(counters, field, key, field.value)
         end
     end
     if self.budget then
@@ -169,7 +173,7 @@ function _M.find_counters(self)
     end
 end
 
---- The retry budget, made when it is needed: until then it would only count requests.
+--- Return the retry budget, and create it on first use. Before the first retry, counting the requests is enough.
 function _M.budget_of(self)
     if not self.budget then
         self.budget = budget.new(self.registry, self.id, self.requests, self.since)
@@ -179,7 +183,7 @@ function _M.budget_of(self)
     return self.budget
 end
 
---- Use the shared retry budget if another worker has begun to.
+--- Start using the shared retry budget if another worker has created it.
 function runtime:join_budget()
     local counters = self.registry.counters
     if not self.budget and counters:events() ~= 0
@@ -188,12 +192,12 @@ function runtime:join_budget()
     end
 end
 
-local function limit(self, limits)
-    if not limits and self.admission == OPEN then
+local function apply_limits(self, limits)
+    if not limits and self.admission == NO_LIMITS then
         return
     end
     limits = limits or NONE
-    if self.admission == OPEN then
+    if self.admission == NO_LIMITS then
         self.admission = admission.new(self, self.registry)
     end
     self.admission:configure(limits)
@@ -203,45 +207,45 @@ local function limit(self, limits)
 end
 
 --- Does a pushed upstream need to know how many requests each of its peers has in flight?
-function _M.tracks_requests(decoded)
-    return decoded.limits ~= nil or LOAD[decoded.algorithm] == true
+function _M.tracks_requests(config)
+    return config.limits ~= nil or LOAD_AWARE_ALGORITHMS[config.algorithm] == true
 end
 
-function runtime:update(decoded)
-    local known, kept = self.known or by_address(self), {}
-    set(self, "pushed_budget", decoded.budget)
+function runtime:update(config)
+    local known, current = self.known or by_address(self), {}
+    set(self, "pushed_budget", config.budget)
     if self.budget then
-        self.budget:configure(decoded.budget)
+        self.budget:configure(config.budget)
     end
     self:join_budget()
-    local ejection, alarm = ejection_of(decoded.ejection)
+    local ejection, lowest_status = ejection_of(config.ejection)
     set(self, "ejection", ejection)
-    set(self, "alarm", alarm)
-    set(self, "slow_start", decoded.slowStartMs and decoded.slowStartMs / 1000)
-    set(self, "tracked", _M.tracks_requests(decoded))
-    limit(self, decoded.limits)
+    set(self, "alarm", lowest_status)
+    set(self, "slow_start", config.slowStartMs and config.slowStartMs / 1000)
+    set(self, "tracked", _M.tracks_requests(config))
+    apply_limits(self, config.limits)
     -- This is never reset, because a counted request may still be running.
     self.registry.any_counted = self.registry.any_counted or self.tracked or self.bounded
-    self.ready = list_of(self, decoded.peers, decoded.weights, known, kept)
-    set(self, "draining", list_of(self, decoded.draining, nil, known, kept))
-    set(self, "reserve", decoded.reserve == true and #self.draining > 0)
-    for _, address in ipairs(decoded.down or NONE) do
-        if kept[address] then
-            kept[address].down = true
+    self.ready = build_peer_list(self, config.peers, config.weights, known, current)
+    set(self, "draining", build_peer_list(self, config.draining, nil, known, current))
+    set(self, "reserve", config.reserve == true and #self.draining > 0)
+    for _, address in ipairs(config.down or NONE) do
+        if current[address] then
+            current[address].down = true
         end
     end
-    for i, pod in ipairs(decoded.pods or NONE) do
+    for i, pod in ipairs(config.pods or NONE) do
         local peer = self.ready[i] or self.draining[i - #self.ready]
         peer.pod = pod ~= "" and pod or nil
     end
-    local left = forget(self, known, kept)
-    if self.tracked or self.placed or left then
+    local any_in_flight = drop_removed_peers(self, known, current)
+    if self.tracked or self.placed or any_in_flight then
         self.known = known
     end
     _M.find_counters(self)
-    set(self, "known", (self.tracked or left) and known or nil)
-    if decoded.clusters or self.clusters then
-        clusters.update(self, decoded.clusters)
+    set(self, "known", (self.tracked or any_in_flight) and known or nil)
+    if config.clusters or self.clusters then
+        clusters.update(self, config.clusters)
     end
     self:settle()
 end

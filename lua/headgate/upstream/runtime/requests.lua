@@ -1,5 +1,11 @@
---- Applies requests to the runtime state of an upstream: it counts them, pays for their retries,
--- and records their failures.
+--- Tracks requests in the runtime state of an upstream (upstream/runtime.lua). It counts the requests in flight to each peer
+-- (endpoint), charges retries to the retry budget, and ejects peers that keep failing.
+--
+-- A request's "mark" is the value of $headgate_peer. It records which counts must be decremented when a try or the request ends:
+--   ""              none
+--   "+"             the count for the upstream's concurrency limit
+--   "10.0.0.1:80"   the count of that peer
+--   "+10.0.0.1:80"  both
 local base = require "headgate.upstream.runtime"
 local budget_of = require("headgate.upstream.runtime.members").budget_of
 local ejections = require "headgate.upstream.ejections"
@@ -10,7 +16,7 @@ local ceil, tonumber = math.ceil, tonumber
 local _M = {}
 local runtime = base.class
 local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
-local CLIENT_CLOSED, OWN_STATUS = base.CLIENT_CLOSED, base.OWN_STATUS
+local CLIENT_CLOSED, INTERNAL_SERVER_ERROR = base.CLIENT_CLOSED, base.OWN_STATUS
 
 local BAD_GATEWAY = 502
 -- Response headers that are older than this do not show that the peer still responds.
@@ -27,23 +33,23 @@ _M.REFUSED = "-"
 _M.TIMED_OUT = "t"
 --- Precedes REFUSED when the body is too large, so that there was no try.
 _M.TOO_LARGE = "l"
---- nginx's status of what is not HTTP/1, which it takes for HTTP/0.9.
+--- The status that nginx reports for a response that is not HTTP/1.
 _M.NO_HTTP = NO_HTTP
 
---- Count a request to a peer, if it takes one.
--- @treturn boolean false: the peer is full, and blocked now
-function runtime:enter(p)
+--- Count a new request to a peer, unless that exceeds the peer's concurrency limit. peer.mine is this worker's count.
+-- @treturn boolean false if the peer is at its limit. It is then blocked.
+function runtime:enter(peer)
     if not self.tracked then
         return true
     end
-    local counters, counter = self.registry.counters, p.counter
-    p.mine, self.counted = p.mine + 1, self.counted + 1
+    local counters, counter = self.registry.counters, peer.counter
+    peer.mine, self.counted = peer.mine + 1, self.counted + 1
     if not counter then
-        if not self.peer_limit or p.mine <= self.peer_limit then
+        if not self.peer_limit or peer.mine <= self.peer_limit then
             return true
         end
     else
-        counters:set(counter, p.mine)
+        counters:set(counter, peer.mine)
         if not self.peer_limit then
             return true
         end
@@ -52,20 +58,20 @@ function runtime:enter(p)
             return true
         end
     end
-    self:leave(p)
-    p.full = true
+    self:leave(peer)
+    peer.full = true
     self:settle()
     return false
 end
 
---- A request to a peer ended.
-function runtime:leave(p)
-    p.mine, self.counted = p.mine - 1, self.counted - 1
-    if p.counter then
-        self.registry.counters:set(p.counter, p.mine)
+--- Undo enter() when the request to the peer has ended.
+function runtime:leave(peer)
+    peer.mine, self.counted = peer.mine - 1, self.counted - 1
+    if peer.counter then
+        self.registry.counters:set(peer.counter, peer.mine)
     end
-    if p.gone and p.mine <= 0 and self.known then
-        self.known[p.address] = nil
+    if peer.gone and peer.mine <= 0 and self.known then
+        self.known[peer.address] = nil
     end
 end
 
@@ -77,42 +83,42 @@ function runtime:exceeds_keepalive_share()
         return false
     end
     local without_peer = self.admission.running - self.counted
-    for _, p in ipairs(self.ready[1] and self.ready or self.draining) do
-        if p.mine + without_peer > share then
+    for _, peer in ipairs(self.ready[1] and self.ready or self.draining) do
+        if peer.mine + without_peer > share then
             return true
         end
     end
     return false
 end
 
---- The first try of a request.
--- @treturn boolean a retry is promised
+--- Count the first try of a request.
+-- @treturn boolean whether the retry budget promises it a retry
 function runtime:began()
     self.requests = self.requests + 1
-    local own = self.budget
-    return not own or own:began()
+    local budget = self.budget
+    return not budget or budget:began()
 end
 
---- @treturn boolean one more retry is promised
+--- @treturn boolean whether the retry budget promises one more retry
 function runtime:may_retry()
-    local own = self.budget
-    return not own or own:promise()
+    local budget = self.budget
+    return not budget or budget:promise()
 end
 
---- Count something that happened, for the metrics.
--- @tparam string what a name of metrics.OF_UPSTREAM
-function runtime:note(what)
+--- Count an event for the metrics.
+-- @tparam string event a name from metrics.OF_UPSTREAM, such as "retries"
+function runtime:note(event)
     local counts = self.counts
     if not counts then
         counts = {}
         self.counts = counts
     end
-    counts[what] = (counts[what] or 0) + 1
+    counts[event] = (counts[event] or 0) + 1
 end
 
---- Pay for a retry.
--- @tparam boolean free it costs nothing
--- @treturn boolean false: it must not be made
+--- Charge a retry to the retry budget.
+-- @tparam boolean free true if this retry is exempt from the budget
+-- @treturn boolean whether the retry is allowed
 function runtime:retry(free)
     if free or budget_of(self):spend() then
         self:note("retries")
@@ -123,14 +129,14 @@ function runtime:retry(free)
 end
 
 --- @tparam string|nil address
--- @treturn boolean it is no longer a peer of the upstream
+-- @treturn boolean whether the address is no longer a peer of the upstream
 function runtime:has_left(address)
-    local p = known_of(self)[address or ""]
-    return not p or p.gone == true
+    local peer = known_of(self)[address or ""]
+    return not peer or peer.gone == true
 end
 
---- The last element of a variable of nginx's upstream ("0.001, - : ").
-local function last_of(list)
+--- Return the last value of an $upstream_… variable, which has one value per try. For "0.001, - : ", this is "-".
+local function last_try_value(list)
     local last
     for element in gmatch(list or "", "[^%s,]+") do
         last = element ~= ":" and element or last
@@ -140,187 +146,187 @@ end
 
 --- The peer of the current request's last try, if it had one.
 function runtime:last_peer(get)
-    return known_of(self)[last_of(get("upstream_addr")) or ""]
+    return known_of(self)[last_try_value(get("upstream_addr")) or ""]
 end
 
 --- Did the last try fail because this host had no source port for it?
-local function lacked_port(self, p, status)
+local function lacked_port(self, peer, status)
     local registry = self.registry
-    return status == BAD_GATEWAY and last_of(registry.get("upstream_connect_time")) == "-"
-        and registry.lacks_ports(self.id, p)
+    return status == BAD_GATEWAY and last_try_value(registry.get("upstream_connect_time")) == "-"
+        and registry.lacks_ports(self.id, peer)
 end
 
---- Did the peer fail? A response fails only by its status. Without response headers, the connection
--- failed or timed out.
+--- Report whether a try counts as a failure of the peer: either its status is configured as a failure, or there were no
+-- response headers, because the connection failed or timed out.
 local function is_failure(self, status, header_time)
     local statuses = self.ejection.statuses
-    return statuses and statuses[status] or not tonumber(last_of(header_time) or "")
+    return statuses and statuses[status] or not tonumber(last_try_value(header_time) or "")
 end
 
 --- Eject a peer in all workers.
 -- @tparam string reason completes "endpoint … of …" in the log
-function runtime:eject(p, reason)
+function runtime:eject(peer, reason)
     local registry = self.registry
     local now = registry.now()
-    local until_when, times = registry.ejections:eject(key_of(self, p), self.ejection, now)
-    if times then
+    local until_when, recent_ejections = registry.ejections:eject(key_of(self, peer), self.ejection, now)
+    if recent_ejections then
         self:note("ejections")
-        registry.log("endpoint ", p.address, " of ", self.id, " ", reason, ": ejected for ",
-            ceil((until_when - now) * 1000), " ms (", times, " of late)")
+        registry.log("endpoint ", peer.address, " of ", self.id, " ", reason, ": ejected for ",
+            ceil((until_when - now) * 1000), " ms (", recent_ejections, " of late)")
     end
-    put_out(self, p, until_when)
+    put_out(self, peer, until_when)
 end
 
-local function count_failure(self, p)
-    if self.ejection.off or p.until_when then
+local function count_failure(self, peer)
+    if self.ejection.off or peer.until_when then
         return
     end
-    self:set_watched(p, true)
-    if self.registry.ejections:failure(key_of(self, p)) >= self.ejection.failures then
-        self:eject(p, "failed " .. self.ejection.failures .. " times in a row")
+    self:set_watched(peer, true)
+    if self.registry.ejections:failure(key_of(self, peer)) >= self.ejection.failures then
+        self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
 
---- A paused peer loses its sessions early if they cannot even connect to it.
-local function count_failure_of_paused(self, p)
+--- A PAUSED peer does not respond to probes, but keeps its sticky sessions. It loses them early if connections to it keep failing.
+local function count_failure_of_paused(self, peer)
     local registry = self.registry
-    if last_of(registry.get("upstream_connect_time")) == "-"
-        and registry.ejections:failure(key_of(self, p)) >= self.ejection.failures then
-        self:set_silence(p, p.until_when, ejections.HUNG)
+    if last_try_value(registry.get("upstream_connect_time")) == "-"
+        and registry.ejections:failure(key_of(self, peer)) >= self.ejection.failures then
+        self:set_silence(peer, peer.until_when, ejections.HUNG)
     end
 end
 
 --- Count a failed try of a client's request. An administrator's test of a half-built cluster does
 -- not count: its ejections would keep traffic away for minutes after the cluster was repaired.
-local function count_failed_try(self, p)
+local function count_failed_try(self, peer)
     if self.is_test and self.is_test() then
         return
-    elseif p.silence == ejections.PAUSED then
-        count_failure_of_paused(self, p)
+    elseif peer.silence == ejections.PAUSED then
+        count_failure_of_paused(self, peer)
     else
-        count_failure(self, p)
+        count_failure(self, peer)
     end
 end
 
---- The mark of a request says where it is counted: "" nowhere, "+" in the upstream, and then the
--- address of its peer.
+--- Split a mark into whether the request counts against the upstream's limit, and the address of the peer for which it is counted.
 local function read_mark(mark)
     local admitted = byte(mark) == PLUS
     return admitted, admitted and sub(mark, 2) or mark
 end
 
---- The mark for a request that enter() let in.
--- @tparam table p peer
--- @tparam string mark that it has now
--- @treturn string|nil nil: none is needed
-function runtime:mark(p, mark)
+--- Return the new mark of a request after a successful enter().
+-- @tparam table peer
+-- @tparam string mark the current mark
+-- @treturn string|nil nil if the upstream does not count requests
+function runtime:mark(peer, mark)
     if not self.tracked then
         return nil
     end
     if byte(mark) ~= PLUS then
-        return p.address
+        return peer.address
     end
-    local marked = p.marked
+    local marked = peer.marked
     if not marked then
-        marked = _M.ADMITTED .. p.address
-        p.marked = marked
+        marked = _M.ADMITTED .. peer.address
+        peer.marked = marked
     end
     return marked
 end
 
---- A try failed, and nginx asks for another peer.
--- @tparam string address
--- @tparam number status of the try
+--- Record a failed try when nginx asks for another peer.
+-- @tparam string|nil address the peer that has failed; nil if no peer is at fault
+-- @tparam number status the try's status
 -- @tparam string header_time $upstream_header_time
--- @tparam string mark of the request
--- @treturn string its mark now
+-- @tparam string mark the request's current mark
+-- @treturn string the request's new mark
 function runtime:failed(address, status, header_time, mark)
-    local admitted, counted = read_mark(mark)
+    local admitted, counted_address = read_mark(mark)
     local known = known_of(self)
-    if known[counted] then
-        self:leave(known[counted])
+    if known[counted_address] then
+        self:leave(known[counted_address])
     end
-    local p = known[address or ""]
-    if p and is_failure(self, status, header_time) and not lacked_port(self, p, status) then
-        count_failed_try(self, p)
+    local peer = known[address or ""]
+    if peer and is_failure(self, status, header_time) and not lacked_port(self, peer, status) then
+        count_failed_try(self, peer)
         if self.observer then
-            self.observer:observe(p, 0, true)
+            self.observer:observe(peer, 0, true)
         end
     end
     return admitted and _M.ADMITTED or ""
 end
 
---- @tparam number age seconds since the response headers arrived
-local function count_success(self, p, age)
-    if not p.watched then
+--- Reset a peer's consecutive failures in all workers. This is only needed while it is watched, after a failure or during a probe.
+-- @tparam number age seconds since the response headers arrived
+local function count_success(self, peer, age)
+    if not peer.watched then
         return
     end
     local registry = self.registry
-    local key = key_of(self, p)
+    local key = key_of(self, peer)
     registry.ejections:success(key)
-    if p.response_wanted and age < RECENT_SECONDS then
-        p.response_wanted = false
+    if peer.response_wanted and age < RECENT_SECONDS then
+        peer.response_wanted = false
         registry.ejections:note_response(key)
     end
-    if registry.now() >= (p.watched_until or 0) then
-        self:set_watched(p, false)
+    if registry.now() >= (peer.watched_until or 0) then
+        self:set_watched(peer, false)
     end
 end
 
---- A request of the proxy's own (upstream/client.lua) could not connect to a peer.
-function runtime:unreachable(p)
-    if not self.registry.lacks_ports(self.id, p) then
-        count_failure(self, p)
+--- Record that the proxy's own HTTP client (upstream/client.lua) could not connect to a peer.
+function runtime:unreachable(peer)
+    if not self.registry.lacks_ports(self.id, peer) then
+        count_failure(self, peer)
     end
 end
 
---- A request of the proxy's own got a response.
-function runtime:answered(p)
-    count_success(self, p, 0)
+--- Record that the proxy's own HTTP client got a response from a peer.
+function runtime:answered(peer)
+    count_success(self, peer, 0)
 end
 
 --- Record how the last try of a request ended.
-local function record_outcome(self, p, status, get)
-    local header_time = tonumber(last_of(get("upstream_header_time")) or "")
+local function record_outcome(self, peer, status, get)
+    local header_time = tonumber(last_try_value(get("upstream_header_time")) or "")
     -- Without a response, 500 means that nginx itself lacked something, such as a socket.
-    if not header_time and (status == OWN_STATUS or lacked_port(self, p, status)) then
+    if not header_time and (status == INTERNAL_SERVER_ERROR or lacked_port(self, peer, status)) then
         return
     end
     local statuses = self.ejection.statuses
-    local failed = statuses and statuses[status] or not header_time and status >= OWN_STATUS
+    local failed = statuses and statuses[status] or not header_time and status >= INTERNAL_SERVER_ERROR
         or status == NO_HTTP
     local observer = self.observer
-    local seconds = (observer or p.watched)
-        and tonumber(last_of(get("upstream_response_time")) or "")
+    local seconds = (observer or peer.watched)
+        and tonumber(last_try_value(get("upstream_response_time")) or "")
     if failed then
-        count_failed_try(self, p)
+        count_failed_try(self, peer)
     elseif header_time then
-        count_success(self, p, (seconds or header_time) - header_time)
+        count_success(self, peer, (seconds or header_time) - header_time)
     elseif status == CLIENT_CLOSED then
-        self.registry.on_abandoned(self, p, get)
+        self.registry.on_abandoned(self, peer, get)
     end
     if observer and seconds then
         -- An overloaded peer that answers 503 at once must not look fast.
-        observer:observe(p, seconds, failed or status >= OWN_STATUS)
+        observer:observe(peer, seconds, failed or status >= INTERNAL_SERVER_ERROR)
     end
 end
 
---- A request ended (log phase).
+--- Release a request's counts and record its outcome. The log phase calls this.
 function _M.finish(self, status, get)
     local mark = get("headgate_peer") or ""
     local refused = byte(mark, -1) == REFUSED
-    local admitted, counted = read_mark(mark)
+    local admitted, counted_address = read_mark(mark)
     local known = known_of(self)
-    if known[counted] then
-        self:leave(known[counted])
+    if known[counted_address] then
+        self:leave(known[counted_address])
     end
-    -- After the peer, so that the next admitted request finds capacity there.
+    -- Release the upstream's count after the peer's, so that the next admitted request finds a peer with capacity.
     if admitted then
         self.admission:leave()
     end
-    local p = not refused and self:last_peer(get)
-    if p then
-        record_outcome(self, p, status, get)
+    local peer = not refused and self:last_peer(get)
+    if peer then
+        record_outcome(self, peer, status, get)
     end
     if not self.tracked then
         self:watch_ends()
