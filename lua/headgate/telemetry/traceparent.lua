@@ -1,5 +1,5 @@
---- Reads and makes the header traceparent (W3C Trace Context): "00-<trace ID>-<span ID>-<flags>".
--- Every request may come here, so there are no patterns, which LuaJIT does not compile.
+--- Parses and generates the traceparent header of W3C Trace Context: "00-<trace ID>-<span ID>-<flags>".
+-- This code may run for every request, so it avoids Lua patterns, which LuaJIT cannot compile.
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -13,36 +13,39 @@ local _M = {}
 
 pcall(ffi.cdef, "size_t strspn(const char *text, const char *accepted);")
 
-local BYTES, TRACE_AT, SPAN_AT, FLAGS_AT = 55, 3, 36, 53
+-- The length of a version 00 header, and the zero-based offsets of its fields.
+local HEADER_BYTES, TRACE_AT, SPAN_AT, FLAGS_AT = 55, 3, 36, 53
 local HEX, DASH, ZERO, F = "0123456789abcdef", byte("-0f", 1, 3)
 local TEXT = ffi.typeof("const char *")
-local STEP = 0x9e3779b97f4a7c15ULL
+local STEP = 0x9e3779b97f4a7c15ULL -- the increment of the SplitMix64 generator
 
-local function is_id(at, length)
-    return at[-1] == DASH and C.strspn(at, HEX) == length
-        and (at[0] ~= ZERO or C.strspn(at, "0") ~= length)
+-- Report whether a dash precedes the pointer, and an ID of `length` hex digits follows that is not all zeros.
+local function is_id(pointer, length)
+    return pointer[-1] == DASH and C.strspn(pointer, HEX) == length
+        and (pointer[0] ~= ZERO or C.strspn(pointer, "0") ~= length)
 end
 
---- Versions after 00 may have more fields.
+--- Report whether a header is valid. Version ff is forbidden, and versions after 00 may have additional fields.
 function _M.valid(header)
-    if #header < BYTES then
+    if #header < HEADER_BYTES then
         return false
     end
-    local at = cast(TEXT, header)
-    local version
-    if at[0] == ZERO and at[1] == ZERO then
-        version = #header == BYTES
+    local pointer = cast(TEXT, header)
+    local version_ok
+    if pointer[0] == ZERO and pointer[1] == ZERO then
+        version_ok = #header == HEADER_BYTES
     else
-        version = C.strspn(at, HEX) == 2 and (at[0] ~= F or at[1] ~= F)
-            and (#header == BYTES or at[BYTES] == DASH)
+        version_ok = C.strspn(pointer, HEX) == 2 and (pointer[0] ~= F or pointer[1] ~= F)
+            and (#header == HEADER_BYTES or pointer[HEADER_BYTES] == DASH)
     end
-    return version and is_id(at + TRACE_AT, 32) and is_id(at + SPAN_AT, 16)
-        and at[FLAGS_AT - 1] == DASH and C.strspn(at + FLAGS_AT, HEX) == 2
+    return version_ok and is_id(pointer + TRACE_AT, 32) and is_id(pointer + SPAN_AT, 16)
+        and pointer[FLAGS_AT - 1] == DASH and C.strspn(pointer + FLAGS_AT, HEX) == 2
 end
 
---- The flags of a valid header that are known: 1 is "sampled", 2 "random trace ID".
+--- Return the two defined flags of a valid header: 1 means "sampled", and 2 means "random trace ID".
 local function flags(header)
-    local digit = byte(header, BYTES)
+    local digit = byte(header, HEADER_BYTES)
+    -- The low four bits of "0" to "9" are their values. For "a" to "f", that is true after adding 9.
     local known = band(digit > ZERO + 9 and digit + 9 or digit, 3)
     return known
 end
@@ -51,26 +54,30 @@ function _M.sampled(header)
     return band(flags(header), 1) == 1
 end
 
---- Eight hexadecimal digits, from the lower half of each byte.
-local function digits(n)
+--- Convert the low four bits of each of the eight bytes in n to an ASCII hex digit, all at once.
+-- Adding 6 carries into bit 4 for the values 10 to 15. Those bytes get another 39, the gap between "9" + 1 and "a".
+local function to_hex_digits(n)
     n = band(n, 0x0f0f0f0f0f0f0f0fULL)
     local letters = band(rshift(n + 0x0606060606060606ULL, 4), 0x0101010101010101ULL)
     return n + 0x3030303030303030ULL + letters * 39
 end
 
---- @treturn table seed(bytes), to be called once by each worker with 24 random bytes; make(parent,
---   sampled) returns a header with a new span ID, in a new trace if parent is nil
+--- Create a generator of headers.
+-- @treturn table
+--   seed(bytes): each worker calls it once, with 24 random bytes
+--   make(parent, sampled): returns a header with a new span ID. It continues the parent header's trace, or starts one if parent is nil.
 function _M.generator()
     local counts = ffi.new("uint64_t[3]")
-    local text = new_array("unsigned char[?]", BYTES + 1)
+    local text = new_array("unsigned char[?]", HEADER_BYTES + 1)
     ffi.copy(text, "00-" .. ("0"):rep(32) .. "-" .. ("0"):rep(16) .. "-00")
     local trace, span = cast("uint64_t *", text + TRACE_AT), cast("uint64_t *", text + SPAN_AT)
     local self = {}
 
-    local function fill(words, at, i)
+    -- Write 16 hex digits from random generator i into two 64-bit words, starting at words[at].
+    local function write_random_hex(words, at, i)
         counts[i] = counts[i] + STEP
         local n = mix(counts[i])
-        words[at], words[at + 1] = digits(n), digits(rshift(n, 4))
+        words[at], words[at + 1] = to_hex_digits(n), to_hex_digits(rshift(n, 4))
     end
 
     function self.seed(bytes)
@@ -78,10 +85,10 @@ function _M.generator()
     end
 
     function self.make(parent, sampled)
-        fill(trace, 0, 0)
-        fill(trace, 2, 1)
-        fill(span, 0, 2)
-        local new = ffi.string(text, BYTES - 1)
+        write_random_hex(trace, 0, 0)
+        write_random_hex(trace, 2, 1)
+        write_random_hex(span, 0, 2)
+        local new = ffi.string(text, HEADER_BYTES - 1)
         if not parent then
             return new .. (sampled and "1" or "0")
         end

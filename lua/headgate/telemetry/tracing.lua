@@ -1,5 +1,5 @@
---- Decides which requests are exported, gives them a trace context, and queues a record of
--- each for the daemon, which makes the spans (sync/telemetry/tracing, docs/design/0018).
+--- Distributed tracing. This module decides which requests are sampled, sets their traceparent header, and queues a record of each
+-- sampled request. The daemon turns the records into spans and exports them (see docs/design/0018).
 local ffi = require "ffi"
 
 local outbox = require "headgate.telemetry.outbox"
@@ -7,13 +7,13 @@ local traceparent = require "headgate.telemetry.traceparent"
 
 local find, match, sub = string.find, string.match, string.sub
 local floor, min = math.floor, math.min
-local valid, flagged = traceparent.valid, traceparent.sampled
+local valid, is_sampled = traceparent.valid, traceparent.sampled
 
 local _M = {}
 
 local NO_ROUTE = { label = "" }
-local TUNNEL = 101
--- Clients choose these lengths.
+local SWITCHING_PROTOCOLS = 101
+-- Length limits for values that clients control.
 local PATH_BYTES, VARIABLE_BYTES, CONTEXT_BYTES = 512, 1024, 55
 
 pcall(ffi.cdef, [[
@@ -22,7 +22,7 @@ int headgate_gettimeofday(headgate_timeval *time, void *zone) __asm__("gettimeof
 ]])
 local timeval = ffi.new("headgate_timeval")
 
---- The time of day in seconds. nginx's own has milliseconds, and stands still during an event.
+--- Return the wall-clock time in seconds. nginx's cached time has only millisecond resolution, and does not advance during an event.
 function _M.clock()
     ffi.C.headgate_gettimeofday(timeval, nil)
     return tonumber(timeval.seconds) + tonumber(timeval.micros) / 1e6
@@ -37,20 +37,21 @@ local covers = _M.covers
 
 --- Make function(route, reason), which reports whether one more request may be exported in this
 -- second. Each namespace has its own count, so that one outage does not hide another.
-local function limiter(o)
+local function new_rate_limiter(deps)
     local second, counts
     return function(route, reason)
-        local now = floor(o.now())
+        local now = floor(deps.now())
         if now ~= second then
             second, counts = now, {}
         end
+        -- the label's second line starts with the namespace
         local key = reason .. "/" .. (match(route.label, "\n([^/\n]*)") or "")
         local n = (counts[key] or 0) + 1
         counts[key] = n
-        if n <= o.settings.per_second then
+        if n <= deps.settings.per_second then
             return true
         end
-        outbox.drop(o.dict)
+        outbox.drop(deps.dict)
         return false
     end
 end
@@ -58,14 +59,15 @@ end
 --- Make function(record, route, status), to queue a record for sync/telemetry/tracing/record.go. CR
 -- separates its fields and NUL ends it: nginx accepts neither in a request. Neither the query nor a
 -- header with credentials leaves the worker.
-local function recorder(o, out, written)
-    local get, append, handover = o.get, o.append, o.handover
+local function new_recorder(deps, out, item_written)
+    local get, append, handover = deps.get, deps.append, deps.handover
 
-    local function add(name, most)
-        append(out:put("\r"), name, most or VARIABLE_BYTES)
+    local function add(name, max_bytes)
+        append(out:put("\r"), name, max_bytes or VARIABLE_BYTES)
     end
 
-    -- Not a loop: on a rare path, LuaJIT gives one up in most workers, and the path with it.
+    -- This is not a loop on purpose. LuaJIT usually fails to compile a loop on a rarely used code path, and then gives up on the whole
+    -- path.
     local function add_variables()
         add("scheme")
         add("server_port")
@@ -87,121 +89,129 @@ local function recorder(o, out, written)
         add("headgate_reason")
     end
 
-    return function(r, route, status)
-        local start, target = o.started(), get("request_uri") or ""
+    return function(trace, route, status)
+        local start, target = deps.started(), get("request_uri") or ""
         local query = find(target, "?", 1, true) or #target + 1
-        out:put(sub(r.context, 1, CONTEXT_BYTES), "\r", sub(r.parent or "", 1, CONTEXT_BYTES), "\r",
-            r.reason, "\r", route.label, "\r", handover.label() or "", "\r", route.traceName or "",
+        out:put(sub(trace.context, 1, CONTEXT_BYTES), "\r", sub(trace.parent or "", 1, CONTEXT_BYTES), "\r",
+            trace.reason, "\r", route.label, "\r", handover.label() or "", "\r", route.traceName or "",
             "\r", handover.upstream() or "", "\r", route.pool or "", "\r",
             sub(target, 1, min(query - 1, PATH_BYTES)), "\r")
-        out:putf("%d %d %d %d", status, start * 1000 + 0.5, o.age() * 1e9,
-            (o.clock() - start) * 1e6)
-        for i = 1, r.n do
-            out:putf(" %d", (r[i] - start) * 1e6)
+        out:putf("%d %d %d %d", status, start * 1000 + 0.5, deps.age() * 1e9,
+            (deps.clock() - start) * 1e6)
+        for i = 1, trace.n do
+            out:putf(" %d", (trace[i] - start) * 1e6)
         end
         add_variables()
         out:put("\r\0")
-        written()
+        item_written()
     end
 end
 
---- @tparam table o settings: config.tracing; dict, later: see outbox.lua; get, handover; req:
---   ngx.req; ids: of traceparent.generator; random; now: a steady clock; clock; started,
---   age: of the current request, in seconds; may_have: of header_list.lua; append: of variable.lua
--- @treturn table begin(route or nil), for the router; timed(balance), which wraps the balancer's
---   phase; finish(status), for the log phase
-function _M.new(o)
-    local settings, get, place, random, age = o.settings, o.get, o.handover.place, o.random, o.age
-    local share, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
-    local slow = settings.slow_ms > 0 and settings.slow_ms / 1000
-    local out, written = outbox.batch(o.dict, o.later)
-    local allowed, record, unsampled = limiter(o), recorder(o, out, written), settings.unsampled
-    local may_have = o.may_have
-    -- By the place of the request: its route, or a record if its traceparent was replaced. The list
-    -- in a record holds when each pick began and ended, in n numbers; it has room for the first.
-    local open = {}
+--- Create the tracer.
+-- @tparam table deps
+--   settings: the tracing configuration
+--   dict, later: the queue to the daemon, and a function that starts timers (outbox.lua)
+--   get, append: read an nginx variable, or append it to a buffer
+--   handover: provides the current request's key (place), route label and upstream
+--   req: ngx.req
+--   may_have: a fast test that returns false if a request header is certainly absent
+--   ids: generates traceparent headers
+--   random: math.random
+--   now, clock: return the monotonic time and the wall-clock time
+--   started, age: return the start time and the age of the current request, in seconds
+-- @treturn table begin(route or nil) for the router, timed(balance) to wrap the balancer, and finish(status) for the log phase
+function _M.new(deps)
+    local settings, get, get_request_key, random, age = deps.settings, deps.get, deps.handover.place, deps.random, deps.age
+    local sample_ratio, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
+    local slow_seconds = settings.slow_ms > 0 and settings.slow_ms / 1000
+    local out, item_written = outbox.batch(deps.dict, deps.later)
+    local within_rate_limit, record, unsampled = new_rate_limiter(deps), new_recorder(deps, out, item_written), settings.unsampled
+    local may_have = deps.may_have
+    -- Maps each open request to its route or, if its traceparent header was replaced, to a trace record.
+    -- The array part of a record holds n timestamps: the start and the end of each balancer call. The first two are preallocated.
+    local open_requests = {}
     local self = {}
 
     --- @treturn string|nil why the request is sampled
-    local function decide(route, parent)
+    local function sampling_reason(route, parent)
         if parent and settings.parent_based then
-            return flagged(parent) and (random() < share or allowed(route, "parent"))
+            return is_sampled(parent) and (random() < sample_ratio or within_rate_limit(route, "parent"))
                 and "parent" or nil
         end
-        return random() < share and "share" or nil
+        return random() < sample_ratio and "share" or nil
     end
 
-    local function replace(at, route, parent, reason)
-        local header = o.ids.make(parent, reason)
-        open[at] = {
+    local function replace_traceparent(request_key, route, parent, reason)
+        local header = deps.ids.make(parent, reason)
+        open_requests[request_key] = {
             0, 0, n = 0, route = route, context = header, parent = parent or false,
             reason = reason or false,
         }
-        o.req.set_header("traceparent", header)
+        deps.req.set_header("traceparent", header)
         if not parent and may_have("tracestate") and get("http_tracestate") then
-            o.req.clear_header("tracestate")
+            deps.req.clear_header("tracestate")
         end
     end
 
     function self.begin(route)
         route = route or NO_ROUTE
-        local at = place()
+        local request_key = get_request_key()
         -- X-Accel-Redirect brings a request here again.
-        if open[at] or not covers(settings, route) then
+        if open_requests[request_key] or not covers(settings, route) then
             return
         end
-        open[at] = route
+        open_requests[request_key] = route
         local header, steps = may_have("traceparent") and get("http_traceparent"), route.steps
         local trusted = (trust or route.traceTrust) and not (steps and steps.new_trace)
         local parent = header and trusted and valid(header) and header or nil
-        local reason = decide(route, parent)
+        local reason = sampling_reason(route, parent)
         if parent and not reason then
-            return -- passed on unchanged: the backend's parent must be a span that is exported
+            return -- keep the header, because the backend's span must not refer to a parent span that we do not export
         end
         if reason or header or unsampled or not trusted and get("http_tracestate") then
-            replace(at, route, parent, reason)
+            replace_traceparent(request_key, route, parent, reason)
         end
     end
 
     function self.timed(balance)
         return function()
-            local r = open[place()]
-            if not r or not r.context then
+            local trace = open_requests[get_request_key()]
+            if not trace or not trace.context then
                 return balance()
             end
-            local n = r.n
-            r.n, r[n + 1] = n + 1, o.clock()
+            local n = trace.n
+            trace.n, trace[n + 1] = n + 1, deps.clock()
             balance()
-            r.n, r[n + 2] = n + 2, o.clock()
+            trace.n, trace[n + 2] = n + 2, deps.clock()
         end
     end
 
-    --- The record of a request whose traceparent was passed on, or that had none.
+    --- Create a trace record after the fact, for a failed or slow request whose traceparent header was not replaced.
     local function late_record()
         local header = get("http_traceparent")
         local parent = header and valid(header) and header or nil
-        return { n = 0, context = o.ids.make(parent, true), parent = parent }
+        return { n = 0, context = deps.ids.make(parent, true), parent = parent }
     end
 
     function self.finish(status)
-        local at = place()
-        local route, r = open[at], nil
+        local request_key = get_request_key()
+        local route, trace = open_requests[request_key], nil
         if not route then
             return
         end
-        open[at] = nil
-        if route.context then
-            route, r = route.route, route
-            if r.reason then
-                return record(r, route, status)
+        open_requests[request_key] = nil
+        if route.context then -- the entry is a trace record, not a route
+            route, trace = route.route, route
+            if trace.reason then
+                return record(trace, route, status)
             end
         end
         local reason = errors and status >= 500 and "error"
-            or slow and status ~= TUNNEL and age() >= slow and "slow"
-        if reason and allowed(route, reason) then
-            r = r or late_record()
-            r.reason = reason
-            record(r, route, status)
+            or slow_seconds and status ~= SWITCHING_PROTOCOLS and age() >= slow_seconds and "slow"
+        if reason and within_rate_limit(route, reason) then
+            trace = trace or late_record()
+            trace.reason = reason
+            record(trace, route, status)
         end
     end
 

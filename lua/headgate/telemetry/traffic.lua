@@ -1,5 +1,5 @@
---- Reports to the daemon what metrics.lua has counted since its last flush, for the statistics of
--- the dashboard and of `headgate top` (sync/telemetry/traffic). Requests never come here.
+--- Sends the daemon each route's counts since the last flush of metrics.lua. The dashboard and `headgate top` show them.
+-- This code runs during the flush, so it adds no work to requests.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 
@@ -12,7 +12,7 @@ local CLIENT_ERROR, ERROR = 400 * metrics.RADIX, 500 * metrics.RADIX
 
 local _M = {}
 
--- The label follows it.
+-- The binary record of one route. In the queue, it is followed by the label that identifies the route.
 pcall(ffi.cdef, [[
 typedef struct {
     uint32_t second, label_bytes;
@@ -21,26 +21,31 @@ typedef struct {
     int32_t durations[12];
 } headgate_traffic;
 ]])
-local BYTES = ffi.sizeof("headgate_traffic")
--- With less room than this, all routes are reported as one: the host's totals stay complete.
-local RESERVE = 4 * 1024 * 1024
-local UNNAMED = "\1"
+local RECORD_BYTES = ffi.sizeof("headgate_traffic")
+-- If the queue has less free space than this, all routes are merged into one record, so that at least the totals stay complete.
+local MIN_FREE_BYTES = 4 * 1024 * 1024
+local MERGED_LABEL = "\1"
 
---- @tparam table o dict: see outbox.lua; now: the time of day
--- @treturn table begin(); for each route code(code, n), any number of times, and route(entry);
---   send(). Nothing may yield between begin and send.
-function _M.new(o)
+--- @tparam table deps
+--   dict: the queue to the daemon (outbox.lua)
+--   now: returns the wall-clock time
+-- @treturn table call its functions in this order, without yielding in between:
+--   begin()
+--   code(code, n): adds n requests to the current route; a code is status * RADIX + method
+--   route(entry): adds the route's bytes and durations, and moves on to the next route
+--   send()
+function _M.new(deps)
     local record, records = ffi.new("headgate_traffic"), buffer.new()
-    local self, second, named = {}, 0, true
+    local self, second, per_route = {}, 0, true
 
-    local function put(label)
+    local function append_record(label)
         record.second, record.label_bytes = second, #label
-        records:putcdata(record, BYTES):put(label)
-        ffi.fill(record, BYTES)
+        records:putcdata(record, RECORD_BYTES):put(label)
+        ffi.fill(record, RECORD_BYTES)
     end
 
     function self.begin()
-        second, named = math.floor(o.now()), o.dict:free_space() > RESERVE
+        second, per_route = math.floor(deps.now()), deps.dict:free_space() > MIN_FREE_BYTES
     end
 
     function self.code(code, n)
@@ -52,22 +57,22 @@ function _M.new(o)
         end
     end
 
-    function self.route(e)
-        record.received, record.sent = record.received + e[RECEIVED], record.sent + e[SENT]
-        for b = 1, BUCKETS do
-            record.durations[b - 1] = record.durations[b - 1] + e[DURATION + b]
+    function self.route(entry)
+        record.received, record.sent = record.received + entry[RECEIVED], record.sent + entry[SENT]
+        for bucket = 1, BUCKETS do
+            record.durations[bucket - 1] = record.durations[bucket - 1] + entry[DURATION + bucket]
         end
-        if named then
-            put(e.label)
+        if per_route then
+            append_record(entry.label)
         end
     end
 
     function self.send()
         if record.requests > 0 then
-            put(UNNAMED)
+            append_record(MERGED_LABEL)
         end
         if #records > 0 then
-            outbox.put(o.dict, records:get())
+            outbox.put(deps.dict, records:get())
         end
     end
 

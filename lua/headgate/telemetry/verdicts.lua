@@ -1,5 +1,5 @@
---- Records what the checks of policies decide: who was admitted, and why a request was refused.
--- Filters use it as pdk.verdicts. nginxconf/access_log.go declares the two variables.
+--- Records the decisions of access policies in the metrics and logs: which user was allowed, and why a request was rejected.
+-- Filters use it as pdk.verdicts. The access log reads the results from $headgate_user and $headgate_refusal.
 local _M = {}
 
 local WEAK_VALUES = { __mode = "v" }
@@ -11,27 +11,27 @@ local function request_id(r)
     return ((r.get("headgate_request_id") or ""):sub(1, 64):gsub("[^%w._-]", "?"))
 end
 
---- @tparam table o
---   ngx             nginx's table
---   now             gives monotonic seconds
---   counter         pdk.counter
---   has_access_log  whether requests are logged
+--- @tparam table deps
+--   ngx: the nginx API
+--   now: returns monotonic seconds
+--   counter: function(name, ...), creates a Prometheus counter with the given label values
+--   has_access_log: whether the access log is enabled
 -- @treturn table has_access_log, admitted and refused
-function _M.new(o)
-    local self = { has_access_log = o.has_access_log }
+function _M.new(deps)
+    local self = { has_access_log = deps.has_access_log }
     local counters = setmetatable({}, WEAK_VALUES)
-    local logged, logged_since = {}, -LOG_SECONDS -- the policies that have had their line
+    local logged, logged_since = {}, -LOG_SECONDS -- the policies that were already logged in the current interval
 
     local function count(policy, check, reason)
         local key = policy .. " " .. check .. " " .. reason
-        local counter = counters[key] or o.counter("policy_refusals_total", policy, check, reason)
+        local counter = counters[key] or deps.counter("policy_refusals_total", policy, check, reason)
         counters[key] = counter
         counter()
     end
 
     local function may_log(policy)
-        if o.now() - logged_since >= LOG_SECONDS then
-            logged, logged_since = {}, o.now()
+        if deps.now() - logged_since >= LOG_SECONDS then
+            logged, logged_since = {}, deps.now()
         end
         local first = not logged[policy]
         logged[policy] = true
@@ -46,19 +46,19 @@ function _M.new(o)
     --- Count a refusal, and put it into the access log.
     -- @tparam string check the block of the policy, such as "allow"
     -- @tparam string reason one of a few fixed words, because it is the label of a metric
-    -- @tparam string detail for a person. It must not contain credentials
+    -- @tparam string detail a human-readable explanation. It must not contain credentials
     -- @tparam string|nil user an authenticated user, whose refusal also goes into the error log
     function self.refused(r, policy, check, reason, detail, user)
-        if r.explaining then
+        if r.explaining then -- a test request of `headgate explain`
             return
         end
         count(policy, check, reason)
         local text = "EdgePolicy " .. policy .. ": " .. check .. ": " .. detail
-        if o.has_access_log then
+        if deps.has_access_log then
             r.phase.set("headgate_refusal", text)
         end
         if user and may_log(policy) then
-            o.ngx.log(o.ngx.NOTICE, "user ", user, " is refused by ", text, " (request ID ",
+            deps.ngx.log(deps.ngx.NOTICE, "user ", user, " is refused by ", text, " (request ID ",
                 request_id(r), ")")
         end
     end

@@ -1,18 +1,21 @@
+-- Tests of the API through which the daemon configures nginx. A "push" is one configuration update, which a "pusher" sends
+-- in one or more requests ("parts").
 local control = require "headgate.control.api"
 local fixture = require "spec.support.fixture"
 local push_lock = require "headgate.control.push_lock"
 local read_push = require("headgate.control.push").read_push
 local report = require "headgate.control.report"
 
-local function headers(changed)
-    local h = {
+-- Return a header lookup function for a valid push, with the given overrides.
+local function headers(overrides)
+    local values = {
         ["X-Headgate-Schema"] = "1", ["X-Headgate-Pusher"] = "p1", ["X-Headgate-Revision"] = "5",
         ["X-Headgate-Base"] = "4", ["X-Headgate-Part"] = "1/2",
     }
-    for k, v in pairs(changed or {}) do
-        h[k] = v
+    for k, v in pairs(overrides or {}) do
+        values[k] = v
     end
-    return function(name) return h[name] end
+    return function(name) return values[name] end
 end
 
 describe("push headers", function()
@@ -29,9 +32,9 @@ describe("push headers", function()
         { "X-Headgate-Base", "" }, { "X-Headgate-Part", "0/1" }, { "X-Headgate-Part", "2/1" },
         { "X-Headgate-Part", "1" },
     }
-    for _, c in ipairs(bad) do
-        it("refuse " .. c[1] .. ": " .. c[2], function()
-            local push, err = read_push(headers({ [c[1]] = c[2] }))
+    for _, case in ipairs(bad) do
+        it("refuse " .. case[1] .. ": " .. case[2], function()
+            local push, err = read_push(headers({ [case[1]] = case[2] }))
             assert.is_nil(push)
             assert.is_string(err)
         end)
@@ -43,7 +46,7 @@ describe("push lock", function()
         return { pusher = pusher, revision = revision, part = part }
     end
 
-    it("lets one pusher in, part by part", function()
+    it("admits one pusher at a time, and requires its parts in order", function()
         local lock = push_lock.new(fixture.dict(), function() return 1 end)
         assert.is_true(lock:take(push("a", 5, 1)))
         assert.same({ nil, "busy", "a" }, { lock:take(push("b", 5, 1)) })
@@ -55,13 +58,13 @@ describe("push lock", function()
         assert.is_true(lock:take(push("b", 5, 1)))
     end)
 
-    it("is not kept for a dead pusher by a clock that was put back", function()
-        local at, dict = 1, fixture.dict() -- whose keys never end
-        local lock = push_lock.new(dict, function() return at end)
+    it("expires after 10 monotonic seconds, even if the dict's TTL does not", function()
+        local clock, dict = 1, fixture.dict() -- the fake dict ignores TTLs
+        local lock = push_lock.new(dict, function() return clock end)
         assert.is_true(lock:take(push("a", 5, 1)))
-        at = 10.9
+        clock = 10.9
         assert.same({ nil, "busy", "a" }, { lock:take(push("b", 5, 1)) })
-        at = 11
+        clock = 11
         assert.same({ nil, "base" }, { lock:take(push("a", 5, 2)) })
         assert.is_true(lock:take(push("b", 5, 1)))
         assert.is_true(lock:take(push("b", 5, 2)))
@@ -74,12 +77,19 @@ describe("push lock", function()
 end)
 
 describe("a control call", function()
-    --- A worker's handler; reports is what workers wrote, retired whether it is one of the past.
-    local function call(o)
-        local dict, meta = fixture.dict(), o.meta or fixture.dict()
+    --- Call the API in a fake worker, and return the decoded response. The options are:
+    --   method, uri: the request; the default is GET /v1/state
+    --   reports: the nginx.conf generation that each worker has reported at time 0, by PID
+    --   retired: true if a reload has replaced the worker
+    --   meta, meta_boot: the metadata dict and its boot ID; any ID but "b" means that the worker's state dict is outdated
+    --   gone: the PID of a worker that has exited
+    --   has_proc: true if /proc shows the workers
+    --   now: the current time in seconds
+    local function call_api(options)
+        local dict, meta = fixture.dict(), options.meta or fixture.dict()
         dict:safe_set("boot", "b")
-        meta:safe_set("boot", o.meta_boot or "b")
-        for pid, generation in pairs(o.reports or {}) do
+        meta:safe_set("boot", options.meta_boot or "b")
+        for pid, generation in pairs(options.reports or {}) do
             meta:safe_set("w/" .. pid, fixture.encode({
                 pid = pid, generation = generation, revision = 0, at = 0, errors = {},
             }))
@@ -92,61 +102,61 @@ describe("a control call", function()
             end
             return keys
         end
-        local answer = {}
+        local response = {}
         control.new({
             dict = dict, meta = meta, config = { build = "new", generation = "g2" },
             encode = fixture.encode, decode = fixture.decode,
             state = { refresh = function() return meta.values.revision or 0 end },
             master_pid = function() return 1 end, nginx_version = "1.22.1",
-            retired = function() return o.retired end,
-            siblings = function() return function(pid) return pid ~= o.gone, o.has_proc end end,
-            now = function() return o.now or 0 end,
+            retired = function() return options.retired end,
+            siblings = function() return function(pid) return pid ~= options.gone, options.has_proc end end,
+            now = function() return options.now or 0 end,
             ngx = {
                 header = {}, now = function() return 0 end,
-                req = { get_method = function() return o.method or "GET" end },
-                var = { uri = o.uri or "/v1/state" },
-                print = function(body) answer.body = fixture.decode(body) end,
+                req = { get_method = function() return options.method or "GET" end },
+                var = { uri = options.uri or "/v1/state" },
+                print = function(body) response.body = fixture.decode(body) end,
             },
         })()
-        return answer.body
+        return response.body
     end
 
-    for _, c in ipairs({
+    for _, case in ipairs({
         { "GET", "/v1/state" }, { "PUT", "/v1/state" }, { "GET", "/v1/keys" },
         { "POST", "/v1/regex" }, { "GET", "/v1/peers" },
     }) do
-        it("is refused by a worker of the past: " .. c[1] .. " " .. c[2], function()
-            assert.equal("exiting", call({ method = c[1], uri = c[2], retired = true }).error)
-            assert.equal("exiting", call({ method = c[1], uri = c[2], meta_boot = "c" }).error)
+        it("is rejected by a worker that a reload has replaced: " .. case[1] .. " " .. case[2], function()
+            assert.equal("exiting", call_api({ method = case[1], uri = case[2], retired = true }).error)
+            assert.equal("exiting", call_api({ method = case[1], uri = case[2], meta_boot = "c" }).error)
         end)
     end
 
-    it("tells build and generation of the worker that answers, and who lives", function()
-        local s = call({ reports = { [7] = "g1", [8] = "g2" }, gone = 7 })
-        assert.same({ "new", "g2" }, { s.luaBuild, s.generation })
-        assert.equal(1, #s.workers)
-        assert.equal(8, s.workers[1].pid)
+    it("returns the build and the generation, and lists only live workers", function()
+        local status = call_api({ reports = { [7] = "g1", [8] = "g2" }, gone = 7 })
+        assert.same({ "new", "g2" }, { status.luaBuild, status.generation })
+        assert.equal(1, #status.workers)
+        assert.equal(8, status.workers[1].pid)
     end)
 
     it("tells which workers take no more connections", function()
         local meta, gone = fixture.dict(), false
         meta:safe_set("boot", "b")
         for pid, leaving in pairs({ [7] = function() return gone end, [8] = false }) do
-            local r = report.new({
+            local worker_report = report.new({
                 meta = meta, now = function() return 0 end, encode = fixture.encode,
                 leaving = leaving or nil,
             })
-            r.pid = pid
-            r:write()
+            worker_report.pid = pid
+            worker_report:write()
             gone = true
-            r:write()
+            worker_report:write()
         end
-        local s = call({ meta = meta })
-        assert.same({ true }, { s.workers[1].leaving, s.workers[2].leaving })
+        local status = call_api({ meta = meta })
+        assert.same({ true }, { status.workers[1].leaving, status.workers[2].leaving })
     end)
 
-    it("lets others run while it checks many regexes", function()
-        local patterns, pauses, checked, longest, answer = {}, 0, 0, 0, nil
+    it("yields after every 100 regexes that it validates", function()
+        local patterns, pauses, checked, longest, response = {}, 0, 0, 0, nil
         for i = 1, 1000 do
             patterns[i] = "/" .. i
         end
@@ -164,24 +174,24 @@ describe("a control call", function()
                     checked = checked + 1
                     longest = math.max(longest, checked)
                 end },
-                print = function(body) answer = body end,
+                print = function(body) response = body end,
             },
             yield = function() pauses, checked = pauses + 1, 0 end,
         })()
-        assert.equal(1000, select(2, answer:gsub("null", "")))
+        assert.equal(1000, select(2, response:gsub("null", "")))
         assert.same({ 10, 100 }, { pauses, longest })
     end)
 
     it("lists a worker that hangs, with the age of its report", function()
-        local s = call({ reports = { [8] = "g2" }, now = 60, has_proc = true })
-        assert.same({ 8, 60000 }, { s.workers[1].pid, s.workers[1].seenMs })
+        local status = call_api({ reports = { [8] = "g2" }, now = 60, has_proc = true })
+        assert.same({ 8, 60000 }, { status.workers[1].pid, status.workers[1].seenMs })
     end)
 
     it("forgets a report that is not renewed, where /proc shows no workers", function()
         local meta = fixture.dict()
         local function workers(now)
-            local s = call({ reports = { [8] = "g2" }, meta = meta, now = now })
-            return #s.workers, meta:get("w/8") ~= nil
+            local status = call_api({ reports = { [8] = "g2" }, meta = meta, now = now })
+            return #status.workers, meta:get("w/8") ~= nil
         end
         assert.same({ 1, true }, { workers(10) })
         assert.same({ 0, false }, { workers(10.1) })
@@ -189,19 +199,19 @@ describe("a control call", function()
 end)
 
 describe("a worker's report", function()
-    -- Keys end by the wall clock: one that was put forward took the VIP from a host whose
-    -- workers were all well.
-    it("does not end with the wall clock", function()
+    -- Regression test: TTLs follow the wall clock. Setting the clock forward once expired all reports,
+    -- which made a healthy host give up its virtual IP.
+    it("is stored without a TTL", function()
         local meta = fixture.dict()
         function meta:safe_set(key, value, seconds)
             self.values[key], self.seconds = value, seconds
             return true
         end
-        local r = report.new({
+        local worker_report = report.new({
             meta = meta, now = function() return 7 end, encode = fixture.encode,
         })
-        r.pid = 8
-        assert.is_true(r:write())
+        worker_report.pid = 8
+        assert.is_true(worker_report:write())
         assert.is_nil(meta.seconds)
         assert.equal(7, fixture.decode(meta:get("w/8")).at)
     end)

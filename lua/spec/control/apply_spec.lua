@@ -1,46 +1,50 @@
+-- Tests how a configuration update is applied to the shared dicts. fixture.record(op, key, value) encodes one record.
+-- The operations are: B stores an object's body under its hash, P points a name at a hash, R commits the revision,
+-- D deletes a pointer, and X drops a body.
 local apply = require "headgate.control.apply"
 local fixture = require "spec.support.fixture"
 
-local function start(limit)
-    local dict, meta = fixture.dict(limit), fixture.dict()
+-- Return an applier that expects revision 3, its state dict (optionally limited in size), and its metadata dict.
+local function new_applier(max_bytes)
+    local dict, meta = fixture.dict(max_bytes), fixture.dict()
     return apply.new({ dict = dict, meta = meta, revision = 3, crc32 = fixture.crc32 }), dict, meta
 end
 
-local H1, H2 = fixture.hash(1), fixture.hash(2)
+local HASH_1, HASH_2 = fixture.hash(1), fixture.hash(2)
 
 describe("apply", function()
     it("sets bodies, pointers and the revision, then deletes and drops", function()
-        local step, dict, meta = start()
-        dict.values["host/old"] = H2
-        dict.values["body/" .. H2] = "old"
-        assert.is_true(step:all(fixture.record("B", H1, "new") .. fixture.record("P", "host/a", H1)
+        local applier, dict, meta = new_applier()
+        dict.values["host/old"] = HASH_2
+        dict.values["body/" .. HASH_2] = "old"
+        assert.is_true(applier:all(fixture.record("B", HASH_1, "new") .. fixture.record("P", "host/a", HASH_1)
             .. fixture.record("R", "", "3") .. fixture.record("D", "host/old", "")
-            .. fixture.record("X", H2, "")))
-        assert.same({ ["body/" .. H1] = "new", ["host/a"] = H1 }, dict.values)
+            .. fixture.record("X", HASH_2, "")))
+        assert.same({ ["body/" .. HASH_1] = "new", ["host/a"] = HASH_1 }, dict.values)
         assert.equal(3, meta:get("revision"))
     end)
 
-    it("skips a body that is there", function()
-        local step, dict = start()
-        dict.values["body/" .. H1] = "kept"
-        assert.is_true(step:record("B", H1, "other"))
-        assert.equal("kept", dict:get("body/" .. H1))
+    it("does not overwrite an existing body", function()
+        local applier, dict = new_applier()
+        dict.values["body/" .. HASH_1] = "kept"
+        assert.is_true(applier:record("B", HASH_1, "other"))
+        assert.equal("kept", dict:get("body/" .. HASH_1))
     end)
 
-    local refused = {
-        ["a pointer to no body"] = { "P", "host/a", H1 },
-        ["a pointer of an unknown kind"] = { "P", "boot", H1 },
-        ["a pointer without a kind"] = { "P", "/x", H1 },
+    local invalid_records = {
+        ["a pointer to no body"] = { "P", "host/a", HASH_1 },
+        ["a pointer of an unknown kind"] = { "P", "boot", HASH_1 },
+        ["a pointer without a kind"] = { "P", "/x", HASH_1 },
         ["a body whose key is not a hash"] = { "B", "host/a", "x" },
         ["another revision"] = { "R", "", "4" },
         ["a revision that is no number"] = { "R", "", "0x3" },
         ["a delete before the commit"] = { "D", "host/a", "" },
-        ["a drop before the commit"] = { "X", H1, "" },
+        ["a drop before the commit"] = { "X", HASH_1, "" },
     }
-    for name, r in pairs(refused) do
+    for name, fields in pairs(invalid_records) do
         it("refuses " .. name, function()
-            local step, dict = start()
-            local ok, kind = step:record(r[1], r[2], r[3])
+            local applier, dict = new_applier()
+            local ok, kind = applier:record(fields[1], fields[2], fields[3])
             assert.is_nil(ok)
             assert.equal("record", kind)
             assert.same({}, dict.values)
@@ -48,27 +52,27 @@ describe("apply", function()
     end
 
     it("refuses bodies and pointers after the commit", function()
-        local step = start()
-        assert.is_true(step:record("R", "", "3"))
-        assert.is_nil(step:record("B", H1, "x"))
-        assert.is_nil(step:record("R", "", "3"))
+        local applier = new_applier()
+        assert.is_true(applier:record("R", "", "3"))
+        assert.is_nil(applier:record("B", HASH_1, "x"))
+        assert.is_nil(applier:record("R", "", "3"))
     end)
 
     it("refuses another schema", function()
-        local step = start()
-        assert.is_true(step:record("B", "schema", "1"))
-        local _, kind = step:record("B", "schema", "2")
+        local applier = new_applier()
+        assert.is_true(applier:record("B", "schema", "1"))
+        local _, kind = applier:record("B", "schema", "2")
         assert.equal("schema", kind)
     end)
 
-    it("takes bodies back when there is no memory for all", function()
-        local step, dict = start(120)
-        dict.values["host/a"] = H2
-        local ok, kind = step:all(fixture.record("B", H1, "x")
+    it("rolls back the added bodies when the dict runs out of memory", function()
+        local applier, dict = new_applier(120)
+        dict.values["host/a"] = HASH_2
+        local ok, kind = applier:all(fixture.record("B", HASH_1, "x")
             .. fixture.record("B", fixture.hash(3), ("y"):rep(99)))
         assert.is_nil(ok)
         assert.equal("memory", kind)
-        step:undo()
-        assert.same({ ["host/a"] = H2 }, dict.values)
+        applier:undo()
+        assert.same({ ["host/a"] = HASH_2 }, dict.values)
     end)
 end)

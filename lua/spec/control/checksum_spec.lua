@@ -1,21 +1,25 @@
+-- Tests the checksum of nginx's stored configuration, which each update ("push") adjusts.
+-- record(op, key, value) encodes one operation: B stores an object's body under its hash, P points a name at a hash,
+-- R commits the revision, D deletes a pointer, and X drops a body.
 local apply = require "headgate.control.apply"
 local checksum = require "headgate.control.checksum"
 local fixture = require "spec.support.fixture"
 
 local record = fixture.record
-local A, B = ("a"):rep(32), ("b"):rep(32)
--- gateway/luastate/dict_test.go has the same dict and sum.
-local SUM = 797527392
-local FIRST = record("B", A, "1") .. record("P", "host/a", A) .. record("P", "host/b", A)
+local HASH_A, HASH_B = ("a"):rep(32), ("b"):rep(32)
+-- The checksum after FIRST_PUSH. gateway/luastate/dict_test.go expects the same value from the Go implementation.
+local FIRST_CHECKSUM = 797527392
+local FIRST_PUSH = record("B", HASH_A, "1") .. record("P", "host/a", HASH_A) .. record("P", "host/b", HASH_A)
     .. record("R", "", "1")
 
 describe("the checksum", function()
     local dict, meta
 
+    -- Apply the records, and return the resulting checksum.
     local function push(records)
-        local step = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
-        if not step:all(records) then
-            step:undo()
+        local applier = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
+        if not applier:all(records) then
+            applier:undo()
         end
         return checksum.read(dict, meta)
     end
@@ -23,33 +27,35 @@ describe("the checksum", function()
     before_each(function()
         dict, meta = fixture.dict(), fixture.dict()
         checksum.write(dict, meta, 0)
-        assert.equal(SUM, push(FIRST))
+        assert.equal(FIRST_CHECKSUM, push(FIRST_PUSH))
     end)
 
     it("depends only on what the dict holds", function()
-        assert.not_equal(SUM, push(record("B", B, "2") .. record("P", "host/a", B)
-            .. record("P", "host/c", B) .. record("R", "", "2") .. record("D", "host/b", "")
-            .. record("X", A, "")))
-        assert.equal(SUM, push(record("B", B, "2") .. FIRST .. record("D", "host/c", "")
-            .. record("D", "host/none", "") .. record("X", B, "") .. record("X", B, "")))
+        assert.not_equal(FIRST_CHECKSUM, push(record("B", HASH_B, "2") .. record("P", "host/a", HASH_B)
+            .. record("P", "host/c", HASH_B) .. record("R", "", "2") .. record("D", "host/b", "")
+            .. record("X", HASH_A, "")))
+        -- Restore the original content in a different way, including deletes of keys that do not exist.
+        assert.equal(FIRST_CHECKSUM, push(record("B", HASH_B, "2") .. FIRST_PUSH .. record("D", "host/c", "")
+            .. record("D", "host/none", "") .. record("X", HASH_B, "") .. record("X", HASH_B, "")))
     end)
 
-    it("follows a push that breaks off", function()
-        assert.equal(SUM, push(record("B", B, "2") .. "?"))
-        local sum = push(record("B", B, "2") .. record("P", "host/a", B) .. "?")
+    it("stays up to date when a push fails halfway", function()
+        -- "?" is a malformed record. The first push is rolled back. The second has already set a pointer, so its changes stay.
+        assert.equal(FIRST_CHECKSUM, push(record("B", HASH_B, "2") .. "?"))
+        local sum = push(record("B", HASH_B, "2") .. record("P", "host/a", HASH_B) .. "?")
         assert.is_number(sum)
-        assert.not_equal(SUM, sum)
+        assert.not_equal(FIRST_CHECKSUM, sum)
     end)
 
     it("stays unknown once an older release has pushed", function()
-        meta:safe_set("revision", 2)
+        meta:safe_set("revision", 2) -- an older release changes the revision without updating the checksum
         assert.is_nil(checksum.read(dict, meta))
         assert.is_nil(push(record("R", "", "3")))
     end)
 
     it("is unknown after a worker has died in a push", function()
         dict.safe_add = error
-        assert.has_error(function() push(record("B", B, "2")) end)
+        assert.has_error(function() push(record("B", HASH_B, "2")) end)
         assert.is_nil(checksum.read(dict, meta))
     end)
 end)

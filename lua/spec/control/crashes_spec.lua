@@ -1,6 +1,8 @@
 local crashes = require "headgate.control.crashes"
 local fixture = require "spec.support.fixture"
 
+-- register(meta, worker ID, load number, time) simulates the start of a worker, and returns its clean-shutdown function.
+-- The load number increases with each reload. read(meta, time) returns the number of crashes and the milliseconds since the last one.
 describe("crashes of workers", function()
     local meta
 

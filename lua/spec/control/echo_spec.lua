@@ -1,11 +1,12 @@
 local echo = require "headgate.control.echo"
 local fixture = require "spec.support.fixture"
 
-local ACCEPTED = "HTTP/1.1 101 Echo\r\n\r\n"
+local UPGRADE_RESPONSE = "HTTP/1.1 101 Echo\r\n\r\n"
 
---- Ask "a", "b" and "c", and return what was answered. change(proxy, meta) runs before "b".
-local function answers(proxy, change)
-    local meta, sent, questions = fixture.dict(), {}, { "a", "b", "c" }
+--- Run the liveness probe GET /v1/echo against a fake proxy. The client sends "a", "b" and "c", and the result is all that it receives.
+-- `proxy` describes the proxy's state. The optional change(proxy, meta) modifies that state just before "b" arrives.
+local function run_echo(proxy, change)
+    local meta, sent, client_bytes = fixture.dict(), {}, { "a", "b", "c" }
     meta:safe_set("revision", proxy.revision)
     local socket = {
         settimeout = function() end,
@@ -14,10 +15,10 @@ local function answers(proxy, change)
             return #text
         end,
         receive = function()
-            if change and questions[1] == "b" then
+            if change and client_bytes[1] == "b" then
                 change(proxy, meta)
             end
-            return table.remove(questions, 1)
+            return table.remove(client_bytes, 1)
         end,
     }
     echo.new({
@@ -29,28 +30,28 @@ local function answers(proxy, change)
     return table.concat(sent)
 end
 
-describe("an echo", function()
-    it("answers until the client stops asking", function()
-        assert.equal(ACCEPTED .. "abc", answers({ revision = 1 }))
+describe("the echo endpoint", function()
+    it("echoes each byte until the client stops sending", function()
+        assert.equal(UPGRADE_RESPONSE .. "abc", run_echo({ revision = 1 }))
     end)
 
     it("does not begin without a revision or a listener", function()
-        assert.equal("", answers({}))
-        assert.equal("", answers({ revision = 0 }))
-        assert.equal("", answers({ revision = 1, listeners = 0 }))
+        assert.equal("", run_echo({}))
+        assert.equal("", run_echo({ revision = 0 }))
+        assert.equal("", run_echo({ revision = 1, listeners = 0 }))
     end)
 
-    it("ends when the worker is retired", function()
-        assert.equal(ACCEPTED .. "a", answers({ revision = 1 }, function(p) p.retired = true end))
+    it("ends when a reload replaces the worker", function()
+        assert.equal(UPGRADE_RESPONSE .. "a", run_echo({ revision = 1 }, function(p) p.retired = true end))
     end)
 
     it("ends when the state is lost", function()
         local function reset(_, meta) meta:safe_set("revision", 0) end
-        assert.equal(ACCEPTED .. "a", answers({ revision = 1 }, reset))
+        assert.equal(UPGRADE_RESPONSE .. "a", run_echo({ revision = 1 }, reset))
     end)
 
     it("goes on when nginx has dropped a connection, because a full proxy is alive", function()
-        assert.equal(answers({ revision = 1 }, function() end),
-            answers({ revision = 1 }, function(p) p.dropped = 4 end))
+        assert.equal(run_echo({ revision = 1 }, function() end),
+            run_echo({ revision = 1 }, function(p) p.dropped = 4 end))
     end)
 end)

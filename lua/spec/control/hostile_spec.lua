@@ -1,23 +1,23 @@
--- Damaged and hostile input for the parsers of Lua: whatever comes, they answer, and never with an
--- error of Lua or half of something.
+-- Feeds random and corrupted input to the parsers of configuration records and of the state log, and to the path rewriter.
+-- They must never raise a Lua error or apply a partial record.
 local apply = require "headgate.control.apply"
 local fixture = require "spec.support.fixture"
 local record = require "headgate.control.record"
 local rewrite = require "headgate.http.rewrite"
 local statelog = require "headgate.control.statelog"
 
--- A fixed seed: a failure must be one tomorrow, too. LUA_SEED tries others.
+-- The seed is fixed so that failures are reproducible. Set LUA_SEED to try others.
 math.randomseed(tonumber(os.getenv("LUA_SEED") or 1))
 local ROUNDS = tonumber(os.getenv("LUA_ROUNDS") or 3000)
 
 local random = math.random
 
-local function bytes(n)
-    local t = {}
+local function random_bytes(n)
+    local pieces = {}
     for i = 1, n do
-        t[i] = string.char(random(0, 255))
+        pieces[i] = string.char(random(0, 255))
     end
-    return table.concat(t)
+    return table.concat(pieces)
 end
 
 local KEYS = { "host/a", "sni/a", "cert/x/y", "schema", "", "evil/x", fixture.hash(1),
@@ -25,47 +25,49 @@ local KEYS = { "host/a", "sni/a", "cert/x/y", "schema", "", "evil/x", fixture.ha
 local VALUES = { "", "1", "7", fixture.hash(1), fixture.hash(2), "{}", "not json",
     ("v"):rep(2000) }
 
-local function records(n)
-    local t = {}
+local function random_records(n)
+    local pieces = {}
     for i = 1, n do
+        -- The operations: store a Body, set a Pointer, commit a Revision, Delete a pointer, and drop a body (X).
         local ops = "BPRDX"
-        local at = random(#ops)
-        t[i] = fixture.record(ops:sub(at, at), KEYS[random(#KEYS)], VALUES[random(#VALUES)])
+        local offset = random(#ops)
+        pieces[i] = fixture.record(ops:sub(offset, offset), KEYS[random(#KEYS)], VALUES[random(#VALUES)])
     end
-    return table.concat(t)
+    return table.concat(pieces)
 end
 
---- Change, cut, double or insert some bytes.
-local function damage(s)
-    local at = random(0, #s)
+--- Randomly truncate the input, insert, remove or replace bytes, or leave it unchanged.
+local function corrupt(input)
+    local offset = random(0, #input)
     local kind = random(5)
     if kind == 1 then
-        return s:sub(1, at)
+        return input:sub(1, offset)
     elseif kind == 2 then
-        return s:sub(1, at) .. bytes(random(4)) .. s:sub(at + 1)
+        return input:sub(1, offset) .. random_bytes(random(4)) .. input:sub(offset + 1)
     elseif kind == 3 then
-        return s:sub(1, at) .. s:sub(at + random(0, 8))
+        return input:sub(1, offset) .. input:sub(offset + random(0, 8))
     elseif kind == 4 then
-        return s:sub(1, at) .. bytes(1) .. s:sub(at + 2)
+        return input:sub(1, offset) .. random_bytes(1) .. input:sub(offset + 2)
     end
-    return s
+    return input
 end
 
-local function batch(payload, last, revision)
+-- Encode a batch of the state log: magic, flags, 64-bit revision, length, CRC and payload. `last` marks the end of an update.
+local function encode_batch(payload, last, revision)
     local head = fixture.u32(last and 1 or 0) .. fixture.u32(0) .. fixture.u32(revision)
         .. fixture.u32(#payload)
     return "HGB1" .. head .. fixture.u32(fixture.crc32(head .. payload)) .. payload
 end
 
-local function file(text)
-    local at = 1
+local function fake_file(text)
+    local offset = 1
     return {
         read = function(_, n)
-            if at > #text then
+            if offset > #text then
                 return nil
             end
-            local part = text:sub(at, at + n - 1)
-            at = at + n
+            local part = text:sub(offset, offset + n - 1)
+            offset = offset + n
             return part
         end,
         close = function() end,
@@ -73,41 +75,41 @@ local function file(text)
 end
 
 describe("hostile input", function()
-    it("is a record that reads back as it was, or none", function()
+    it("either parses to a record that encodes to the same bytes, or gives an error message", function()
         for _ = 1, ROUNDS do
-            local s = random(2) == 1 and bytes(random(0, 40)) or damage(records(1))
-            local op, key, value, next_at = record.parse(s, 1)
+            local input = random(2) == 1 and random_bytes(random(0, 40)) or corrupt(random_records(1))
+            local op, key, value, next_at = record.parse(input, 1)
             if op then
-                assert.equal(s:sub(1, next_at - 1), fixture.record(op, key, tostring(value)))
+                assert.equal(input:sub(1, next_at - 1), fixture.record(op, key, tostring(value)))
             else
                 assert.equal("string", type(key))
             end
         end
     end)
 
-    it("never moves the position of a record behind the end", function()
+    it("always advances the parser, and never past the end", function()
         for _ = 1, ROUNDS do
-            local s = damage(records(random(5)))
-            local at = 1
-            while at <= #s do
-                local op, _, _, next_at = record.parse(s, at)
+            local input = corrupt(random_records(random(5)))
+            local offset = 1
+            while offset <= #input do
+                local op, _, _, next_at = record.parse(input, offset)
                 if not op then
                     break
                 end
-                assert.is_true(next_at > at and next_at <= #s + 1)
-                at = next_at
+                assert.is_true(next_at > offset and next_at <= #input + 1)
+                offset = next_at
             end
         end
     end)
 
-    it("changes the dicts by whole records of known kinds alone", function()
+    it("leaves only well-formed entries of known kinds in the dicts", function()
         for _ = 1, ROUNDS do
             local dict, meta = fixture.dict(random(2) == 1 and random(4000) or nil), fixture.dict()
-            local step = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
-            local ok, kind = step:all(damage(records(random(8))))
+            local applier = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
+            local ok, kind = applier:all(corrupt(random_records(random(8))))
             if not ok then
                 assert.is_true(kind == "record" or kind == "memory" or kind == "schema")
-                step:undo()
+                applier:undo()
             end
             for key, value in pairs(dict.values) do
                 local pointer = key:match("^(%l+)/")
@@ -123,20 +125,20 @@ describe("hostile input", function()
         end
     end)
 
-    it("gives the pushes of a state log that are whole, in order", function()
+    it("loads a truncated state log up to its last complete update", function()
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
-            local text, expected = "HGSTATE1", {}
+            local text, revision_by_end_offset = "HGSTATE1", {}
             for revision = 1, random(4) do
                 local h = fixture.hash(revision)
-                text = text .. batch(schema .. fixture.record("B", h, "{}")
+                text = text .. encode_batch(schema .. fixture.record("B", h, "{}")
                     .. fixture.record("P", "host/" .. revision, h)
                     .. fixture.record("R", "", tostring(revision)), true, revision)
-                expected[#text] = revision
+                revision_by_end_offset[#text] = revision
             end
             local cut = random(0, #text)
             local want = 0
-            for length, revision in pairs(expected) do
+            for length, revision in pairs(revision_by_end_offset) do
                 if length <= cut and revision > want then
                     want = revision
                 end
@@ -144,42 +146,42 @@ describe("hostile input", function()
             local dict, meta = fixture.dict(), fixture.dict()
             local got = statelog.load({
                 path = "x", dict = dict, meta = meta, crc32 = fixture.crc32,
-                open = function() return file(text:sub(1, cut)) end,
+                open = function() return fake_file(text:sub(1, cut)) end,
             })
             assert.equal(want, got.revision)
             assert.equal(want > 0 and "log" or "empty", got.from)
         end
     end)
 
-    it("never makes a damaged state log an error of Lua", function()
+    it("raises no Lua error when it is a corrupted state log", function()
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
             local text = "HGSTATE1"
             for revision = 1, random(3) do
-                text = text .. batch((random(4) > 1 and schema or "") .. records(random(6)),
+                text = text .. encode_batch((random(4) > 1 and schema or "") .. random_records(random(6)),
                     random(4) > 1, revision)
             end
-            text = damage(damage(text))
+            text = corrupt(corrupt(text))
             local got = statelog.load({
                 path = "x", dict = fixture.dict(), meta = fixture.dict(), crc32 = fixture.crc32,
-                open = function() return file(text) end,
+                open = function() return fake_file(text) end,
             })
             assert.is_true(got.from == "log" or got.from == "empty")
             assert.equal("number", type(got.revision))
         end
     end)
 
-    it("rewrites to a path and a query, whatever was captured", function()
+    it("is always rewritten to a path that starts with a slash", function()
         for _ = 1, ROUNDS do
             local parts, captures = {}, {}
             for i = 1, random(5) do
-                parts[i] = random(2) == 1 and bytes(random(8)) or random(9)
+                parts[i] = random(2) == 1 and random_bytes(random(8)) or random(9)
             end
             for i = 1, random(0, 9) do
-                captures[i] = random(3) > 1 and bytes(random(8))
+                captures[i] = random(3) > 1 and random_bytes(random(8))
             end
-            local path = rewrite.build(parts, captures, function(s)
-                return (s:gsub(".", function(c) return ("%%%02X"):format(c:byte()) end))
+            local path = rewrite.build(parts, captures, function(input)
+                return (input:gsub(".", function(c) return ("%%%02X"):format(c:byte()) end))
             end)
             assert.equal("/", path:sub(1, 1))
         end

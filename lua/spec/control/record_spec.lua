@@ -1,16 +1,18 @@
 local fixture = require "spec.support.fixture"
 local record = require "headgate.control.record"
 
+-- A configuration update consists of binary records: op:u8 keyLength:u16 valueLength:u32 key value.
+-- fixture.record(op, key, value) encodes one. "B", "P" and "R" are valid operations.
 describe("record", function()
     it("reads what the daemon writes", function()
         local text = fixture.record("P", "host/a", "0123") .. fixture.record("R", "", "7")
-        local op, key, value, at = record.parse(text, 1)
+        local op, key, value, next_offset = record.parse(text, 1)
         assert.same({ "P", "host/a", "0123" }, { op, key, value })
-        op, key, value, at = record.parse(text, at)
-        assert.same({ "R", "", "7", #text + 1 }, { op, key, value, at })
+        op, key, value, next_offset = record.parse(text, next_offset)
+        assert.same({ "R", "", "7", #text + 1 }, { op, key, value, next_offset })
     end)
 
-    it("refuses what is cut short, at every length", function()
+    it("rejects a record that is truncated at any position", function()
         local text = fixture.record("B", "key", "value")
         for n = 0, #text - 1 do
             local op, err = record.parse(text:sub(1, n), 1)

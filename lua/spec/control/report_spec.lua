@@ -1,8 +1,9 @@
 local Report = require "headgate.control.report"
 
-describe("report", function()
+describe("a worker's status report", function()
     local now, written, report
 
+    -- Publish the report, and return the errors that it lists.
     local function errors()
         report:write()
         return written.errors
@@ -16,7 +17,7 @@ describe("report", function()
         })
     end)
 
-    it("forgets the error of a request three minutes after the last one", function()
+    it("drops a request error 180 seconds after its last occurrence", function()
         report:request_failed("host/a", "slow")
         now = 100
         report:request_failed("host/a", "slow")
@@ -26,7 +27,7 @@ describe("report", function()
         assert.same({}, errors())
     end)
 
-    it("keeps the error of an object until that is fine", function()
+    it("keeps the error of an object until it is cleared", function()
         report:failed("host/a", "unusable")
         report:request_failed("host/a", "slow")
         now = 1000

@@ -1,15 +1,16 @@
 local siblings = require "headgate.control.siblings"
 
---- A /proc of these files.
-local function proc(files)
+--- Return a fake io.open that serves the given file contents by path.
+local function fake_open(files)
     return function(path)
         local text = files[path]
         return text and { read = function() return text end, close = function() end }
     end
 end
 
-describe("siblings", function()
-    local there = siblings.new(proc({
+describe("the liveness check for other nginx workers", function()
+    -- A stat file starts with "pid (name) state parent". The master has PID 10, and the state Z means zombie.
+    local is_alive = siblings.new(fake_open({
         ["/proc/self/stat"] = "11 (nginx) R 10 10 10 0",
         ["/proc/12/stat"] = "12 (nginx) S 10 10 10 0",
         ["/proc/13/stat"] = "13 (nginx) Z 10 10 10 0",
@@ -18,18 +19,18 @@ describe("siblings", function()
         ["/proc/16/stat"] = "",
     }))
 
-    it("are living children of the same master", function()
-        assert.is_true(there(12))
-        assert.is_true(there(15)) -- an odd name
+    it("accepts live children of the same master", function()
+        assert.is_true(is_alive(12))
+        assert.is_true(is_alive(15)) -- its process name is "a) S 10 (b"
     end)
 
-    it("are not the dead, nor others that have their number now", function()
+    it("rejects zombies, reused PIDs and missing processes", function()
         for _, pid in ipairs({ 13, 14, 16, 17 }) do
-            assert.is_false(there(pid))
+            assert.is_false(is_alive(pid))
         end
     end)
 
-    it("are all where /proc shows nothing", function()
-        assert.is_true(siblings.new(proc({}))(12))
+    it("assumes that every worker is alive if /proc is unavailable", function()
+        assert.is_true(siblings.new(fake_open({}))(12))
     end)
 end)

@@ -1,8 +1,12 @@
+-- Tests the loader of the state log, the file that records configuration updates ("pushes").
+-- fixture.record(op, key, value) encodes one operation: B stores an object's body under its hash, P points a name at a hash,
+-- R commits the revision, and X drops a body.
 local fixture = require "spec.support.fixture"
 local statelog = require "headgate.control.statelog"
 
-local H1, H2 = fixture.hash(1), fixture.hash(2)
+local HASH_1, HASH_2 = fixture.hash(1), fixture.hash(2)
 
+-- Encode one batch of the log. Flag 1 marks the last batch of a push.
 local function batch(flags, revision, payload)
     local head = fixture.u32(flags) .. fixture.u32(0) .. fixture.u32(revision)
         .. fixture.u32(#payload)
@@ -10,15 +14,15 @@ local function batch(flags, revision, payload)
 end
 
 local SCHEMA = fixture.record("B", "schema", "1")
-local FIRST = batch(0, 5, SCHEMA .. fixture.record("B", H1, "one"))
-    .. batch(1, 5, fixture.record("P", "host/a", H1) .. fixture.record("R", "", "5"))
-local SECOND = batch(1, 6, SCHEMA .. fixture.record("B", H2, "two")
-    .. fixture.record("P", "host/a", H2) .. fixture.record("R", "", "6")
-    .. fixture.record("X", H1, ""))
+local FIRST_PUSH = batch(0, 5, SCHEMA .. fixture.record("B", HASH_1, "one"))
+    .. batch(1, 5, fixture.record("P", "host/a", HASH_1) .. fixture.record("R", "", "5"))
+local SECOND_PUSH = batch(1, 6, SCHEMA .. fixture.record("B", HASH_2, "two")
+    .. fixture.record("P", "host/a", HASH_2) .. fixture.record("R", "", "6")
+    .. fixture.record("X", HASH_1, ""))
 
---- Load a text; gives what load tells and the dict.
-local function load(text, limit)
-    local dict, meta = fixture.dict(limit), fixture.dict()
+--- Load a log with the given content. Return the loader's result and the entries of the dict.
+local function load_log(text, max_bytes)
+    local dict, meta = fixture.dict(max_bytes), fixture.dict()
     local loaded = statelog.load({
         path = "state.log", dict = dict, meta = meta, crc32 = fixture.crc32,
         open = function()
@@ -32,55 +36,55 @@ local function load(text, limit)
 end
 
 describe("statelog", function()
-    it("computes the CRC of IEEE", function()
+    it("is tested with the standard CRC-32 (IEEE)", function()
         assert.equal(0xCBF43926, fixture.crc32("123456789"))
     end)
 
     it("applies whole pushes in order", function()
-        local loaded, values = load("HGSTATE1" .. FIRST .. SECOND)
+        local loaded, values = load_log("HGSTATE1" .. FIRST_PUSH .. SECOND_PUSH)
         assert.same({ from = "log", revision = 6 }, loaded)
-        assert.same({ ["host/a"] = H2, ["body/" .. H2] = "two" }, values)
+        assert.same({ ["host/a"] = HASH_2, ["body/" .. HASH_2] = "two" }, values)
     end)
 
     it("stops at the last whole push, wherever the tail is cut", function()
-        for cut = 1, #SECOND - 1 do
-            local loaded, values = load("HGSTATE1" .. FIRST .. SECOND:sub(1, cut))
+        for cut = 1, #SECOND_PUSH - 1 do
+            local loaded, values = load_log("HGSTATE1" .. FIRST_PUSH .. SECOND_PUSH:sub(1, cut))
             assert.equal(5, loaded.revision)
             assert.is_string(loaded.error)
-            assert.same({ ["host/a"] = H1, ["body/" .. H1] = "one" }, values)
+            assert.same({ ["host/a"] = HASH_1, ["body/" .. HASH_1] = "one" }, values)
         end
     end)
 
     it("is empty when the first push is not whole", function()
-        for cut = 0, #FIRST - 1 do
-            local loaded, values = load("HGSTATE1" .. FIRST:sub(1, cut))
+        for cut = 0, #FIRST_PUSH - 1 do
+            local loaded, values = load_log("HGSTATE1" .. FIRST_PUSH:sub(1, cut))
             assert.equal("empty", loaded.from)
             assert.same({}, values)
         end
     end)
 
-    it("stops at a bit that is bent", function()
-        for at = 1, #SECOND, 3 do
-            local byte = SECOND:byte(at)
+    it("ignores a push that contains a flipped bit", function()
+        for at = 1, #SECOND_PUSH, 3 do
+            local byte = SECOND_PUSH:byte(at)
             byte = byte % 2 == 0 and byte + 1 or byte - 1
-            local bent = SECOND:sub(1, at - 1) .. string.char(byte) .. SECOND:sub(at + 1)
-            local loaded = load("HGSTATE1" .. FIRST .. bent)
+            local corrupted = SECOND_PUSH:sub(1, at - 1) .. string.char(byte) .. SECOND_PUSH:sub(at + 1)
+            local loaded = load_log("HGSTATE1" .. FIRST_PUSH .. corrupted)
             -- The revision in the header of a batch is covered by the checksum, too.
             assert.equal(5, loaded.revision)
         end
     end)
 
-    it("refuses other magic, other schema and pushes without one", function()
-        assert.equal("not a state log", (load("HGSTATE2" .. FIRST)).error)
+    it("rejects a wrong magic string, a wrong schema and a missing schema", function()
+        assert.equal("not a state log", (load_log("HGSTATE2" .. FIRST_PUSH)).error)
         local other = batch(1, 5, fixture.record("B", "schema", "2")
             .. fixture.record("R", "", "5"))
-        assert.match("schema 2", (load("HGSTATE1" .. other)).error)
+        assert.match("schema 2", (load_log("HGSTATE1" .. other)).error)
         local none = batch(1, 5, fixture.record("R", "", "5"))
-        assert.match("schema", (load("HGSTATE1" .. none)).error)
+        assert.match("schema", (load_log("HGSTATE1" .. none)).error)
     end)
 
     it("is empty when the memory is too small", function()
-        local loaded, values = load("HGSTATE1" .. FIRST, 20)
+        local loaded, values = load_log("HGSTATE1" .. FIRST_PUSH, 20)
         assert.same({ from = "empty", revision = 0, error = "no memory" }, loaded)
         assert.same({}, values)
     end)

@@ -2,53 +2,55 @@ local ffi = require "ffi"
 
 local header_list = require "headgate.ffi.header_list"
 
--- As resty.core declares it.
+-- The struct in which nginx returns a header. resty.core normally declares it.
 pcall(ffi.cdef, [[
 typedef struct { struct { int len; const char *data; } key, value; } ngx_http_lua_ffi_table_elt_t;
 ]])
 
 describe("the list of headers", function()
-    local sent
+    -- The headers of the fake request, as a list of { name, value }. The fake nginx functions below return them.
+    local request_headers
     local headers = header_list.new({ get_request = function() end, nginx = {
         wmemchr = ffi.C.wmemchr, memcmp = ffi.C.memcmp,
-        ngx_http_lua_ffi_req_get_headers_count = function() return #sent end,
+        ngx_http_lua_ffi_req_get_headers_count = function() return #request_headers end,
         ngx_http_lua_ffi_req_get_headers = function(_, into)
-            for i, header in ipairs(sent) do
+            for i, header in ipairs(request_headers) do
                 into[i - 1].key.len, into[i - 1].value.len = #header[1], #header[2]
                 into[i - 1].key.data, into[i - 1].value.data = header[1], header[2]
             end
             return 0
         end,
     } })
-    local PARENT, AGENT = { "traceparent", "00-1" }, { "user-agent", "curl/7.88.1" }
+    local TRACEPARENT, USER_AGENT = { "traceparent", "00-1" }, { "user-agent", "curl/7.88.1" }
 
-    local function may_have(list)
-        sent = list
+    -- may_have() is a fast pre-check. It may give false positives, but never false negatives.
+    local function may_have_traceparent(list)
+        request_headers = list
         return headers.may_have("traceparent")
     end
 
-    it("never misses a header, whatever stands before it", function()
-        local list = { PARENT }
+    it("never misses a header, however many headers precede it", function()
+        local list = { TRACEPARENT }
         for _ = 1, 200 do
-            assert.is_true(may_have(list))
-            table.insert(list, 1, AGENT)
+            assert.is_true(may_have_traceparent(list))
+            table.insert(list, 1, USER_AGENT)
         end
     end)
 
     it("finds the first value of a header, and counts all", function()
-        sent = { AGENT, { "traceparenz", "x" } }
+        request_headers = { USER_AGENT, { "traceparenz", "x" } }
         assert.same({ nil, 0 }, { headers.find("traceparent") })
         for count = 1, 100 do
-            table.insert(sent, count == 1 and PARENT or { "traceparent", "00-2-longer" })
-            table.insert(sent, 1, AGENT)
+            table.insert(request_headers, count == 1 and TRACEPARENT or { "traceparent", "00-2-longer" })
+            table.insert(request_headers, 1, USER_AGENT)
             assert.same({ "00-1", count }, { headers.find("traceparent") })
         end
     end)
 
-    it("rules one out, also after a request that had it", function()
-        assert.is_true(may_have({ AGENT, PARENT }))
-        assert.is_false(may_have({ AGENT }))
-        assert.is_false(may_have({ { "host", "a.test" } }))
-        assert.is_false(may_have({}))
+    it("reports a header as absent, even if the previous request had it", function()
+        assert.is_true(may_have_traceparent({ USER_AGENT, TRACEPARENT }))
+        assert.is_false(may_have_traceparent({ USER_AGENT }))
+        assert.is_false(may_have_traceparent({ { "host", "a.test" } }))
+        assert.is_false(may_have_traceparent({}))
     end)
 end)

@@ -7,32 +7,33 @@ void *EVP_sha1(void);
 const char *HMAC(void *md, const char *key, int n, const char *text, size_t m, char *out, void *o);
 ]])
 
+-- hmac.new(key, reference, library) builds a fast HMAC-SHA1 from the library's SHA1 functions. It falls back to `reference` if they fail.
 describe("the keyed hash", function()
-    local crypto, KEY, asked = ffi.load("libcrypto.so.3"), ("k\0"):rep(16), 0
+    local crypto, KEY, reference_calls = ffi.load("libcrypto.so.3"), ("k\0"):rep(16), 0
     local function reference(key, text)
-        asked = asked + 1
+        reference_calls = reference_calls + 1
         local out = ffi.new("char[64]")
         crypto.HMAC(crypto.EVP_sha1(), key, #key, text, #text, out, nil)
         return ffi.string(out, 20)
     end
 
-    it("is that of OpenSSL's HMAC, for strings and buffers", function()
+    it("equals OpenSSL's HMAC, for strings and buffers", function()
         local sign, out = hmac.new(KEY, reference, crypto), buffer.new()
-        asked = 0
+        reference_calls = 0
         for n = 0, 299 do
             local text = ("a\0b"):rep(n):sub(1, n)
             local want = reference(KEY, text)
             assert.same({ want, want }, { sign(text), sign(out:reset():put(text)) })
         end
-        assert.equal(300, asked)
+        assert.equal(300, reference_calls) -- only the test's own calls, so the fallback was not used
     end)
 
-    it("comes from the reference where the functions are missing or differ", function()
-        local function nothing() end
-        for _, other in ipairs({
-            {}, { SHA1_Init = nothing, SHA1_Update = nothing, SHA1_Final = nothing },
+    it("falls back to the reference if the SHA1 functions are missing or wrong", function()
+        local function noop() end
+        for _, broken_library in ipairs({
+            {}, { SHA1_Init = noop, SHA1_Update = noop, SHA1_Final = noop },
         }) do
-            local sign = hmac.new(KEY, reference, other)
+            local sign = hmac.new(KEY, reference, broken_library)
             assert.equal(reference(KEY, "a"), sign(buffer.new():put("a")))
         end
     end)

@@ -3,10 +3,12 @@ local ffi = require "ffi"
 local fixture = require "spec.support.fixture"
 local span = require "headgate.ffi.span"
 
+-- A span is a pointer and a length that behaves like a string. It avoids copying long values from nginx into Lua strings.
+-- fixture.text(s) returns s as the proxy would see it: a string if it is short, and otherwise a span.
 describe("a span", function()
     local random = require("spec.support.crowd").random()
 
-    local function draw(length)
+    local function random_string(length)
         local bytes = {}
         for i = 1, length do
             bytes[i] = ({ "a", "a", "a", "a", "/", "Z", ".", "\0", "\196" })[random(9)]
@@ -14,19 +16,19 @@ describe("a span", function()
         return table.concat(bytes)
     end
 
-    it("stands for 128 bytes or more, and the string library refuses it", function()
+    it("is used from 128 bytes on, and supports neither string.* nor patterns", function()
         local long = ("a"):rep(128)
         assert.equal("string", type(fixture.text(("a"):rep(127))))
         assert.has_error(function() return string.sub(fixture.text(long), 1, 2) end)
         assert.has_error(function() return fixture.text(long):find("a") end)
     end)
 
-    it("behaves as the string of its bytes", function()
+    it("behaves like a string with the same bytes", function()
         for _ = 1, 300 do
-            local memory = draw(140 + random(160))
-            local s = memory:sub(1, -10) -- what lies behind it must not count
+            local memory = random_string(140 + random(160))
+            local s = memory:sub(1, -10) -- the span must ignore the bytes after its end
             local text = span.of(ffi.cast("unsigned char *", memory), #s)
-            local i, j, wanted = random(640) - 320, random(640) - 320, draw(random(4))
+            local i, j, wanted = random(640) - 320, random(640) - 320, random_string(random(4))
             assert.same({ #s, s, s:lower() }, { #text, tostring(text), tostring(text:lower()) })
             assert.equal(s:byte(i) or false, text:byte(i) or false)
             assert.equal(s:sub(i, j), tostring(text:sub(i, j)))
@@ -39,34 +41,36 @@ describe("a span", function()
         end
     end)
 
-    it("finds the key that has all its bytes", function()
-        local stem, index, others = ("/a"):rep(200), { ["/a"] = 0, [true] = 0 }, {}
+    it("finds its exact key in a table of nearly identical long keys", function()
+        local base_path, index, absent_keys = ("/a"):rep(200), { ["/a"] = 0, [true] = 0 }, {}
         for n = 1, 400 do
             local length = ({ 128, 254, 255, 400 })[random(4)]
             local at = random(length)
-            local key = stem:sub(1, at - 1) .. "b" .. stem:sub(at + 1, length)
-            local into = n % 2 == 0 and index or others
+            local key = base_path:sub(1, at - 1) .. "b" .. base_path:sub(at + 1, length)
+            local into = n % 2 == 0 and index or absent_keys
             into[key] = n
         end
-        for _, keys in ipairs({ index, others }) do
+        for _, keys in ipairs({ index, absent_keys }) do
             for key in pairs(keys) do
                 if key ~= true then
                     assert.equal(index[key], span.look_up(index, fixture.text(key)))
                 end
             end
         end
-        assert.is_nil(span.look_up({}, fixture.text(stem)))
+        assert.is_nil(span.look_up({}, fixture.text(base_path)))
     end)
 
-    it("is stored without a string of it, if the copy can be reached", function()
-        local long, memory, given = ("/a"):rep(100), ffi.new("unsigned char[201]"), {}
+    -- span.store first sets a placeholder of the same length, and then overwrites nginx's copy in place.
+    -- If the getter returns a string instead of a span of that copy, it has to set the real value.
+    it("is stored in nginx without becoming a Lua string, if possible", function()
+        local long, memory, set_calls = ("/a"):rep(100), ffi.new("unsigned char[201]"), {}
         local function set(s)
-            given[#given + 1] = s
+            set_calls[#set_calls + 1] = s
             ffi.copy(memory, s)
         end
         span.store(fixture.text(long), set, function(_, make) return make(memory, 200) end, "uri")
-        assert.same({ long, ("x"):rep(199) .. "/" }, { ffi.string(memory), unpack(given) })
+        assert.same({ long, ("x"):rep(199) .. "/" }, { ffi.string(memory), unpack(set_calls) })
         span.store(fixture.text(long), set, function() return ffi.string(memory) end, "uri")
-        assert.equal(long, given[3])
+        assert.equal(long, set_calls[3])
     end)
 end)

@@ -8,7 +8,7 @@ local function hex(bytes)
 end
 
 describe("hashes", function()
-    it("are those of sha256sum and openssl dgst", function()
+    it("match the output of sha256sum and openssl dgst", function()
         assert.equal("5707f36c74b40e00e45ca9246f61227cc235b1275632c8ff304bde76eadbec1a",
             hex(crypto.digest("sha256", "headgate")))
         local want = "7cdfbb5efba11a44c5765d342f061d1e88f59faba115fca3e8bc2737b002bdcb"
@@ -17,7 +17,7 @@ describe("hashes", function()
         assert.equal(want, hex(pieces:update("head"):update(""):update("gate"):final()))
     end)
 
-    it("are equal only in all bytes", function()
+    it("compare as equal only if all bytes match", function()
         assert.same({ true, false, false },
             { crypto.equal("a\0b", "a\0b"), crypto.equal("a\0b", "a\0c"), crypto.equal("a", "ab") })
     end)
@@ -28,7 +28,7 @@ describe("hashes", function()
 end)
 
 describe("base64url", function()
-    it("reads what it writes", function()
+    it("decodes its own output", function()
         assert.equal("-_8AaGk", base64url.encode("\251\255\0hi"))
         local bytes = ""
         for n = 0, 300 do
@@ -37,20 +37,20 @@ describe("base64url", function()
         end
     end)
 
-    it("has one spelling", function()
+    it("rejects padding, invalid characters and other non-canonical encodings", function()
         for _, text in ipairs({ "aGk=", "aGl", "a", "aGkAA", "+/8A", "aG k", "aGk\n", "aG\0k" }) do
             assert.is_nil(base64url.decode(text), text)
         end
     end)
 end)
 
-describe("JSON of others", function()
-    it("loses its nulls", function()
+describe("the parser for untrusted JSON", function()
+    it("removes nulls", function()
         assert.same({ b = { 1, false, { d = 2 } } },
             json.object('{"a":null,"b":[null,1,null,false,{"c":null,"d":2},null]}'))
     end)
 
-    it("is one object with valid numbers", function()
+    it("accepts only a single object with valid numbers and limited nesting", function()
         local deep = '{"a":' .. ("["):rep(40) .. ("]"):rep(40) .. "}"
         for _, text in ipairs({
             "", "null", "[]", '"a"', '{"a":NaN}', '{"a":Infinity}', '{"a":0x10}', "{}{}", '{} \0a',

@@ -10,7 +10,8 @@ local SECRET, NOW = ("s"):rep(32), 1000
 local KEY = keys.pushed({ { kty = "oct", k = base64url.encode(SECRET) } })[1]
 local HEADER = '{"alg":"HS256","kid":"a"}'
 local CLAIMS = '{"iss":"app","aud":["x","shop"],"sub":"ann","exp":2000,"nbf":900}'
-local PIECES = {
+-- Fragments that mutate() inserts. They are chosen to confuse the JWT, base64 and JSON parsers.
+local FRAGMENTS = {
     ".", "..", "=", " ", "\0", "\r\n", "A", "-", "_", "+", "/", '"', "\\", "\\u0000", "\\ud800",
     "{", "}", "[", "]", ",", ":", "null", "true", "NaN", "1e999", "-", "0x1", "\255", "none",
     ("["):rep(100), '"crit":[],', '"exp":null,', '"aud":{"a":"shop"},', '"kid":{},', '"alg":[],',
@@ -21,46 +22,48 @@ local function sign(header, claims)
     return text .. "." .. base64url.encode(crypto.hmac("sha256", SECRET, text))
 end
 
-local function admitted(text)
-    local parsed, why = token.parse(text)
-    why = why or token.refusal(parsed.claims, "app", { "shop" }, NOW)
-    if why then
-        assert(why:find("^[%a ]+$"), why)
+-- Return the claims of a JWT if it is valid for the issuer "app" and the audience "shop".
+local function verify_token(text)
+    local parsed, rejection = token.parse(text)
+    rejection = rejection or token.refusal(parsed.claims, "app", { "shop" }, NOW)
+    if rejection then
+        assert(rejection:find("^[%a ]+$"), rejection) -- the message must be plain words, without content from the token
         return nil
     end
     return keys.fits(KEY, parsed.header)
         and keys.verify(KEY, parsed.header.alg, parsed.signed, parsed.signature) and parsed.claims
 end
 
-local function mutated(text)
+-- Make one to three random edits.
+local function mutate(text)
     for _ = 1, math.random(3) do
         local at = math.random(0, #text)
         local piece = math.random(3) == 1 and string.char(math.random(0, 255))
-            or math.random(4) == 1 and "" or PIECES[math.random(#PIECES)]
+            or math.random(4) == 1 and "" or FRAGMENTS[math.random(#FRAGMENTS)]
         text = text:sub(1, at) .. piece .. text:sub(at + 1 + math.random(0, 2) ^ 3)
     end
     return text
 end
 
-describe("a token", function()
+describe("a JWT", function()
     local seed = tonumber(os.getenv("HEADGATE_TEST_SEED")) or 1
     before_each(function() math.randomseed(seed) end)
 
     it("is refused after any change", function()
         local good = sign(HEADER, CLAIMS)
-        assert.equal("ann", admitted(good).sub)
+        assert.equal("ann", verify_token(good).sub)
         for _ = 1, 20000 do
-            local text = mutated(good)
-            assert(text == good or not admitted(text), text)
+            local text = mutate(good)
+            assert(text == good or not verify_token(text), text)
         end
     end)
 
-    it("needs valid claims, whatever has been signed", function()
+    it("needs valid claims, even if its signature is correct", function()
         local passed = 0
         for _ = 1, 20000 do
-            local header = math.random(3) == 1 and mutated(HEADER) or HEADER
-            local text = mutated(CLAIMS)
-            local claims = admitted(sign(header, text))
+            local header = math.random(3) == 1 and mutate(HEADER) or HEADER
+            local text = mutate(CLAIMS)
+            local claims = verify_token(sign(header, text))
             if claims then
                 passed = passed + 1
                 assert(claims.iss == "app" and claims.exp > NOW and claims.exp < math.huge
@@ -71,22 +74,22 @@ describe("a token", function()
     end)
 
     it("is never valid under a damaged key, or with a random signature", function()
-        local function bytes(n)
+        local function random_bytes(n)
             return (("x"):rep(n):gsub(".", function() return string.char(math.random(0, 255)) end))
         end
-        local function number(n) return base64url.encode(bytes(n)) end
+        local function random_number(n) return base64url.encode(random_bytes(n)) end
         local tried = 0
         for _ = 1, 300 do
             local set = fixture.encode({
-                { kty = "RSA", n = number(257), e = "AQAB" },
-                { kty = "EC", crv = "P-256", x = number(32), y = number(32) },
-                { kty = "OKP", crv = "Ed25519", x = number(32), use = "sig" },
+                { kty = "RSA", n = random_number(257), e = "AQAB" },
+                { kty = "EC", crv = "P-256", x = random_number(32), y = random_number(32) },
+                { kty = "OKP", crv = "Ed25519", x = random_number(32), use = "sig" },
             })
-            for _, key in ipairs(keys.published(fixture.decode(mutated(set)))) do
+            for _, key in ipairs(keys.published(fixture.decode(mutate(set)))) do
                 for _, alg in ipairs({ "RS256", "PS512", "ES256", "EdDSA", "HS256" }) do
                     if keys.fits(key, { alg = alg }) then
                         tried = tried + 1
-                        assert(not keys.verify(key, alg, "text", bytes(key.signature_bytes)))
+                        assert(not keys.verify(key, alg, "text", random_bytes(key.signature_bytes)))
                     end
                 end
             end
@@ -94,16 +97,16 @@ describe("a token", function()
         assert.is_true(tried > 100)
     end)
 
-    it("cannot be signed with a published secret", function()
+    it("is never verified with a symmetric key from a public key set", function()
         assert.same({}, keys.published({ { kty = "oct", k = base64url.encode(SECRET) } }))
     end)
 end)
 
-describe("the keys of a provider", function()
-    it("are fetched again when they are old, and stay while that fails", function()
-        local dict, clock, answer, calls = fixture.dict(), 0, nil, 0
+describe("the signing keys of an identity provider", function()
+    it("are refetched after ten minutes, and are kept if the fetch fails", function()
+        local dict, clock, response, calls = fixture.dict(), 0, nil, 0
         dict.set, dict.add = dict.safe_set, dict.safe_add
-        local newest = rotation.new({
+        local key_cache = rotation.new({
             dict = dict, now = function() return clock end,
             ngx = { log = function() end },
             later = function(_, f, ...)
@@ -113,20 +116,21 @@ describe("the keys of a provider", function()
             prepare = function() return "upstream", {} end,
             call = function()
                 calls = calls + 1
-                return answer, "timeout"
+                return response, "timeout"
             end,
         })
         local provider = { keysID = "a", jwks = {}, usable = { { kid = "pushed" } } }
+        -- Advance the clock, and return "<ID of the current key> <number of fetches so far>". The initial key is called "pushed".
         local function after(seconds)
             clock = clock + seconds
-            dict:delete("keys asked a") -- the pause is over
-            newest.current(provider, {})
-            return newest.current(provider, {})[1].kid .. " " .. calls
+            dict:delete("keys asked a") -- expire the entry that limits how often the keys are fetched
+            key_cache.current(provider, {})
+            return key_cache.current(provider, {})[1].kid .. " " .. calls
         end
         assert.same({ "pushed 0", "pushed 0", "pushed 1" }, { after(0), after(590), after(20) })
-        answer = { status = 200, body = '{"keys":[]}' }
+        response = { status = 200, body = '{"keys":[]}' }
         assert.equal("pushed 2", after(20))
-        answer.body = ('{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"new","x":"%s"}]}')
+        response.body = ('{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"new","x":"%s"}]}')
             :format(("A"):rep(43))
         assert.same({ "new 3", "new 3", "new 4" }, { after(20), after(590), after(20) })
     end)
