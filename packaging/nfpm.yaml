@@ -72,6 +72,7 @@ contents:
   - {src: "docs/operations/*", dst: /usr/share/doc/headgate/operations/, file_info: *file}
   - {src: "docs/reference/*.*", dst: /usr/share/doc/headgate/reference/, file_info: *file}
   - {src: "docs/internals/*.md", dst: /usr/share/doc/headgate/internals/, file_info: *file}
+  - {src: "docs/development/*.md", dst: /usr/share/doc/headgate/development/, file_info: *file}
   - {src: "docs/design/*.md", dst: /usr/share/doc/headgate/design/, file_info: *file}
   - {src: packaging/copyright, dst: /usr/share/doc/headgate/copyright, file_info: *file}
   - {src: build/package/third-party-licenses.gz, dst: /usr/share/doc/headgate/third-party-licenses.gz, file_info: *file}

@@ -1,7 +1,7 @@
 // Package health defines the conditions that describe an edge host, such as "the proxy does not answer". The code that detects a fault
 // creates a Condition. The commands, the dashboard, the metrics, systemd's status line and the grade all read the resulting List.
 //
-// The package detects nothing itself. catalog.go lists every kind of condition; see "Add a condition" in CONTRIBUTING.md.
+// The package detects nothing itself. catalog.go lists every kind of condition. To add one, see docs/development/daemons.md.
 package health
 
 import "fmt"

@@ -1,5 +1,5 @@
 // Package product is the harness of all tests that run the headgate binary as its users do. It builds the binary, starts and stops
-// it, waits, and makes ports, certificates and manifests. CONTRIBUTING.md has an example.
+// it, waits, and makes ports, certificates and manifests. docs/development/testing.md has an example.
 package product
 
 import (
