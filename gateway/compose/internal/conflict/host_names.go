@@ -22,21 +22,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxShadowed is how many matches of one host have their routes told.
+// maxWarnedRules limits the warnings about a hostname that an Ingress has won: only the routes of this many rules get one.
 const maxShadowed = 16
 
-// hostNames settles who gets a host name on a port that Gateways share with Ingresses or with each other. The proxy prefers
-// Ingresses, and then the most specific listener. Where that would take a name from an older route, model.Port.Kept says so.
+// hostNames tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
+//
+// By default, the proxy prefers Ingresses, and then the most specific listener. That could let a new object take a hostname from an
+// older route. In that case the hostname is "kept": model.Port.Kept tells the proxy to use the older route's listener.
 type hostNames struct {
-	// What all names were last settled for.
+	// These are the inputs of the last assignment. stale is set when the assignment is out of date.
 	from      *model.Gateways
 	listeners map[model.ListenerID]listenerOwner
 	places    map[l4.RoutePlace]*core.Entry
 	stale     bool
 
-	contested []*model.Port
-	kept      map[model.HostName][]keptName // has each name with a conflict
-	model     *model.Gateways               // from, with the kept names
+	contested []*model.Port                 // ports shared with Ingresses, or between namespaces
+	kept      map[model.HostName][]keptName // has an entry for each hostname with a conflict
+	model     *model.Gateways               // the result: gateways with the kept hostnames added
 }
 
 type listenerOwner struct {
@@ -46,6 +48,7 @@ type listenerOwner struct {
 	gateway snapshot.Key
 }
 
+// keptName reserves a hostname on a port for a listener. since is the creation time of the route that owns the hostname.
 type keptName struct {
 	port     netip.AddrPort
 	name     model.HostName
@@ -53,11 +56,11 @@ type keptName struct {
 	since    time.Time
 }
 
-// shared gives the key of a host of Ingresses on the shared addresses. Only those hosts can conflict with routes, because no Gateway
-// is served on the addresses of a class.
+// sharedHostKey returns the key of an Ingress host on the shared addresses. Only these hosts can conflict with Gateway API routes,
+// because Gateways are never served on the dedicated addresses of an ingress class.
 func shared(name model.HostName) model.HostKey { return name.In("") }
 
-// NoteListeners finds the ports with several owners after the listeners have been placed again.
+// UpdateListeners finds the ports that have several owners. Call it after the listeners have changed.
 func (st *Stage) NoteListeners() {
 	owners := map[model.ListenerID]listenerOwner{}
 	for _, s := range st.placement.Gateways.Slots.OfProxy() {
@@ -95,7 +98,8 @@ func (st *Stage) NoteTLSRoutes(places map[l4.RoutePlace]*core.Entry) {
 	st.names.places = places
 }
 
-// AssignHostNames looks at the hosts whose objects have changed, and at all if that can affect others.
+// AssignHostNames resolves the conflicts over the hostnames whose objects have changed. If a listener or a wildcard host has changed,
+// it also revisits the other hostnames that this may affect.
 func (st *Stage) AssignHostNames(touched []model.HostKey) {
 	n := &st.names
 	if len(n.contested)+len(st.ingresses.SolverNames)+len(st.solverHosts) == 0 && !n.stale {
@@ -130,7 +134,7 @@ func (st *Stage) AssignHostNames(touched []model.HostKey) {
 	}
 }
 
-// nameContest is the work on one name.
+// nameContest resolves the conflicts over one hostname, and collects the results.
 type nameContest struct {
 	*Stage
 	name     model.HostName
@@ -155,6 +159,8 @@ func (st *Stage) settleName(name model.HostName) {
 	st.AllProblems.Set("names", string(name), c.problems)
 }
 
+// assignOnPort decides whether an Ingress or a Gateway listener gets the hostname on one port. The older object wins, unless a
+// delegation policy denies the hostname to the Ingress.
 func (c *nameContest) decide(port *model.Port) {
 	id, keep := c.amongGateways(port)
 	ingress, written := c.ingressOn(port)
@@ -163,7 +169,7 @@ func (c *nameContest) decide(port *model.Port) {
 			return
 		}
 	}
-	// The proxy does not know the names of TLSRoutes, and would leave them to an Ingress without a host.
+	// The proxy does not know the hostnames of TLSRoutes. Unless they are kept, it would give them to a catch-all Ingress.
 	hasCatchAll := c.ingresses.Hosts[shared(model.AnyHost)] != nil
 	keep = keep || port.Shared && id == port.Listeners[model.AnyHost] && hasCatchAll && c.tlsRoute(id) != nil
 	if ingress == nil && !keep {
@@ -175,6 +181,7 @@ func (c *nameContest) decide(port *model.Port) {
 	}
 	switch notDelegated := c.policies.WithheldFrom(ingress, route, c.name.On(id)); {
 	case ingress != nil && notDelegated == "" && !route.Meta.Created.Before(ingress.Meta.Created):
+		// The Ingress wins.
 		c.warnRoutes(port, id, ingress)
 		r := core.HostConflict{Winner: model.HostKey{Name: written}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.verifiedOn(id)}
 		if written != c.name {
@@ -184,6 +191,7 @@ func (c *nameContest) decide(port *model.Port) {
 		c.rivals = append(c.rivals, r)
 		return
 	case ingress != nil && written == c.name:
+		// The route wins against an Ingress that names exactly this hostname.
 		r := core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: written}, Verified: c.verifiedOn(id)}
 		r.Withdrawn = notDelegated == "" && c.winsByLastGoodVersion(route, r)
 		c.rivals = append(c.rivals, r)
@@ -225,8 +233,8 @@ func (c *nameContest) oldestStaying(key model.HostKey) *core.Entry {
 	return slices.MinFunc(entries, core.CompareAge)
 }
 
-// warnOfPassthrough warns both authors if a TLSRoute has won the name of a protected host. The proxy sees none of its requests, so it
-// cannot close only those that the Ingress protects.
+// warnOfPassthrough warns on both objects if a TLSRoute has won the hostname of an Ingress with access control. The proxy cannot see
+// the requests inside TLS, so it cannot reject just the protected ones.
 func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, ingress *versions.Version) {
 	route := c.tlsRoute(id)
 	if route == nil || !c.hasOwnChecks(model.HostKey{Name: c.name}) {
@@ -239,7 +247,7 @@ func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, i
 	}
 }
 
-// verifiedOn returns the listener if it admits only clients with a certificate, and else "".
+// listenerIfMutualTLS returns id if that listener requires client certificates, and otherwise "".
 func (c *nameContest) verifiedOn(id model.ListenerID) model.ListenerID {
 	if l := c.placement.Gateways.Placed[id]; l != nil && l.Clients != nil && !l.Clients.Optional {
 		return id
@@ -252,8 +260,8 @@ func (c *nameContest) belongsTo(route *versions.Version, port *model.Port) strin
 		c.name, port.Address.Port(), route.Key())
 }
 
-// amongGateways returns the listener that gets the name, and whether there is a more specific one. Within one namespace, the most
-// specific listener always wins.
+// chooseListener returns the Gateway listener that gets the hostname on a port. Normally that is the most specific listener, and
+// always so within one namespace. kept is true if a less specific listener of another namespace wins because its route is older.
 func (c *nameContest) amongGateways(port *model.Port) (winner model.ListenerID, kept bool) {
 	var namespaces []string
 	var since time.Time
@@ -285,7 +293,8 @@ func (c *nameContest) amongGateways(port *model.Port) (winner model.ListenerID, 
 	return winner, kept
 }
 
-// ingressOn returns the oldest Ingress that would serve the name, or nil, and the host by which it would.
+// ingressOn returns the oldest Ingress that would serve the hostname on a port, or nil. It also returns the matching host of that
+// Ingress, which may be a wildcard.
 func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.HostName) {
 	name := c.name
 	if _, parent, found := strings.Cut(string(name), "."); found && c.ingresses.Hosts[shared(name)] == nil {
@@ -308,7 +317,7 @@ func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
 	return nil
 }
 
-// oldestRoute returns nil if no route of the listener has the very name.
+// oldestRoute returns the oldest route on the listener that names exactly this hostname, or nil.
 func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
 	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
 		return host.Oldest()
@@ -316,7 +325,7 @@ func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
 	return c.tlsRoute(id)
 }
 
-// warnRoutes warns those whose name an older Ingress has, as it happens during a migration.
+// warnRoutes warns the routes that have lost their hostname to an older Ingress, which is common during a migration.
 func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress *versions.Version) {
 	routes := []*versions.Version{c.oldestRoute(id)}
 	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
@@ -331,7 +340,8 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 	}
 }
 
-// withKept adds the names of the oldest routes to their ports, as many as fit into one pushed object.
+// withKeptNames returns the Gateways with the kept hostnames added to their ports. Each port must fit into one record of the proxy's
+// state, so the hostnames of the oldest routes are added first.
 func (n *hostNames) withKept() *model.Gateways {
 	byPort := map[netip.AddrPort][]keptName{}
 	for _, list := range n.kept {

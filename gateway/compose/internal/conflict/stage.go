@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// Stage holds the outcome of the conflicts between hosts.
+// Stage is the build stage that resolves conflicts between virtual hosts. It keeps its results between builds.
 type Stage struct {
 	*core.State
 	policies  *attach.Stage
@@ -19,11 +19,11 @@ type Stage struct {
 	placement *placement.Stage
 
 	names hostNames
-	// solverHosts replace the hosts of listeners while those also answer ACME challenges.
+	// solverHosts holds copies of listeners' hosts with routes for ACME challenges added. While a copy exists, it replaces the original.
 	solverHosts map[model.HostName]map[model.ListenerID]*model.Host
-	// closedHosts are the hosts that were checked for protection gaps.
+	// closedHosts caches the hosts that were checked for requests that would bypass the access control of a losing route.
 	closedHosts map[model.HostKey]*closedHost
-	// hosts are those of the previous model.
+	// hosts is the sorted list of hosts in the previous model.
 	hosts []*model.Host
 }
 

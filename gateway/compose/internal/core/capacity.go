@@ -2,21 +2,21 @@ package core
 
 import "headgate/gateway/luastate"
 
-// Capacity is how much there is of each resource that namespaces share. Tests lower the values.
+// Capacity holds the limits on the proxy's resources, which all namespaces share. Tests lower the values.
 type Capacity struct {
 	HostBytes         int64 // bytes of the routes of one host
-	StateBytes        int64 // bytes of all that objects ask for
-	TotalPeers        int64 // peers of all upstreams
+	StateBytes        int64 // bytes of proxy memory for all objects
+	TotalPeers        int64 // endpoints of all upstreams
 	SlowRegexes       int64 // regular expressions of one host that are run one by one
-	TotalProfiles     int64 // profiles in nginx.conf
+	TotalProfiles     int64 // profiles (sets of proxy settings) in nginx.conf
 	NamespaceProfiles int   // profiles of one namespace
-	PolicyBytes       int64 // bytes of the values of the policies of one namespace
+	PolicyBytes       int64 // bytes of the keys, pages and lists in one namespace's policies
 }
 
 const (
-	// leastStateRoom is fifteen times what 10,000 hosts with 50,000 routes are counted as.
+	// minStateBytes is 15 times the estimated size of 10,000 hosts with 50,000 routes.
 	leastStateRoom = 512 << 20
-	// stateGrowth is how many times the configured memory the state may take, where that is more.
+	// The proxy's state may grow to stateGrowthFactor times the configured memory, or to minStateBytes if that is more.
 	stateGrowth = 16
 )
 
@@ -32,21 +32,21 @@ func capacityFor(stateMemory int64) Capacity {
 	}
 }
 
-// maxPeers bounds the peers of all upstreams. An object with a balancing of its own makes an upstream more of the same endpoints: a
-// thousand of them would else make millions out of a few thousand.
+// maxEndpoints limits the endpoints of all upstreams together. Each distinct balancing setting creates another upstream with a copy of
+// the Service's endpoints, so a thousand Ingresses could otherwise turn a few thousand endpoints into millions.
 const maxPeers = 1_000_000
 
-// MaxSlowRegexes is how many regular expressions of a host the proxy may have to run one by one for a request: those that it cannot
-// join with others (model.Joins). Each takes some microseconds, in which a worker serves nobody.
+// MaxSlowRegexes limits the regexes of a host that the proxy must run one by one, because it cannot combine them with others (see
+// model.Joins). Each blocks an nginx worker for a few microseconds per request.
 const MaxSlowRegexes = 256
 
-// MaxProfiles is how many profiles the objects of one namespace may ask for. Each costs every reload about 2 ms and 100 KiB:
-// without a limit, one namespace of a thousand values that are all valid would let no reload of anybody's come to an end.
+// MaxProfiles limits the profiles of one namespace. Each profile adds about 2 ms and 100 KiB to every nginx reload, so without a
+// limit, one namespace could stall reloads for everyone.
 const MaxProfiles = 500
 
-// maxProfilesOfAll is how many all namespaces may ask for together.
+// maxTotalProfiles limits the profiles of all namespaces together.
 const maxProfilesOfAll = 4000
 
-// maxPolicyBytes bounds the keys, pages and lists of all policies of a namespace. They are pushed once for all routes, so no route is
-// charged for them.
+// maxPolicyBytes limits the keys, pages and lists in the policies of one namespace. They need their own limit because they are sent to
+// the proxy once, and do not count towards the size of any route.
 const maxPolicyBytes = 64 << 20

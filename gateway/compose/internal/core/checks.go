@@ -15,20 +15,24 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ChecksOfObject identifies the checks that hold for all paths of a version, and is "" without any.
+// A check is a piece of access control, such as a login or an IP allow-list. To compare the protection of two routes, their checks are
+// summarized as a string: equal strings mean equal checks, and "" means none.
+//
+// ChecksOfObject returns that string for the checks that apply to all paths of an object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
 	checks := identifyChecks(v.Guards, v.Withheld, v.Clients)
 	if checks == "" || checks == st.CommonChecksIn(v.Class) {
 		return checks
 	}
-	checks = v.Meta.Namespace + "/" + checks // the names of Secrets are those of a namespace
+	checks = v.Meta.Namespace + "/" + checks // The same Secret name means different credentials in another namespace.
 	if st.hasOnlyBans(v) {
 		return protection.Entry(checks, claim.Bans)
 	}
 	return checks
 }
 
-// hasOnlyBans reports whether a version adds nothing to the configuration's checks but a deny-list, or rules that ban some requests.
+// hasOnlyBans reports whether an object adds only deny rules to the global checks, such as an IP deny-list. Those are weaker than
+// checks that admit only selected clients.
 func (st *State) hasOnlyBans(v *versions.Version) bool {
 	common := st.commonAccessIn(v.Class).restrictions
 	if v.Withheld != "" || !v.OnlyDenyList && v.BanGuards == "" {
@@ -39,6 +43,7 @@ func (st *State) hasOnlyBans(v *versions.Version) bool {
 	return !hasAllowList && (others == "" || others == common.Guards || v.Guards == common.Guards)
 }
 
+// fingerprintChecks hashes an object's access checks (guards), its access control that cannot be enforced (withheld), and its IP list.
 func identifyChecks(guards, withheld string, clients *model.Clients) string {
 	if guards+withheld == "" && clients == nil {
 		return ""
@@ -46,11 +51,14 @@ func identifyChecks(guards, withheld string, clients *model.Clients) string {
 	return HashOfTexts(guards, withheld, string(cmp.Or(clients, &model.Clients{}).ID))
 }
 
-// ChecksOfPath is model.Route.Checks of a path. The names of policies mean the same in every namespace, and for every kind.
+// ChecksOfPath returns the string for all checks of a path (model.Route.Checks). Policies are identified by their full names, so they
+// compare as equal across namespaces and kinds of objects.
 func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 	return p.Filters.OfPolicies().Guards + st.ownChecks(e, p)
 }
 
+// checksWithoutPolicies returns the checks of a path that do not come from policies. Derived is false for an Ingress, whose checks
+// apply to the whole object, and true for a Gateway API route, where each rule has its own.
 func (st *State) ownChecks(e *Entry, p *claim.Path) string {
 	own := p.Guards + p.Filters.Unserved
 	switch {
@@ -64,8 +72,8 @@ func (st *State) ownChecks(e *Entry, p *claim.Path) string {
 	return e.Served.Meta.Namespace + "/" + own
 }
 
-// GuardsStringPrefix reports whether the old gateway applies the checks of a route to more paths than headgate gives to that route.
-// For example, Traefik's prefix /admin also protects /admin.php.
+// GuardsStringPrefix reports whether the gateway that headgate replaces applied a route's checks to more paths than the route matches
+// in headgate. For example, Traefik's prefix /admin also protects /admin.php.
 func (st *State) GuardsStringPrefix(r *model.Route) bool {
 	if !st.Options.Mappings.Following || r.Match.Path.Type != model.PathPrefix || protection.StrengthOf(r.Checks) <= claim.Limits {
 		return false
@@ -85,8 +93,8 @@ func HashOfTexts(texts ...string) string {
 	return filter.Hash(fmt.Appendf(nil, "%q", texts))
 }
 
-// CountProtected counts the Services behind the protected paths of an entry, in place of those that it had. Refused requests must not
-// reach them as requests for an error page.
+// CountProtected records which Services are behind the protected paths of an object, replacing its previous list. A rejected request
+// must not reach such a Service as a request for a custom error page.
 func (in *Inputs) CountProtected(e *Entry, services []snapshot.Key) {
 	for _, key := range services {
 		in.Protected[key]++
@@ -117,7 +125,7 @@ type TrustedHeader struct {
 	IdentityHeader
 }
 
-// CountTrusted replaces what an object contributes to Inputs.Trusted.
+// CountTrusted records which identity headers an object sends to which Services, replacing its previous entries in Inputs.Trusted.
 func (in *Inputs) CountTrusted(e *Entry, now map[TrustedHeader]struct{}) {
 	for t := range now {
 		if in.Trusted[t.Service] == nil {

@@ -14,7 +14,7 @@ import (
 // commonAccess is the access control that the configuration gives to every route of one Ingress class.
 type commonAccess struct {
 	restrictions claim.Restrictions
-	// checks is model.Route.Checks of a route that has only those restrictions.
+	// checks identifies those restrictions, in the format of model.Route.Checks.
 	checks string
 }
 
@@ -28,6 +28,7 @@ func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess 
 	return commonAccess{r, identifyChecks(r.Guards, r.Withheld, r.Clients)}
 }
 
+// commonAccessIn returns the global access control of an Ingress class. "" stands for the classes without dedicated addresses.
 func (st *State) commonAccessIn(class model.ClassName) commonAccess {
 	if class == "" {
 		return commonAccess{st.Restrictions, st.CommonChecks}
@@ -35,10 +36,11 @@ func (st *State) commonAccessIn(class model.ClassName) commonAccess {
 	return st.classAccess[class]
 }
 
-// CommonChecksIn is CommonChecks for the hosts of a class, whose ConfigMap may ask for other checks.
+// CommonChecksIn identifies the global access checks of an Ingress class. Each class can set different checks in its ConfigMap.
 func (st *State) CommonChecksIn(class model.ClassName) string { return st.commonAccessIn(class).checks }
 
-// PoliciesOf returns the policies of the configuration for the objects of a listed class, or for all other objects if that is "".
+// PoliciesOf returns the policies that the configuration applies to the objects of a class in ingressClasses. Pass "" for all other
+// objects.
 func (o *Options) PoliciesOf(listedClass string) []edgepolicy.Default {
 	if own := o.ClassPolicies[listedClass]; len(own) > 0 {
 		return slices.Concat(o.Policies, own)
@@ -46,13 +48,14 @@ func (o *Options) PoliciesOf(listedClass string) []edgepolicy.Default {
 	return o.Policies
 }
 
-// listedClasses holds the names of classes by Ingress. It copies its map before the first change after it has handed it out.
+// listedClasses maps each Ingress to its class, if the configuration lists that class. The map is copy-on-write, so that a map
+// returned by All never changes.
 type listedClasses struct {
 	byIngress map[snapshot.Key]string
 	handedOut bool
 }
 
-// Set records the class of an object. With "", the object is forgotten.
+// Set records the class of an Ingress. An empty class removes the Ingress.
 func (l *listedClasses) Set(key claim.Key, class string) {
 	if key.Kind != "Ingress" || l.byIngress[key.Key] == class {
 		return

@@ -14,25 +14,25 @@ import (
 
 // Dashboard lets one namespace publish the daemon's own dashboard. The zero value publishes nothing.
 type Dashboard struct {
-	// Service has Address as its only peer, although that is a loopback address.
+	// Service is the Service that stands for the dashboard. Address becomes its only endpoint, although it is a loopback address.
 	Service snapshot.Key `json:"Service"`
-	// Address is the zero value unless the daemon listens there: another program's port must not be published.
+	// Address is set only while the daemon listens on it, so that another program's port is never published.
 	Address netip.AddrPort `json:"Address"`
-	// Host is reserved for the namespace of Service. A path on it would receive the credentials of the dashboard's users.
+	// Host is reserved for the namespace of Service. Otherwise another namespace could add a path, and receive the users' credentials.
 	Host model.HostName `json:"Host"`
 }
 
-// Refuses reports whether v, which may be nil, asks for the reserved host from another namespace.
+// Refuses reports whether an object of another namespace uses the reserved hostname. v may be nil.
 func (d Dashboard) Refuses(v *versions.Version) bool {
 	return v != nil && d.Excludes(v) && slices.ContainsFunc(v.Hosts, func(h claim.Host) bool { return h.Name == d.Host })
 }
 
-// Excludes reports whether a host is reserved, and the object is of another namespace.
+// Excludes reports whether there is a reserved hostname that the object's namespace may not use.
 func (d Dashboard) Excludes(v *versions.Version) bool {
 	return d.Host != "" && v.Meta.Namespace != d.Service.Namespace
 }
 
-// Conflict is the problem of an object that asks for the reserved host.
+// Conflict returns the problem to report for an object that uses the reserved hostname.
 func (d Dashboard) Conflict(v *versions.Version) problem.Problem {
 	return v.Problem("", problem.HostConflict, fmt.Sprintf(
 		"host %q is reserved for the dashboard of the gateway, so the %s is not served; write another host", d.Host, v.Kind))

@@ -13,20 +13,21 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Entry is one Ingress, route, Gateway or load balancer, and what the stage intake has decided about it.
+// Entry is the build state of one Ingress, route, Gateway or load balancer. It tracks several versions of the object, because the last
+// good version is served while the newest one is invalid.
 type Entry struct {
 	// Source is the kind of the claim.Source that has read the object.
 	Source string
 	// Ours is set if the object is meant for this gateway, for example by its class.
 	Ours bool
-	// Shadowed is set while the object is in Inputs.Shadowed.
+	// Shadowed is set if headgate serves the object while another controller still owns it and writes its status.
 	Shadowed bool
 
 	// Parsed is the version that the source has read from the snapshot.
 	Parsed *versions.Version
 	// Served is Parsed or the last good version, with its policies attached. It is nil if the object is not ours.
 	Served *versions.Version
-	// Newest says what is protected, even if it is too broken to be served. It also has its policies attached.
+	// Newest is the newest version, with its policies attached. Its access control counts even if it is too broken to be served.
 	Newest *versions.Version
 	// Policies are the keys of the policies that Served and Newest reference.
 	Policies []snapshot.Key
@@ -37,12 +38,12 @@ type Entry struct {
 	Clients *model.Clients
 	// Checks identifies the access control that the newest version asks for on all its paths.
 	Checks string
-	// Protected lists the Services behind the paths that have a check.
+	// Protected lists the Services behind the paths that have access control.
 	Protected []snapshot.Key
-	// trusted is what the object contributes to Inputs.Trusted.
+	// trusted lists the identity headers, such as the user name, that the object sends to its Services.
 	trusted map[TrustedHeader]struct{}
 
-	// Size is how much of the proxy's memory the object asks for, and Share says whether it gets that.
+	// Size is the proxy memory that the object needs. Share says whether that fits into its namespace's quota.
 	Size  stateSize
 	Share fairshare.Verdict
 }
@@ -50,7 +51,7 @@ type Entry struct {
 // AsksForTLS reports whether the served version of an Ingress has a section in spec.tls.
 func (e *Entry) AsksForTLS() bool { return len(e.Served.Listener.TLS)+len(e.Served.Listener.Spare) > 0 }
 
-// KeepShare closes an entry again that has been settled again.
+// ReapplyQuota closes an object that exceeds its memory quota. Call it after the object has been re-evaluated, which resets Closed.
 func (e *Entry) KeepShare() {
 	if e.Share == fairshare.Closed && e.Closed == "" {
 		e.Closed = NoRoomInState
@@ -73,13 +74,13 @@ func (e *Entry) Outcome() problem.Outcome {
 // CompareAge puts the oldest object first.
 func CompareAge(a, b *Entry) int { return claim.CompareAge(a.Parsed.Claim, b.Parsed.Claim) }
 
-// servedKeys lists the objects that are ours, by kind.
+// servedKeys is a set of object keys, grouped by kind. It batches changes until Sorted is called.
 type servedKeys struct {
 	lists   map[string][]snapshot.Key
-	changes map[string]map[snapshot.Key]bool // true: it became ours
+	changes map[string]map[snapshot.Key]bool // true adds a key, false removes it
 }
 
-// Set records that an object has become ours, or has ceased to be.
+// Set adds an object to the set if ours is true, and otherwise removes it.
 func (s *servedKeys) Set(key claim.Key, ours bool) {
 	if s.changes == nil {
 		s.changes = map[string]map[snapshot.Key]bool{}
@@ -90,7 +91,7 @@ func (s *servedKeys) Set(key claim.Key, ours bool) {
 	s.changes[key.Kind][key.Key] = ours
 }
 
-// Sorted applies the changes. Neither the map nor its lists are changed later.
+// Sorted applies the pending changes, and returns the sorted keys of each kind. The result is never modified afterwards.
 func (s *servedKeys) Sorted() map[string][]snapshot.Key {
 	if len(s.changes) == 0 {
 		return s.lists

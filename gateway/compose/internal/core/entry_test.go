@@ -6,7 +6,8 @@ import (
 	"headgate/gateway/claim"
 )
 
-// The daemon takes an empty Result.Shadowed as the sign that a migration is over, and then stops filtering all Ingresses.
+// A kind must disappear from the map with its last object. Result.Shadowed, the objects that another controller still owns, is such a
+// map. The daemon treats a migration as finished, and stops filtering all Ingresses, only when that map is empty.
 func TestAKindWithoutObjectsIsNotListed(t *testing.T) {
 	var keys servedKeys
 	key := claim.Key{Kind: "Ingress"}

@@ -10,7 +10,7 @@ import (
 // This file applies ReferenceGrants to the references that name a Service by its DNS name: spec.externalName, and URLs such as
 // auth-url. The backendRefs of routes are checked in gateway/translate/gatewayapi.
 
-// Referrer adds the API group to a kind and a namespace.
+// Referrer returns the "from" side of a ReferenceGrant for a kind and a namespace. It looks up the kind's API group.
 func Referrer(kind, namespace string) snapshot.Referrer {
 	from := snapshot.Referrer{Kind: kind, Namespace: namespace}
 	for _, k := range snapshot.Kinds() {
@@ -22,7 +22,7 @@ func Referrer(kind, namespace string) snapshot.Referrer {
 	return from
 }
 
-// AliasesIn is the referrer for the ExternalName Services of a namespace.
+// ExternalNameReferrer returns the referrer for the ExternalName Services of a namespace.
 func AliasesIn(namespace string) snapshot.Referrer {
 	return snapshot.Referrer{Kind: "Service", Namespace: namespace}
 }
@@ -46,7 +46,8 @@ func (in *Inputs) TakeGrants(now []*snapshot.ReferenceGrant) {
 	})
 }
 
-// Granted reports whether a Service is in the referrer's namespace, or has been granted to it. The caller must record KeyOfGrants.
+// Granted reports whether a Service is in the referrer's namespace, or a ReferenceGrant permits the reference. The caller must record
+// a dependency on KeyOfGrants, so that it is rebuilt when the grants change.
 func (in *Inputs) Granted(from snapshot.Referrer, service snapshot.Key) bool {
 	return from.Namespace == service.Namespace || slices.ContainsFunc(in.Last.ReferenceGrants, func(g *snapshot.ReferenceGrant) bool {
 		return g.Namespace == service.Namespace && g.Permits(from, "Service", service.Name)

@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Inputs is the newest snapshot with its indexes, and the sets of things that must be built again because it has changed.
+// Inputs holds the newest snapshot of the Kubernetes objects, indexes into it, and the "dirty" sets that say what must be rebuilt.
 type Inputs struct {
 	Last           *snapshot.Snapshot
 	Entries        map[claim.Key]*Entry
@@ -22,19 +22,19 @@ type Inputs struct {
 	Secrets        map[snapshot.Key]*snapshot.Secret
 	Resolutions    map[string]*snapshot.Resolution
 	Providers      map[string]*snapshot.Provider
-	Unhealthy      map[model.UpstreamID][]netip.AddrPort // peers that are down, sorted
+	Unhealthy      map[model.UpstreamID][]netip.AddrPort // endpoints that fail their health check, sorted
 
-	// ByHost lists the objects that are served for a host, the oldest first.
+	// ByHost lists the served Ingresses of each host, oldest first.
 	ByHost map[model.HostKey][]*Entry
-	// CanariesByHost does the same for canaries, which claim neither a host nor a path.
+	// CanariesByHost lists the canary Ingresses of each host. They are separate because a canary never owns a host or a path.
 	CanariesByHost map[model.HostKey][]*Entry
-	// ByObject has the served objects whose hosts are those of listeners. They are in no other index.
+	// ByObject holds the served HTTPRoutes and GRPCRoutes, which are not indexed by host.
 	ByObject map[versions.ObjectName]*Entry
-	// ByAlias lists who asks for a name as an alias, the oldest first.
+	// ByAlias lists the Ingresses that request a hostname as an alias, oldest first.
 	ByAlias map[model.HostKey][]AliasClaim
-	// ConfigMaps holds at least those that hosts name.
+	// ConfigMaps includes at least all ConfigMaps that objects reference.
 	ConfigMaps map[snapshot.Key]*snapshot.ConfigMap
-	// Protected counts the objects that have a Service behind a protected path.
+	// Protected counts, for each Service, the objects that route to it with access control.
 	Protected map[snapshot.Key]int
 	// Trusted counts, for each Service, the objects that send it an identity header.
 	Trusted map[snapshot.Key]map[IdentityHeader]int
@@ -42,31 +42,31 @@ type Inputs struct {
 	Served servedKeys
 	// ListedClasses has the class of each served Ingress whose class the configuration lists.
 	ListedClasses listedClasses
-	// Shadowed are those of Served that another controller still owns.
+	// Shadowed lists the served objects that another controller still owns.
 	Shadowed servedKeys
-	// Foreign are the policies and filters of other products.
+	// Foreign holds the policies and filters of other gateway products.
 	Foreign *foreign.Objects
 
-	// WithPatterns are the entries with regexes, and StandIns those of which an older version is served.
+	// WithPatterns holds the objects with regexes. ServingLastGood holds the objects of which an older version is served.
 	WithPatterns, StandIns map[*Entry]struct{}
-	// WithStreams are those with streams or addresses, ours or not.
+	// WithStreams holds the objects that have TCP or UDP streams or request addresses, even if they belong to another controller.
 	WithStreams  map[*Entry]struct{}
 	DirtyStreams bool
 
-	// Unsettled has the objects whose version must be chosen again. The other sets hold what has changed in this build.
+	// DirtyEntries holds the objects whose served version must be chosen again. The sets below hold the other changes of this build.
 	Unsettled      map[*Entry]struct{}
 	DirtyHosts     map[model.HostKey]struct{}
-	DirtyWildcards map[model.HostKey]struct{} // whose TLS may have changed
+	DirtyWildcards map[model.HostKey]struct{} // wildcard hosts whose certificate may have changed
 	DirtyObjects   map[versions.ObjectName]struct{}
 	DirtyServices  map[snapshot.Key]struct{}
 	DirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
-	DirtyNames     map[string]struct{}       // external names
+	DirtyNames     map[string]struct{}       // DNS names whose addresses have changed
 	DirtySecrets   map[snapshot.Key]struct{}
 	DirtyPolicies  map[snapshot.Key]struct{}
 	forgotEntry    bool
 }
 
-// TakeObjectsChanged reports whether this build has more to do than to update endpoints. Call it once, before the stages empty the sets.
+// TakeObjectsChanged reports whether anything besides endpoints has changed. Call it once per build, before the stages empty the sets.
 func (in *Inputs) TakeObjectsChanged() bool {
 	marked := len(in.Unsettled) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyObjects) +
 		len(in.DirtyServices) + len(in.DirtySecrets) + len(in.DirtyPolicies)
@@ -122,14 +122,15 @@ func (in *Inputs) indexOf(e *Entry) map[model.HostKey][]*Entry {
 	return in.ByHost
 }
 
-// noteLender is called for each host that an object enters or leaves.
+// markWildcardTLS is called when an object enters or leaves a host. A wildcard host lends its certificate to the hosts that it covers,
+// so it is marked if the object has TLS settings.
 func (in *Inputs) noteLender(e *Entry, key model.HostKey) {
 	if key.Name.Wildcard() && e.AsksForTLS() {
 		collection.Store(&in.DirtyWildcards, key, struct{}{})
 	}
 }
 
-// Forget takes an entry out of everything but the entries.
+// Forget removes an object from all indexes and counters. The caller must delete it from Entries.
 func (in *Inputs) Forget(e *Entry) {
 	in.forgotEntry = true
 	in.Unlink(e)
@@ -141,7 +142,7 @@ func (in *Inputs) Forget(e *Entry) {
 	delete(in.StandIns, e)
 }
 
-// Classify puts a settled entry among those that are looked for.
+// Classify updates ServingLastGood and WithPatterns after the served version of an object has been chosen.
 func (in *Inputs) Classify(e *Entry) {
 	standIn := e.Served != nil && e.Served.AsWritten() != e.Parsed
 	collection.Mark(in.StandIns, e, standIn)
@@ -167,13 +168,13 @@ func (in *Inputs) TakeSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice
 	}
 }
 
-// Link puts a served object into its hosts, in the order of age.
+// Link adds a served object to the indexes, and marks its hosts for rebuilding.
 func (in *Inputs) Link(e *Entry) {
 	if e.Parsed.HasStreams() || e.Served.HasStreams() {
 		in.WithStreams[e] = struct{}{}
 		in.DirtyStreams = true
 	}
-	if e.Served == nil || e.Share == fairshare.Left {
+	if e.Served == nil || e.Share == fairshare.Left { // The object is not ours, or is left out for lack of memory.
 		return
 	}
 	if e.Served.HasRules() {
@@ -262,7 +263,7 @@ func newInputs() Inputs {
 	}
 }
 
-// AliasClaim is an object's request for a further name of one of its hosts.
+// AliasClaim is an Ingress's request for an additional hostname. Of is the host that the alias stands for.
 type AliasClaim struct {
 	claim.Alias
 	Entry *Entry

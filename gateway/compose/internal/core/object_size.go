@@ -8,11 +8,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// stateSize is what an object takes of the proxy's memory when it is served, and when its paths return 503. Both are bounds that
-// depend on nothing but the object: what others do, or what it gets in the end, does not change what it asks for.
+// stateSize is the proxy memory, in bytes, that an object needs when it is served, and when it is closed and its paths only return
+// 503. Both are upper bounds that depend on the object alone, so other objects and quota decisions cannot change them.
 type stateSize struct{ Served, Closed int64 }
 
-// EmptyHostBytes is what the records of a host without routes take, as nginx lays them out.
+// EmptyHostBytes is the memory that a host without routes uses in nginx.
 const EmptyHostBytes = 1024
 
 // SizeOf estimates how much of the proxy's memory a version takes. The version may be nil.
@@ -42,7 +42,7 @@ func SizeOf(v *versions.Version) stateSize {
 	return size
 }
 
-// sizeOfRules counts the rules for each of their hosts, because each worker builds them for each.
+// sizeOfRules estimates a Gateway API route. Its rules count once per host, because nginx workers build them separately for each host.
 func sizeOfRules(v *versions.Version) (size stateSize) {
 	seen := map[model.BackendTLSID]bool{}
 	for _, list := range versions.RuleLists(v.Hosts) {
@@ -55,13 +55,14 @@ func sizeOfRules(v *versions.Version) (size stateSize) {
 	return size
 }
 
-// HostSize is what an object takes for one host, without its aliases.
+// HostSize estimates the memory that an object needs for one host, without aliases.
 func HostSize(v *versions.Version, host *claim.Host) stateSize {
 	const perRoute, closed = 512, 256
 	size := stateSize{EmptyHostBytes, EmptyHostBytes}
 	if host.Fallback != nil {
 		size.Served += int64(host.Fallback.Filters.Bytes)
 	}
+	// Rest is the route for unmatched paths, and Root is the redirect of the app-root annotation.
 	if v.Rest != nil && AnsweringFilters(v.Rest.List) != nil {
 		size.Served += int64(v.Rest.Bytes)
 	}
@@ -70,7 +71,7 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 	}
 	for i := range host.Paths {
 		p := &host.Paths[i]
-		// The path may stand there in quotes and again as the path of a cookie.
+		// Escaping can double the length of a string, and the path may be stored a second time as a cookie path.
 		size.Served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
 		size.Closed += int64(closed + 2*len(p.Value))
 		conditions := int64(4*len(p.When.String()) + p.Yields.Size())
@@ -80,14 +81,14 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 	return size
 }
 
-// stateShares are what all objects ask for.
+// stateShares tracks the memory demand of all objects.
 type stateShares struct {
 	TotalSize   int64
-	OverQuota   int  // objects that do not get it
-	SizeChanged bool // since shares were given
+	OverQuota   int  // the number of objects that exceed their quota
+	SizeChanged bool // set if a size has changed since the quotas were computed
 }
 
-// CountSize replaces what an object asks for.
+// CountSize sets the memory demand of an object, and updates the total.
 func (in *Inputs) CountSize(e *Entry, size stateSize) {
 	if size == e.Size {
 		return
@@ -97,11 +98,11 @@ func (in *Inputs) CountSize(e *Entry, size stateSize) {
 	e.Size = size
 }
 
-// NoRoomInState is why an object is closed whose namespace exceeds its share of the proxy's memory.
+// NoRoomInState is the reason for closing an object whose namespace exceeds its share of the proxy's memory.
 const NoRoomInState = "the memory of the proxy has no room for it"
 
-// deliveryBytes bounds what the Delivery filters of some paths take of the proxy's memory, and those of their TLS settings that are not
-// in seen yet.
+// deliveryBytes estimates the memory for the backend connection settings (model.Delivery) of the paths. TLS settings are shared, so
+// they count only if they are not in seen yet.
 func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filters, tls int64) {
 	const perFilter, perNames = 1024, 2048
 	count := func(d *model.Delivery) {
@@ -124,7 +125,7 @@ func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filter
 	return filters, tls
 }
 
-// AnsweringFilters are those that can answer without a backend.
+// RespondingFilters returns the filters that can respond without a backend: redirects, and snippet rules such as "return".
 func AnsweringFilters(list []model.Filter) (filters []model.Filter) {
 	if f, found := model.FilterOf[redirect.Filter](list); found {
 		filters = append(filters, f)
@@ -138,6 +139,6 @@ func AnsweringFilters(list []model.Filter) (filters []model.Filter) {
 	return filters
 }
 
-// AliasAllowance is how much of the proxy's memory an alias may take for the paths that other objects have on its host: about a hundred.
-// The object that asks for the alias is charged for it.
+// An alias copies its whole host, including the paths of other Ingresses. AliasAllowance limits the memory for those paths, and fits
+// about a hundred. It counts towards the size of the Ingress that requests the alias.
 const AliasAllowance = 64 << 10

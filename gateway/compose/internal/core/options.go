@@ -16,9 +16,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Options are what the administrator's configuration says about the translation.
+// Options are the parts of the administrator's configuration that affect how Kubernetes objects are translated into the model.
 type Options struct {
-	// Sources are the kinds of objects whose claims are served.
+	// Sources read the kinds of objects to serve, such as Ingresses and Gateway API routes.
 	Sources []claim.Source `json:"Sources"`
 	// AllowLoopback accepts loopback addresses as upstream addresses.
 	AllowLoopback bool `json:"AllowLoopback"`
@@ -29,59 +29,61 @@ type Options struct {
 	OwnAddresses []netip.Addr `json:"OwnAddresses"`
 	APIServers   []netip.Addr `json:"APIServers"`
 	VIPs         []netip.Addr `json:"VIPs"`
-	// ControlPlane is closed to the objects of the cluster. Its VIP is not among the VIPs.
+	// ControlPlane has the addresses of the Kubernetes control plane, which cluster objects may not use. Its VIP is not in VIPs.
 	ControlPlane reach.ControlPlane `json:"ControlPlane,omitzero"`
-	// EdgeAddresses are those of other edge hosts as they were found, PublicAddresses those of the configuration by which clients
-	// reach the gateway; both are refused at the GatewayPorts alone (see reach.Config).
+	// EdgeAddresses are the discovered addresses of the other edge hosts. PublicAddresses are the configured addresses at which clients
+	// reach the gateway. Both are refused as upstream addresses, but only on the GatewayPorts (see reach.Config).
 	EdgeAddresses   []netip.Addr `json:"EdgeAddresses"`
 	PublicAddresses []netip.Addr `json:"PublicAddresses"`
 	GatewayPorts    []uint16     `json:"GatewayPorts"`
-	// Settings stand in the model as they are, but for DefaultCertificate, which becomes "" when there is no
-	// such Secret, and DefaultProfile.BodyClass, which follows DefaultMaxBodyBytes.
+	// Settings are copied into the model, with two exceptions: DefaultCertificate becomes "" if its Secret does not exist, and
+	// DefaultProfile.BodyClass is derived from DefaultMaxBodyBytes.
 	Settings model.Settings `json:"Settings"`
 	// AllowedResponseHeaders are the headers that objects may set from ConfigMaps.
 	AllowedResponseHeaders []string `json:"AllowedResponseHeaders"`
-	// RedirectStatus is that of redirects to https, and from or to "www."; 0 means 308.
+	// RedirectStatus is the HTTP status of redirects to HTTPS, and from or to "www.". 0 means 308.
 	RedirectStatus int `json:"RedirectStatus"`
-	// SharedConfigMaps may be named from any namespace.
+	// SharedConfigMaps may be referenced from any namespace.
 	SharedConfigMaps []snapshot.Key `json:"SharedConfigMaps"`
 	// RequireReferenceGrants makes an ExternalName or a URL need a ReferenceGrant to name a Service of another namespace.
 	RequireReferenceGrants bool `json:"RequireReferenceGrants,omitzero"`
 	// Policies apply to all Ingresses and routes of their namespaces.
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
-	// ClassPolicies apply in addition to the Ingresses of a class. The keys are values of claim.Claim.ListedClass.
+	// ClassPolicies lists additional policies for the Ingresses of each class, by class name (claim.Claim.ListedClass).
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`
-	// Mappings attach policies to Services. The sources get them, too, for their own kinds.
+	// Mappings attach policies in place of another gateway's access control. The build applies them to Services; each source applies them
+	// to its own kinds.
 	Mappings foreign.Mappings `json:"Mappings,omitzero"`
-	// ExclusiveAddresses serve HTTP and TLS only for the listed Gateways, and for nobody while those do not exist.
+	// ExclusiveAddresses reserves HTTP and TLS on an address for the listed Gateways, even while those Gateways do not exist.
 	ExclusiveAddresses map[netip.Addr][]snapshot.Key `json:"ExclusiveAddresses,omitempty"`
-	// OwnNamespace is that of headgate. Its Gateways are the administrator's.
+	// OwnNamespace is headgate's namespace. Gateways in it are trusted as belonging to the administrator.
 	OwnNamespace string `json:"OwnNamespace,omitempty"`
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
 	ErrorBackend snapshot.Key `json:"ErrorBackend"`
-	// Listeners stand in the model, sorted.
+	// Listeners are the configured HTTP and HTTPS listeners. They are sorted and copied into the model.
 	Listeners []model.Listener `json:"Listeners"`
-	// Addresses are the pools for claims that ask for addresses. HostPorts are not forwarded from the hosts' own addresses.
+	// Addresses configures the address pools for Gateways and load balancers. HostPorts are reserved on the edge hosts' own addresses.
 	Addresses ipam.Config `json:"Addresses"`
 	HostPorts []HostPort  `json:"HostPorts"`
-	// DirectReturn is the default for load balancers with externalTrafficPolicy: Local.
+	// DirectReturn makes direct server return the default for load balancers with externalTrafficPolicy: Local.
 	DirectReturn bool `json:"DirectReturn,omitzero"`
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
 	DefaultMaxBodyBytes int64 `json:"DefaultMaxBodyBytes"`
-	// RuleMaxBodyBytes does so for HTTPRoutes.
+	// RuleMaxBodyBytes caps the request bodies of HTTPRoutes.
 	RuleMaxBodyBytes int64 `json:"RuleMaxBodyBytes,omitzero"`
-	// Defaults hold where neither object nor Service says anything.
+	// Defaults apply unless the Ingress, route or Service overrides them.
 	Defaults Defaults               `json:"Defaults"`
 	Firewall filter.FirewallOptions `json:"Firewall"`
-	// NoCountries is that of filter.Options.
+	// NoCountries says why countries cannot be looked up, or is "". It is passed on to filter.Options.
 	NoCountries string     `json:"NoCountries,omitempty"`
 	ACME        claim.ACME `json:"ACME,omitzero"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard `json:"Dashboard"`
-	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).
+	// Reach says how pods are reached if their Service has no annotation for that. Reconnect is model.Upstream.Reconnect for the
+	// upstreams whose network paths are probed.
 	Reach     model.ReachMode `json:"Reach"`
 	Reconnect time.Duration   `json:"Reconnect"`
-	// ProfileName is nginxconf.ProfileName; RejectProfile needs it to know a profile by its name.
+	// ProfileName returns the name of a profile in nginx.conf. RejectProfile uses it to find the profile that nginx has rejected.
 	ProfileName func(model.Profile) string `json:"ProfileName"`
 }
 
@@ -99,10 +101,10 @@ func (o *Options) IsExclusive(a netip.Addr) bool { return len(o.ExclusiveAddress
 // RedirectStatusOrDefault returns RedirectStatus, or 308 if that is not set.
 func (o *Options) RedirectStatusOrDefault() int { return cmp.Or(o.RedirectStatus, redirectToHTTPS) }
 
-// Defaults are what the configuration says for upstreams and routes whose objects say nothing else. The zero value
-// is what ingress-nginx does by default, with the policies that the zero values of the model mean.
+// Defaults are the configured settings for upstreams and routes whose objects do not override them. The zero value gives the defaults
+// of ingress-nginx, and the model's own defaults for ejection and retry budgets.
 type Defaults struct {
-	// Algorithm is "" for round robin. ConsistentHash is none that could be a default.
+	// Algorithm is "" for round robin. ConsistentHash cannot be the default.
 	Algorithm model.Algorithm   `json:"Algorithm"`
 	Ejection  model.Ejection    `json:"Ejection"`
 	Budget    model.RetryBudget `json:"Budget"`
@@ -110,7 +112,7 @@ type Defaults struct {
 	ServiceUpstream bool `json:"ServiceUpstream"`
 	// SameEndpoints is model.Upstream.SameEndpoints of all upstreams with a cookie or a hash.
 	SameEndpoints bool `json:"SameEndpoints,omitzero"`
-	// Timeouts are 5 s, 60 s and 60 s where they are zero.
+	// Timeouts that are zero default to 5 s for connecting, and 60 s for sending and reading.
 	Timeouts model.Timeouts `json:"Timeouts"`
 	// Retry.Tries is 3 where it is zero. Retry.NonIdempotent follows Settings.DefaultProfile.RetryNonIdempotent.
 	Retry model.Retry `json:"Retry"`
@@ -120,7 +122,7 @@ type Defaults struct {
 	ExplicitBuffering bool `json:"ExplicitBuffering,omitzero"`
 }
 
-// complete fills in what is zero.
+// withFallbacks replaces zero values by the built-in defaults.
 func (d Defaults) complete(p model.Profile) Defaults {
 	for _, t := range []struct {
 		value *time.Duration
@@ -140,8 +142,7 @@ func (d Defaults) complete(p model.Profile) Defaults {
 	return d
 }
 
-// What ingress-nginx does by default (proxy-connect-timeout, proxy-send-timeout, proxy-read-timeout,
-// proxy-next-upstream-tries).
+// These are the defaults of ingress-nginx for proxy-connect-timeout, proxy-send-timeout, proxy-read-timeout and proxy-next-upstream-tries.
 const (
 	connectTimeout  = 5 * time.Second
 	transferTimeout = 60 * time.Second
@@ -151,9 +152,9 @@ const (
 // HostPort is a port that the edge hosts need on their own addresses.
 type HostPort struct {
 	Port uint16 `json:"Port"`
-	// Setting is the key of the configuration that names it.
+	// Setting is the configuration key that sets the port.
 	Setting string `json:"Setting"`
-	// OnVIPs is set if they need it on the VIPs, too.
+	// OnVIPs is set if the port is also reserved on the VIPs.
 	OnVIPs bool `json:"OnVIPs,omitempty"`
 }
 

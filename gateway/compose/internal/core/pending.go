@@ -8,13 +8,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// GapWatch are the hosts whose routes may hide protected rules. Nearly every installation has none.
+// GapWatch collects the hosts that must be checked for protection gaps. In a gap, a route gets requests that another route would have
+// protected, for example with a login. Most installations have no such hosts.
 type GapWatch struct {
-	// Suspects have withdrawn routes, protected string prefixes, or protected rules whose match another rule has won.
+	// Suspects are the hosts that have a route that exists only in a last good version, a prefix that protected more paths in the
+	// previous gateway, or a protected rule that has lost its match to another rule.
 	Suspects map[model.HostKey]struct{}
-	// Conflicts are by the name that was contested, and by whom: "names" or "alias".
+	// Conflicts holds the hostname conflicts, by hostname and by the build step that found them ("names" or "alias").
 	Conflicts map[scope][]HostConflict
-	Changed   bool // rivals have changed
+	Changed   bool // set when Conflicts changes
 }
 
 // SetConflicts replaces the conflicts that one step of the build has found for a host name.
@@ -30,23 +32,24 @@ func (g *GapWatch) SetConflicts(step string, host model.HostKey, rivals []HostCo
 // HostConflict says that one host gets requests that another host has also asked for.
 type HostConflict struct {
 	Winner, Loser model.HostKey
-	// Name and port are set if only some requests of the winner are meant.
+	// Name and Port, if set, limit the conflict to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
 	// By is set if only the rules of one object have lost.
 	By claim.Key
-	// Verified is the listener of one of both that admits only clients with a certificate, or "".
+	// Verified is the winner's or the loser's listener if that listener requires client certificates, and otherwise "".
 	Verified model.ListenerID
-	// Withdrawn is set if the winner would lose without the last good versions of objects whose newest versions lack the hostname.
+	// Withdrawn is set if the winner keeps the hostname only through the last good version of an object, whose newest version no longer
+	// has that hostname.
 	Withdrawn bool
 }
 
-// Orders are the names that need a certificate from ACME.
+// Orders tracks the hostnames that need a certificate from ACME.
 type Orders struct {
-	OfHosts map[model.HostKey]claim.Order
-	Sorted  []claim.Order
-	Stale   bool
-	// Contested is set while there are Gateways, whose routes may own a name.
+	OfHosts map[model.HostKey]claim.Order // the orders of Ingresses
+	Sorted  []claim.Order                 // all accepted orders, including those of Gateways
+	Stale   bool                          // set if Sorted must be computed again
+	// Contested is set while there are Gateways, whose routes may own a hostname that another namespace orders.
 	Contested bool
 }
 

@@ -8,15 +8,16 @@ import (
 	"headgate/gateway/problem"
 )
 
-// ProblemSet keeps problems by what they were found in, such as one host, so that a part can be replaced.
+// ProblemSet collects the problems of all objects. It groups them by scope, such as one host, so that an incremental build can replace
+// only the problems of the scopes that it rebuilds.
 type ProblemSet struct {
 	by      map[scope][]problem.Problem
-	parts   map[problem.Problem]int // how many have each
-	changes map[problem.Problem]struct{}
+	parts   map[problem.Problem]int      // how many times each problem is reported
+	changes map[problem.Problem]struct{} // problems added or removed since sorted was updated
 	sorted  []problem.Problem
 }
 
-// scope names what problems were found in.
+// scope identifies a build step and the thing that it worked on, such as {"host", "shop.example.com"}.
 type scope struct {
 	step string // "claim", "host", "upstream", "certificates", "faults"
 	name string
@@ -36,7 +37,7 @@ func (n *ProblemSet) count(problems []problem.Problem, sign int) {
 	}
 }
 
-// Set replaces the problems of one part.
+// Set replaces the problems of one scope.
 func (n *ProblemSet) Set(room, name string, problems []problem.Problem) {
 	key := scope{room, name}
 	if slices.Equal(n.by[key], problems) {
@@ -51,7 +52,7 @@ func (n *ProblemSet) Set(room, name string, problems []problem.Problem) {
 	n.by[key] = slices.Clone(problems)
 }
 
-// List gives all problems, sorted, none twice. The slice is not changed later.
+// List returns all problems, sorted and without duplicates. The slice is never modified afterwards.
 func (n *ProblemSet) List() []problem.Problem {
 	if len(n.changes) > 0 {
 		keys := slices.SortedFunc(maps.Keys(n.changes), errorsFirst)
@@ -65,7 +66,7 @@ func (n *ProblemSet) List() []problem.Problem {
 	return n.sorted
 }
 
-// errorsFirst is problem.Compare, but tells an error from a warning with the same text.
+// errorsFirst is like problem.Compare, but sorts an error before a warning with the same text.
 func errorsFirst(a, b problem.Problem) int {
 	switch order := problem.Compare(a, b); {
 	case order != 0 || a.Warning == b.Warning:

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/redact"
 )
 
-// WhyUnmatchable says why a path cannot be matched as the regex that its object wants, or "".
+// WhyUnmatchable explains why a path cannot be matched, or returns "". A regex is usable only after the proxy has compiled it;
+// RegexVerdicts holds the results.
 func (st *State) WhyUnmatchable(p *claim.Path) string {
 	if p.Unreadable != "" {
 		return p.Unreadable
@@ -27,7 +28,7 @@ func (st *State) WhyUnmatchable(p *claim.Path) string {
 	return ""
 }
 
-// RegexesAccepted reports whether the proxy has accepted every regex of the version.
+// RegexesAccepted reports whether the proxy has successfully compiled every regex in this version of an object.
 func (st *State) RegexesAccepted(v *versions.Version) bool {
 	for _, pattern := range v.Regexes {
 		if verdict, known := st.RegexVerdicts[pattern]; !known || verdict != "" {
@@ -37,7 +38,8 @@ func (st *State) RegexesAccepted(v *versions.Version) bool {
 	return true
 }
 
-// RegexVerdict is a claim.RegexVerdict.
+// RegexVerdict returns the reason why a pattern cannot be used, or "". known is false until the proxy has checked each form in which
+// the pattern is compiled. The method implements claim.RegexVerdict.
 func (st *State) RegexVerdict(pattern string) (why string, known bool) {
 	for _, form := range urlmatch.RegexForms(pattern) {
 		switch verdict, checked := st.RegexVerdicts[form]; {

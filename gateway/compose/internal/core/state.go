@@ -10,17 +10,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// State is what all stages of one compose.Builder have in common.
+// State is the data that all stages of a compose.Builder share while they turn Kubernetes objects into the model.
 type State struct {
 	Options Options
 	Capacity
 	// Restrictions is the access control that the configuration gives to every route.
 	Restrictions claim.Restrictions
-	// CommonChecks is model.Route.Checks of a route that has only those restrictions.
+	// CommonChecks identifies those restrictions, in the format of model.Route.Checks.
 	CommonChecks string
-	// classAccess takes the place of both for the Ingress classes with addresses of their own.
+	// classAccess replaces Restrictions and CommonChecks for each Ingress class that has dedicated addresses.
 	classAccess map[model.ClassName]commonAccess
-	// DefaultProfile is the nginx profile of the routes that ask for nothing else.
+	// DefaultProfile holds the nginx proxy settings of the routes that do not override them.
 	DefaultProfile model.Profile
 	// Denied lists the addresses that no request may be sent to.
 	Denied *reach.List
@@ -31,7 +31,7 @@ type State struct {
 	AllProblems ProblemSet
 	// ChangedHosts has the hosts that differ from those of the previous model. A removed host is nil.
 	ChangedHosts map[model.HostKey]*model.Host
-	// Gaps collects the hosts that the stage conflict must check for protection gaps.
+	// Gaps collects the hosts on which a conflict might let requests bypass access control. The conflict stage checks them.
 	Gaps GapWatch
 	// Orders collects the names that need a certificate from ACME.
 	Orders Orders
@@ -64,8 +64,8 @@ func New(o Options) *State {
 	}
 }
 
-// Presize makes room in the large maps before the first build, and reports whether this is the first build. Growing the maps step
-// by step would take a tenth of its time.
+// Presize preallocates the large maps before the first build, and reports whether this is the first build. Growing the maps gradually
+// would take a tenth of that build's time.
 func (st *State) Presize(s *snapshot.Snapshot) bool {
 	in := &st.Inputs
 	if len(in.Entries)+len(in.Services)+len(in.EndpointSlices)+len(in.Secrets) > 0 {

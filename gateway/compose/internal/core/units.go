@@ -10,15 +10,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Unit is what is built at once: a host with the paths of all its Ingresses, or, if object is set, one route with all its hosts, or
-// one policy.
+// Unit is the smallest thing that an incremental build rebuilds. If Object is empty, it is one host with the paths of all its
+// Ingresses. Otherwise it is one Gateway API route with all its hosts, or one EdgePolicy.
 type Unit struct {
 	Host   model.HostName
 	Class  model.ClassName
 	Object versions.ObjectName
 }
 
-// Policy returns the key of the policy that a unit stands for, if it does.
+// Policy returns the key of the unit's EdgePolicy, and false if the unit is not a policy.
 func (u Unit) Policy() (snapshot.Key, bool) {
 	text, is := strings.CutPrefix(string(u.Object), policyMark)
 	namespace, name, _ := strings.Cut(text, "/")
@@ -29,7 +29,7 @@ func (u Unit) Compare(o Unit) int {
 	return cmp.Or(cmp.Compare(u.Host, o.Host), cmp.Compare(u.Class, o.Class), cmp.Compare(u.Object, o.Object))
 }
 
-// policyMark begins the name of a policy's unit. No namespace has it.
+// policyPrefix starts the Object name of a policy's unit. It cannot occur in a namespace name.
 const policyMark = "#"
 
 // HostUnit returns the unit that stands for a host of Ingresses.
@@ -40,7 +40,7 @@ func PolicyUnit(key snapshot.Key) Unit {
 	return Unit{Object: versions.ObjectName(policyMark + key.String())}
 }
 
-// MarkUnit has a unit built again.
+// MarkUnit marks a unit for rebuilding.
 func (in *Inputs) MarkUnit(u Unit) {
 	if key, is := u.Policy(); is {
 		in.MarkPolicy(key)
@@ -51,24 +51,27 @@ func (in *Inputs) MarkUnit(u Unit) {
 	}
 }
 
-// MarkPolicy has a policy resolved again in the next build.
+// MarkPolicy marks a policy to be resolved again in the next build.
 func (in *Inputs) MarkPolicy(key snapshot.Key) { collection.Store(&in.DirtyPolicies, key, struct{}{}) }
 
-// KeyOfProvider stands for an identity provider among the Services that a policy was resolved from. No Service has such a key.
+// KeyOfProvider returns the dependency key of an identity provider.
+//
+// Each unit records the keys of the Services that it depends on, and is rebuilt when one of them changes. Other dependencies reuse
+// that mechanism through made-up keys. Their namespace starts with "#", so they never collide with a real Service.
 func KeyOfProvider(id string) snapshot.Key { return snapshot.Key{Namespace: "#provider", Name: id} }
 
-// KeyOfGrants stands for the ReferenceGrants of a namespace among the Services that something was built from. No Service has such a key.
+// KeyOfGrants returns the dependency key for the ReferenceGrants of a namespace.
 func KeyOfGrants(namespace string) snapshot.Key {
 	return snapshot.Key{Namespace: "#grants", Name: namespace}
 }
 
-// KeyOfTrust stands for the headers that a Service trusts among the Services that a host was built from. No Service has such a key.
+// KeyOfTrust returns the dependency key for the set of identity headers that a Service trusts.
 func KeyOfTrust(service snapshot.Key) snapshot.Key {
 	return snapshot.Key{Namespace: "#trust", Name: service.String()}
 }
 
-// KeyOfName stands for the host of a URL among the Services that a host was built from. No Service has such a key.
+// KeyOfName returns the dependency key for the hostname in a URL, such as an auth-url.
 func KeyOfName(name string) snapshot.Key { return snapshot.Key{Namespace: "#" + ByURL, Name: name} }
 
-// ByURL is the Ref.Variant of an upstream without a Service: the name in its key is the host of a URL.
+// ByURL is the Ref.Variant of an upstream that comes from a URL instead of a Service. The name in its key is the URL's hostname.
 const ByURL = "url"

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// orderCertificate notes the name that ACME is to provide for the host, or tells the object that asks why there is none.
+// orderCertificate records an ACME order for the host. If the hostname cannot be ordered, an Ingress that explicitly asked gets a warning.
 func (h *ingressBuild) orderCertificate(asker *core.Entry) {
 	v := asker.Served
 	name, why := h.Options.ACME.NameFor(h.Name)
@@ -23,8 +23,9 @@ func (h *ingressBuild) orderCertificate(asker *core.Entry) {
 	}
 }
 
-// asksForACME looks only at the namespace that owns the host. The administrator's lists count for a host that names no Secret, which
-// cert-manager may be about to fill.
+// findACMERequester returns the Ingress that requests an ACME certificate for the host, or nil. Only the namespace of the host's
+// oldest Ingress may request one. The configuration can also enable ACME for listed hostnames and namespaces, but only if the host
+// names no Secret, because cert-manager may be about to fill that Secret.
 func (h *ingressBuild) asksForACME(bare bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
 	if !h.Options.ACME.On {
 		return nil
@@ -48,12 +49,12 @@ func (h *ingressBuild) asksForACME(bare bool) *core.Entry { //nolint:revive // f
 	return nil
 }
 
-// noteSolvers follows the build of a host of Ingresses.
+// recordSolvers records whether a host that was just built has a solver: an Ingress path that responds to an ACME HTTP-01 challenge.
 func (st *Stage) noteSolvers(key model.HostKey) {
 	has := func(e *core.Entry) bool {
 		return slices.ContainsFunc(e.Served.Host(key).Paths, urlmatch.IsSolver)
 	}
-	if name := key.Name; key.Class == "" { // only those share their addresses with Gateways
+	if name := key.Name; key.Class == "" { // Only hosts on the shared addresses can overlap with Gateways.
 		collection.Mark(st.SolverNames, name, name != model.AnyHost && !name.Wildcard() && slices.ContainsFunc(st.Inputs.ByHost[key], has))
 	}
 }

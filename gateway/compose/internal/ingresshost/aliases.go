@@ -15,8 +15,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// chooseAlias returns the oldest claim that may have a name as an alias, or nil, and reports the others. rules are the objects that
-// have the name as a host.
+// An alias is an additional hostname from the server-alias or from-to-www-redirect annotation. It either serves a copy of the original
+// host or redirects to it.
+//
+// chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests.
+// ingressesWithRule have a rule for that hostname, which always wins over an alias.
 func (st *Stage) chooseAlias(key model.HostKey, rules []*core.Entry) *core.AliasClaim {
 	var winner *core.AliasClaim
 	var problems []problem.Problem
@@ -24,7 +27,7 @@ func (st *Stage) chooseAlias(key model.HostKey, rules []*core.Entry) *core.Alias
 	for _, a := range st.Inputs.ByAlias[key] {
 		why := ""
 		switch {
-		case a.Entry.Closed == core.NoRoomInState:
+		case a.Entry.Closed == core.NoRoomInState: // The Ingress exceeds its memory quota, which is reported elsewhere.
 		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.Excludes(a.Entry.Served):
 			why = "it is reserved for the dashboard of the gateway; write another name"
 		case len(rules) > 0:
@@ -39,6 +42,7 @@ func (st *Stage) chooseAlias(key model.HostKey, rules []*core.Entry) *core.Alias
 		if why != "" {
 			problems = append(problems, aliasConflict(a, why))
 		}
+		// If a protected Ingress loses its alias, the winner must be checked for bypassing that protection.
 		if why != "" && !a.Redirect && !a.Withdrawn && a.Entry.Checks != "" {
 			rivals = append(rivals, core.HostConflict{Winner: key, Loser: a.Of, By: a.Entry.Served.Key()})
 		}
@@ -58,7 +62,7 @@ func aliasConflict(a core.AliasClaim, why string) problem.Problem {
 		"%s: the name %q is not used: %s", setting.Title, a.Name, why))
 }
 
-// RefuseAlias says why an object may not copy its host, or returns "".
+// RefuseAlias explains why an Ingress may not copy its host to an alias, or returns "" if it may.
 func (st *Stage) RefuseAlias(a core.AliasClaim) string {
 	if a.Redirect {
 		return ""
@@ -79,10 +83,10 @@ func (st *Stage) RefuseAlias(a core.AliasClaim) string {
 	return ""
 }
 
-// aliasRoutes holds the routes of one alias of each host.
+// aliasRoutes caches, for each original host, the routes of its most recently built alias.
 type aliasRoutes map[model.HostKey][]*model.Route
 
-// share replaces each route that another alias of the host has, too. Most routes do not depend on the name.
+// deduplicate saves memory by reusing equal routes from another alias of the same host. Most routes do not depend on the hostname.
 func (c aliasRoutes) share(of model.HostKey, routes []*model.Route) []*model.Route {
 	other := c[of]
 	for i := range min(len(routes), len(other)) {
@@ -109,6 +113,7 @@ func (h *ingressBuild) buildAlias(a *core.AliasClaim, copies aliasRoutes) Built 
 		out.Host.Routes = copies.share(h.key, out.Host.Routes)
 	}
 	out.Host.Name = a.Name
+	// Choose a certificate for the alias, using only the Ingresses in the namespace that requested it.
 	namespace := a.Entry.Served.Meta.Namespace
 	own := h.stage.newIngressBuild(a.Name.In(h.key.Class), nil)
 	own.entries = slices.DeleteFunc(slices.Clone(h.entries), func(e *core.Entry) bool { return e.Served.Meta.Namespace != namespace })

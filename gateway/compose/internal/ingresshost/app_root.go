@@ -15,7 +15,9 @@ import (
 	"headgate/gateway/problem"
 )
 
-// withRoot puts the Claim.Root of the oldest object that has one in front of the arranged candidates.
+// withAppRoot implements the app-root annotation, which redirects "/" to another path. candidates are the host's paths in matching
+// order. The redirect of the oldest Ingress with the annotation is put first, unless "/" belongs to an older Ingress of another
+// namespace.
 func (h *ingressBuild) withRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
 	for _, e := range h.entries {
@@ -42,11 +44,12 @@ func (h *ingressBuild) withRoot(candidates []candidate) []candidate {
 	if slices.ContainsFunc(candidates, h.protectsOnlyRoot) {
 		root.Path = hidingChecks(*root.Path)
 	}
+	// The redirect replaces any Exact path "/".
 	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.matching == byElement && c.Path.Exact && c.Value == "/" })
 	return slices.Insert(candidates, 0, root)
 }
 
-// protectsOnlyRoot reports whether a rule has checks of its own and matches nothing but "/", so that app-root hides it completely.
+// protectsOnlyRoot reports whether a path has its own access control and matches only "/", so that the redirect hides it completely.
 func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
 	onlyRoot := c.matching == byElement && c.Path.Exact && c.Value == "/" || c.Path.Regex && strings.TrimPrefix(c.Value, "^") == "/$"
 	if !onlyRoot {
@@ -56,7 +59,7 @@ func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
 	return checks != "" && checks != h.commonChecks()
 }
 
-// hidingChecks returns a copy of the path of app-root in which redirect.Filter.HidesChecks is set.
+// markAsHidingChecks returns a copy of the app-root path whose redirect is marked as hiding a protected path.
 func hidingChecks(root claim.Path) *claim.Path {
 	f, _ := model.FilterOf[redirect.Filter](root.Filters.List)
 	f.HidesChecks = true
@@ -65,7 +68,7 @@ func hidingChecks(root claim.Path) *claim.Path {
 	return &root
 }
 
-// elderOfRoot returns an older object of another namespace that may serve "/", or nil.
+// olderOwnerOfRoot returns an Ingress of another namespace that is older than e and may serve "/", or nil.
 func elderOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
 	var asking hostWideSetting
 	asking.add(e)
