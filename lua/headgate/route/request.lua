@@ -1,26 +1,25 @@
---- The router's phase, where every HTTP request begins. serve() below finds the host and the route,
+--- The request handler, where every HTTP request begins. serve() below finds the virtual host and the route,
 -- and then passes the request to one of three modules:
 --
 --   responses.lua  sends an error or a redirect
---   backend.lua    sends it to a backend; this is all that a route without checks needs
---   guarded.lua    runs its checks and filters (filters.lua) first
+--   backend.lua    forwards the request; a route without checks needs nothing else
+--   guarded.lua    first runs the route's access checks and filters
 --
--- These modules share one context, which init/phases/route.lua makes:
+-- These modules share one context, which init/phases/route.lua creates:
 --
---   ngx        nginx's table
---   variables  reads and sets nginx's variables (ffi/variable.lua)
---   config     what nginx.conf was written with (init/config.lua)
---   state      the pushed state (shared/state.lua)
---   router     see router.lua
---   handover   see handover.lua
---   shedding   see overload/shedding.lua; nil for requests that are never shed
---   limited    see limited.lua; nil if no upstream has concurrency limits, and for explain
---   uploads    see uploads.lua; nil for explain
---   responses  see responses.lua
---   headers    remove_forged (http/forwarding.lua), find (ffi/header_list.lua), set_request_id, and
---              write (http/request_head.lua)
---   metrics    see telemetry/metrics.lua; nil to count nothing
---   explain    records the decisions for `headgate explain` (explain.lua); nil for clients
+--   ngx        the ngx API
+--   variables  reads and sets nginx variables (ffi/variable.lua)
+--   config     the settings from nginx.conf (init/config.lua)
+--   state      the configuration that the daemon pushes; its stamp() identifies the current version (shared/state.lua)
+--   router     finds hosts and routes (router.lua)
+--   handover   passes values to the request's later phases (handover.lua)
+--   shedding   rejects requests under overload (overload/shedding.lua); nil for requests that are never shed
+--   limited    picks locations for concurrency limits (limited.lua); nil if there are no limits, and for `headgate explain`
+--   uploads    decides whether to stream a body (uploads.lua); nil for `headgate explain`
+--   responses  sends errors and redirects (responses.lua)
+--   headers    has the functions remove_forged, find, set_request_id and write, which work on request headers
+--   metrics    counts requests (telemetry/metrics.lua); nil to count nothing
+--   explain    records the decisions for `headgate explain` (explain.lua); nil for real clients
 local forwarded_host = require "headgate.http.forwarded_host"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local health = require "headgate.route.health"
@@ -48,19 +47,19 @@ local function same_host(name, header)
     return plain == name or gsub(plain, "%.$", "") == name
 end
 
---- Make the function of the phase.
+--- Create the request handler.
 -- @tparam table context see above
--- @tparam table o
---   backend      see backend.lua
---   guarded      see guarded.lua
---   ambiguity    see protection/ambiguity.lua
---   settings     the pushed settings
---   report       see control/report.lua
---   hang_up      function() closes the connection
---   misdirected  see listener/passthrough.lua; nil unless TLS is passed through
---   trace        begin of telemetry/tracing.lua; nil without tracing
--- @treturn function function(scheme): "http", "https", or "forwarded" when $headgate_scheme says so
-function _M.new(context, o)
+-- @tparam table deps
+--   backend      forwards a request; see backend.lua
+--   guarded      runs checks and filters; see guarded.lua
+--   ambiguity    detects URLs that could bypass access control; see protection/ambiguity.lua
+--   settings     the settings that the daemon has pushed
+--   report       reports errors to the daemon; see control/report.lua
+--   hang_up      closes the client's connection
+--   misdirected  reports whether a request should have used TLS passthrough; nil without passthrough
+--   trace        starts a tracing span for a route; nil without tracing
+-- @treturn function serve(scheme). scheme is "http", "https", or "forwarded" if it must be read from $headgate_scheme.
+function _M.new(context, deps)
     local ngx = context.ngx
     local var = ngx.var
     local get = context.variables.get
@@ -71,15 +70,15 @@ function _M.new(context, o)
     local state = context.state
     local router = context.router
     local set_label = context.metrics and context.handover.set_label
-    local answer = context.responses.answer
-    local redirected = context.responses.redirected
-    local forward = o.backend.forward
-    local guarded = o.guarded
-    local ambiguity = o.ambiguity
-    local misdirected = o.misdirected
-    local trace = o.trace
-    local this_load = { router = router, profiles = context.config.profiles }
-    local answered_health = health.new({
+    local respond = context.responses.answer
+    local redirect_to_https = context.responses.redirected
+    local forward = deps.backend.forward
+    local guarded = deps.guarded
+    local ambiguity = deps.ambiguity
+    local misdirected = deps.misdirected
+    local trace = deps.trace
+    local worker_config = { router = router, profiles = context.config.profiles }
+    local serve_health_check = health.new({
         ngx = ngx, router = router, path = read_path,
         note = context.explain and context.explain.note,
     })
@@ -88,9 +87,9 @@ function _M.new(context, o)
         ngx.req.set_uri(path, false, true)
     end
 
-    --- An absolute request target names the host (RFC 9112 section 3.2.2), not the header. Requests
-    -- of HTTP/1.0 may lack both: an address names the server then.
-    local function name_host(name, header)
+    --- Correct the Host that the backend receives. A host in an absolute request target overrides the Host header (RFC 9112
+    -- section 3.2.2). An HTTP/1.0 request may have neither, and then we use the server's IP address.
+    local function correct_host_header(name, header)
         if name == "" then
             if (header or "") == "" then
                 var.headgate_host = get("headgate_server_addr")
@@ -101,21 +100,21 @@ function _M.new(context, o)
     end
 
     --- Respond to a request for which router:host() has found no host.
-    local function serve_unknown_host(stamp, broken, refusal, listener)
+    local function serve_unknown_host(stamp, broken, reject_status, listener)
         if trace then
             trace(nil)
         end
-        if refusal == NO_RESPONSE then
+        if reject_status == NO_RESPONSE then
             reasons.set(ngx, "no-listener")
-            return o.hang_up()
-        elseif refusal then
-            return answer(refusal, refusal == 421 and "misdirected" or "no-listener")
+            return deps.hang_up()
+        elseif reject_status then
+            return respond(reject_status, reject_status == 421 and "misdirected" or "no-listener")
         end
-        -- Before the first push, no host is known. That push may have come since the lookup.
+        -- No host is known before the daemon's first push. Also test the stamp, because that push may have arrived after the lookup.
         if broken or stamp == 0 or state:committed() == 0 then
-            return answer(503, "not-loaded")
-        elseif listener or not answered_health() then
-            return answer(404, "unknown-host")
+            return respond(503, "not-loaded")
+        elseif listener or not serve_health_check() then
+            return respond(404, "unknown-host")
         end
     end
 
@@ -123,8 +122,9 @@ function _M.new(context, o)
     -- @return the route and its captures; or nil, nil and the status to respond with
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
+        -- host.before is set only in an old worker after a reload, which may lack the nginx location of the new route.
         if host.before and route and route.profile then
-            route, captures = previous_load.route(this_load, host.before, path, route, captures)
+            route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
         if set_label then
             set_label(route and route.label or label(host.name))
@@ -135,7 +135,7 @@ function _M.new(context, o)
         if route then
             return route, captures
         elseif err then
-            o.report:request_failed("host/" .. (host.id or host.name), "regex: " .. err)
+            deps.report:request_failed("host/" .. (host.id or host.name), "regex: " .. err)
             return nil, nil, 503
         end
         return router:rest(host), nil, 404
@@ -149,9 +149,9 @@ function _M.new(context, o)
         end
     end
 
-    --- Find out whether a host gets the cookies of a login. The result holds until the next push.
+    --- Record whether browsers send a login's session cookie to this host. The result is valid until the next push.
     local function look_for_login(host, stamp)
-        host.has_login = login_hosts.includes(o.settings:get("global", stamp), host.name) or nil
+        host.has_login = login_hosts.includes(deps.settings:get("global", stamp), host.name) or nil
         host.login_stamp = stamp
     end
 
@@ -162,15 +162,15 @@ function _M.new(context, o)
         local name = get("host") or ""
         local header = get("headgate_host")
         if header ~= name or name == "" then
-            name_host(name, header)
+            correct_host_header(name, header)
         end
-        local host, broken, refusal, listener = router:host(name, stamp)
+        local host, broken, reject_status, listener = router:host(name, stamp)
         if not host then
-            return serve_unknown_host(stamp, broken, refusal, listener)
-        elseif host.name == "" and not listener and answered_health(host) then
+            return serve_unknown_host(stamp, broken, reject_status, listener)
+        elseif host.name == "" and not listener and serve_health_check(host) then
             return
         elseif misdirected and host.paths.passthrough and misdirected(get, name) then
-            return answer(421, "misdirected")
+            return respond(421, "misdirected")
         end
         if hsts and scheme ~= "http" and host.paths.hsts then
             set("headgate_secure", "1")
@@ -183,36 +183,37 @@ function _M.new(context, o)
         local path, is_plain_path = read_path()
         local route, captures, status = find_route(host, path)
         if not route then
-            return answer(status, status == 404 and "no-route" or "regex-failed")
+            return respond(status, status == 404 and "no-route" or "regex-failed")
         end
         if route.noLog then
             var.headgate_log = "0"
         end
 
-        -- Make sure that the backend reads the URL as the router did. For example, one that does
-        -- not resolve dot segments would serve "/admin/../open" without the rule for "/admin".
+        -- Make sure that the backend interprets the URL as the router did. For example, a backend that does not resolve dot segments
+        -- would serve "/admin/../open" from /admin, although the request skipped the checks of /admin. So we send the resolved path.
         if not is_plain_path and host.listener and not host.only
             and has_dot_segments(get("request_uri", span.of), path) then
             span.store(path, set_uri, get, "uri")
         end
-        local doubtful = host.name ~= name and not is_plain_name(name)
+        -- Only an unusual hostname or path needs the expensive search for other interpretations.
+        local maybe_ambiguous = host.name ~= name and not is_plain_name(name)
             or (not is_plain_path or loose_paths or route.capturing and path:find("..", 1, true))
             and ambiguity.possible(host, route)
         if scheme == "forwarded" and get("http_x_forwarded_host") then
             check_forwarded_host(host, route, stamp)
         end
 
-        -- Pass the request on. Every route with a check or a filter has the field "unavailable".
+        -- Pass the request on. route.unavailable is set not only for closed routes, but for every route with a check or a filter.
         if route.redirect and scheme ~= "https"
-            and redirected(route.redirect, name, path, scheme, stamp) then
+            and redirect_to_https(route.redirect, name, path, scheme, stamp) then
             return
-        elseif route.unavailable or doubtful or host.has_login then
-            return guarded(host, route, captures, path, scheme, stamp, doubtful)
+        elseif route.unavailable or maybe_ambiguous or host.has_login then
+            return guarded(host, route, captures, path, scheme, stamp, maybe_ambiguous)
         end
         return forward(host, route, captures, path, scheme, stamp)
     end
 
-    o.backend.route_again = serve
+    deps.backend.route_again = serve
     return serve
 end
 

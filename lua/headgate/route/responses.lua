@@ -1,6 +1,6 @@
 --- Sends the responses that the gateway makes itself: errors and redirects. Each of them ends the
 -- request, so in nginx these functions do not return once they have responded.
-local in_place = require("headgate.ffi.span").of
+local as_span = require("headgate.ffi.span").of
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
 local respond = require "headgate.http.respond"
@@ -19,32 +19,32 @@ local BODIES = {
     [508] = "508 Loop Detected: the backend of this host leads back to the gateway\n",
 }
 
---- @tparam table o
---   ngx       nginx's table
---   get       reads a variable (ffi/variable.lua)
---   settings  the pushed settings
+--- @tparam table deps
+--   ngx       the ngx API
+--   get       reads an nginx variable (ffi/variable.lua)
+--   settings  the settings that the daemon has pushed
 --   re_find   runs the regular expression of a rewrite
--- @treturn table answer, lack_backend, redirected and elsewhere
-function _M.new(o)
-    local ngx = o.ngx
-    local get = o.get
-    local send_redirect = redirect.sender(o)
+-- @treturn table the four public functions below
+function _M.new(deps)
+    local ngx = deps.ngx
+    local get = deps.get
+    local send_redirect = redirect.sender(deps)
 
-    --- nginx would ask a client that waits (Expect: 100-continue) for a body that nobody reads.
-    local function ask_for_no_body()
-        if get("http_expect", in_place) then
+    --- Otherwise nginx would respond to "Expect: 100-continue", and the client would send a body that nobody reads.
+    local function clear_expect_header()
+        if get("http_expect", as_span) then
             ngx.req.clear_header("Expect")
         end
     end
 
     --- Respond with an error.
     -- @tparam string reason why the request fails; see telemetry/reason.lua
-    -- @tparam table|nil r the request of filters.lua, whose route may have an error page
+    -- @tparam table|nil r the request object of the route's filters, which may provide a custom error page
     -- @tparam string|nil text replaces the usual body
-    local function answer(status, reason, retry_after, r, text)
+    local function send_error(status, reason, retry_after, r, text)
         reasons.set_if_error(ngx, status, reason)
         local body = text or BODIES[status]
-        ask_for_no_body()
+        clear_expect_header()
         if retry_after then
             ngx.header["Retry-After"] = retry_after
         end
@@ -54,52 +54,52 @@ function _M.new(o)
         return respond(ngx, status, body, "text/plain; charset=utf-8")
     end
 
-    --- Answer 503 because the backend cannot take a request, unless a cache may have the answer.
-    -- @treturn boolean true if the request was answered
-    local function lack_backend(r, reason, retry_after)
+    --- Respond with 503 because the backend cannot take the request. If the route has a cache, try only the cache instead.
+    -- @treturn boolean true if a response was sent
+    local function reject_unavailable(r, reason, retry_after)
         if r and r.cache and not r.explaining then
             r.cache_only, r.retry_after = true, retry_after
             r.no_backend_reason = reason
             return false
         end
-        answer(503, reason, retry_after, r)
+        send_error(503, reason, retry_after, r)
         return true
     end
 
     --- Redirect a request that came over http to https, unless its path is exempt.
-    -- @treturn boolean true if the request was answered
-    local function redirected(rule, name, path, scheme, stamp)
+    -- @treturn boolean true if a response was sent
+    local function redirect_to_https(rule, name, path, scheme, stamp)
         if (scheme == "forwarded" and get("headgate_scheme") or scheme) ~= "http" then
             return false
         end
-        local settings = o.settings:get("global", stamp) or {}
+        local settings = deps.settings:get("global", stamp) or {}
         if redirect.exempt(path, settings.noTLSRedirect) then
             return false
         end
         local host = redirect.name(get("headgate_host") or "") or redirect.name(name)
         if not host then
-            -- To serve in the clear what must be redirected would let any odd Host through.
-            answer(400, "bad-request")
+            -- Fail closed. Otherwise a malformed Host header would get the page served without TLS.
+            send_error(400, "bad-request")
             return true
         end
-        local target = get("request_uri", in_place)
+        local target = get("request_uri", as_span)
         send_redirect(redirect.location(rule, host, target, settings.redirectPort), rule.status)
         return true
     end
 
     --- Redirect the client to the URL of a rewrite-target that names another host.
-    local function elsewhere(route, captures, path)
+    local function redirect_to_origin(route, captures, path)
         local _, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", get("args"))
-        local to = spelling.write(route.rewrite, captures, get("request_uri"), path, o.re_find)
-        send_redirect(route.origin .. to .. (query == "" and "" or "?" .. query), 302)
+        local new_path = spelling.write(route.rewrite, captures, get("request_uri"), path, deps.re_find)
+        send_redirect(route.origin .. new_path .. (query == "" and "" or "?" .. query), 302)
     end
 
     return {
-        answer = answer,
-        lack_backend = lack_backend,
-        redirected = redirected,
-        elsewhere = elsewhere,
+        answer = send_error,
+        lack_backend = reject_unavailable,
+        redirected = redirect_to_https,
+        elsewhere = redirect_to_origin,
     }
 end
 

@@ -1,55 +1,55 @@
---- Applies the annotation rewrite-target to the current request. It is no filter, so a route with a
--- rewrite needs no further Lua phase.
+--- Applies the Ingress annotation rewrite-target to the current request. This is not implemented as a filter,
+-- so that a route with a rewrite needs no additional Lua phase.
 local rewrite = require "headgate.http.rewrite"
 local span = require "headgate.ffi.span"
 local spelling = require "headgate.http.spelling"
 
 local find = string.find
-local in_place = span.of
+local as_span = span.of
 local store = span.store
 
 local _M = {}
 
---- @tparam table o
---   ngx      nginx's table
---   get      reads a variable (ffi/variable.lua)
+--- @tparam table deps
+--   ngx      the ngx API
+--   get      reads an nginx variable (ffi/variable.lua)
 --   re_find  runs the regular expression of the route
---   sent     for explain: function(target) gets the targets that nginx does not write itself
+--   sent     an optional callback, through which `headgate explain` learns each explicit target (see below)
 -- @treturn function function(route, captures, path)
-function _M.new(o)
-    local ngx = o.ngx
-    local get = o.get
+function _M.new(deps)
+    local ngx = deps.ngx
+    local get = deps.get
 
     local function set_uri(path)
         ngx.req.set_uri(path, false, true)
     end
 
-    --- Rewrite the path. nginx encodes the new path itself. Where that would lose the client's
-    -- encoding, this returns the target for HTTP/1 peers, which is appended to the name of the
-    -- pool.
+    --- Rewrite the path and query. Normally nginx encodes the new path, and the result is nil. If nginx would lose the client's
+    -- encoding, for example by sending "%2F" as "/", the result is an explicit request target, which the caller appends to proxy_pass.
     -- @treturn string|nil
     return function(route, captures, path)
         local query = rewrite.query(route.rewrite, captures, ngx.escape_uri)
         if query then
-            query = rewrite.join_texts(query, get("args", in_place))
+            query = rewrite.join_texts(query, get("args", as_span))
             store(query, ngx.req.set_uri_args, get, "args")
         end
         store(rewrite.path(route.rewrite, captures), set_uri, get, "uri")
+        -- Only HTTP/1 backends accept an explicit target. They use the default pool or an "https" pool.
         local pool = route.pool
         if pool and not find(pool, "https", 1, true) then
             return nil
         end
-        local target = get("request_uri", in_place)
-        local kept = spelling.keep(route.rewrite, captures, target, path, o.re_find)
-        if not kept then
+        local target = get("request_uri", as_span)
+        local encoded_target = spelling.keep(route.rewrite, captures, target, path, deps.re_find)
+        if not encoded_target then
             return nil
         end
         local args = get("args") or ""
-        kept = kept .. (args == "" and "" or "?" .. args)
-        if o.sent then
-            o.sent(kept)
+        encoded_target = encoded_target .. (args == "" and "" or "?" .. args)
+        if deps.sent then
+            deps.sent(encoded_target)
         end
-        return kept
+        return encoded_target
     end
 end
 

@@ -1,7 +1,11 @@
---- Finds the route of a request. It tries the exact host, the one-label wildcard, then any host;
--- and the exact path, the longest prefix, then the regexes in order. On a host with regexes, older
--- paths ("elder" on the wire) keep their requests, unless a regex has a longer literal beginning.
--- Values from objects are only compared, or compiled as one regex each.
+--- Builds virtual hosts from the daemon's JSON, and finds the route of a request. This module matches Ingress hosts itself,
+-- and delegates Gateway API hosts to matching.lua.
+--
+-- For the host, it tries the exact name, the wildcard for one label, and then the catch-all host "". For the path, it tries an exact
+-- match, the longest prefix, and then the regexes in order. Paths that are older than a host's regexes ("elder" in the JSON) keep
+-- their requests, unless a regex has a longer literal prefix. User input is only compared or compiled as a regex, never run as code.
+--
+-- A host is an array of routes. host.paths maps each path to the position of its route in that array.
 local checks = require "headgate.route.protection.checks"
 local class_hosts = require("headgate.route.class").hosts
 local closings = require "headgate.route.protection.deny_prefixes"
@@ -21,7 +25,7 @@ local mt = { __index = _M }
 
 local NONE = {}
 local SLASH = byte("/")
--- Names of requests are chosen by clients: what is remembered of them is bounded.
+-- Clients control the hostnames, so the cache of lookups needs limits.
 local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
 -- The fields of a pushed route that requests read, beside its backends and source.
@@ -34,9 +38,9 @@ local FIELDS = {
 }
 local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
---- Unwrap a restricted route. It is pushed inside an unavailable one, which is all that older
--- releases read. It keeps the field unavailable, so that other routes need only that one test.
-local function opened(pushed)
+--- Unwrap a route that has an IP allow-list ("guarded") or filters ("stepped"). The daemon nests such a route inside an unavailable
+-- route, so that an older release fails closed. We set unavailable = "guarded", so that the fast path needs to test only one field.
+local function unwrap_route(pushed)
     local guarded = pushed.guarded or pushed.stepped
     if not guarded then
         pushed.capturing = pushed.rewrite and true
@@ -52,9 +56,9 @@ local function opened(pushed)
     return guarded
 end
 
---- Prepare a pushed route. One with deny prefixes is marked as restricted, as in opened().
+--- Prepare a pushed route. A route with deny prefixes ("closings") is also marked as "guarded".
 local function prepare(pushed)
-    local route = opened(pushed)
+    local route = unwrap_route(pushed)
     if pushed.closings then
         route.closings = closings.build(pushed.closings)
         route.unavailable = route.unavailable or "guarded"
@@ -67,7 +71,7 @@ local function prepare(pushed)
 end
 
 --- Keep only the fields that requests need, to save memory.
-local function slim(name, decoded)
+local function compact_route(name, decoded)
     local backends = decoded.backends or NONE
     local route = { label = metrics.label(name, decoded.source), backend = backends[1] }
     if #backends > 1 then
@@ -81,12 +85,12 @@ local function slim(name, decoded)
     return route
 end
 
---- Make what requests need of a pushed route.
+--- Build a route with only the fields that serving a request needs.
 function _M.build_route(name, pushed)
-    return slim(name, prepare(pushed))
+    return compact_route(name, prepare(pushed))
 end
 
---- Make a route that holds all that was pushed.
+--- Build a route with all pushed fields, for `headgate explain`.
 function _M.build_whole_route(_, pushed)
     local route = {}
     for field, value in pairs(prepare(pushed)) do
@@ -111,53 +115,53 @@ local function equal(a, b)
     return true
 end
 
--- Only this many are compared, because a host may have thousands.
-local LOOKED_AT = 32
+-- find_equal compares only this many recent routes, because a host may have thousands.
+local MAX_COMPARED = 32
 
 --- @treturn number|nil the position of an equal route in a list
 local function find_equal(routes, route)
-    for i = #routes, max(1, #routes - LOOKED_AT + 1), -1 do
+    for i = #routes, max(1, #routes - MAX_COMPARED + 1), -1 do
         if equal(routes[i], route) then
             return i
         end
     end
 end
 
---- Put each of the different routes into a host once: paths of an Ingress mostly lead to one
--- place. (Redirects and rewrites are tables: those are never equal.)
+--- Add the routes to a host without duplicates, because most paths of an Ingress lead to the same backend.
+-- Routes with redirects or rewrites are never merged, because those fields are tables, which compare by identity.
 -- @treturn table the new position of each pushed route, by its number
 local function add_routes(host, decoded)
-    local places = {}
+    local positions = {}
     for i, pushed in ipairs(decoded.routes) do
         local route = _M.build_route(decoded.name, pushed)
-        local place = find_equal(host, route)
-        if not place then
-            place = #host + 1
-            host[place] = route
+        local position = find_equal(host, route)
+        if not position then
+            position = #host + 1
+            host[position] = route
         end
-        places[i] = place
+        positions[i] = position
     end
-    return places
+    return positions
 end
 
---- Replace the numbers of routes behind the paths of a decoded host.
-local function renumber(decoded, places)
+--- Update the route numbers in the path indexes of a decoded host to the new positions.
+local function renumber(decoded, positions)
     local elder = decoded.elder or NONE
     for _, paths in ipairs({
         decoded.exact or NONE, decoded.prefix or NONE, elder.exact or NONE, elder.prefix or NONE,
     }) do
         for path, n in pairs(paths) do
-            paths[path] = places[n] or error("a path names a route that is missing")
+            paths[path] = positions[n] or error("a path names a route that is missing")
         end
     end
     for _, r in ipairs(decoded.regex or NONE) do
-        r[2] = places[r[2]] or error("a regex names a route that is missing")
+        r[2] = positions[r[2]] or error("a regex names a route that is missing")
     end
 end
 
---- The indexes that lead from paths to the positions of routes. hsts takes no extra memory here.
--- @tparam function build makes the route for the rest of the host
-local function paths_of(decoded, build)
+--- Build host.paths. The hsts flag is also stored there, because that table has a free slot.
+-- @tparam function build builds the "rest" route, which handles requests that match no path
+local function build_paths(decoded, build)
     local paths = {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
         regex = decoded.regex, elder = decoded.elder, hsts = decoded.hsts,
@@ -170,26 +174,26 @@ local function paths_of(decoded, build)
     return paths
 end
 
--- Indexes that hosts share: most have only "/", or come from one template.
+-- Hosts with equal paths share one index. Most hosts have only "/", or were created from the same template.
 local known_paths = setmetatable({}, { __mode = "v" })
 -- Larger indexes are not shared, because they are rarely equal.
-local MOST_SHARED = 32
+local MAX_SHARED_PATHS = 32
 
 --- Make a key for the paths of a host. It holds each path with its length, so it is unique.
--- @treturn string|nil nil: they are not to be shared
-local function name_of(decoded)
+-- @treturn string|nil nil if the paths must not be shared
+local function sharing_key(decoded)
     local rest = decoded.rest or NONE
     if decoded.regex or decoded.passthrough or rest.stepped then
         return nil
     end
-    local parts, to = {}, rest.redirect
-    if to then
-        parts[1] = "R" .. to.status .. (to.keepSlash and "/" or "") .. (to.withPort and ":" or "")
+    local parts, redirect = {}, rest.redirect
+    if redirect then
+        parts[1] = "R" .. redirect.status .. (redirect.keepSlash and "/" or "") .. (redirect.withPort and ":" or "")
     end
     for kind, paths in pairs({ E = decoded.exact, P = decoded.prefix }) do
-        for path, place in pairs(paths) do
-            parts[#parts + 1] = kind .. place .. ":" .. #path .. ":" .. path
-            if #parts > MOST_SHARED then
+        for path, position in pairs(paths) do
+            parts[#parts + 1] = kind .. position .. ":" .. #path .. ":" .. path
+            if #parts > MAX_SHARED_PATHS then
                 return nil
             end
         end
@@ -199,16 +203,15 @@ local function name_of(decoded)
 end
 
 local function shared_paths(decoded)
-    local name = name_of(decoded)
-    local paths = name and known_paths[name] or paths_of(decoded, _M.build_route)
+    local name = sharing_key(decoded)
+    local paths = name and known_paths[name] or build_paths(decoded, _M.build_route)
     if name then
         known_paths[name] = paths
     end
     return paths
 end
 
---- Make the host that match reads from a decoded one: its routes in a list, its name, and paths.
--- The build function of state:kind("host").
+--- Build a host from its decoded JSON. The result is an array of routes with the fields name and paths.
 function _M.build_host(decoded)
     local host = { name = decoded.name, paths = NONE }
     renumber(decoded, add_routes(host, decoded))
@@ -216,11 +219,11 @@ function _M.build_host(decoded)
     return host
 end
 
---- Make a host for explain, in which each path has its own route with all pushed fields. It is a
--- build function of state:kind("host"), too.
+--- Build a host for `headgate explain`, in which each path has its own route with all pushed fields.
 function _M.build_whole_host(decoded)
-    local places = {}
-    setmetatable(places, { __index = function(_, n)
+    local positions = {}
+    -- Each lookup by renumber() appends a fresh copy of the route and returns its position.
+    setmetatable(positions, { __index = function(_, n)
         local pushed = decoded.routes[n]
         if not pushed then
             return nil
@@ -228,17 +231,19 @@ function _M.build_whole_host(decoded)
         decoded[#decoded + 1] = _M.build_whole_route(decoded.name, pushed)
         return #decoded
     end })
-    renumber(decoded, places)
-    decoded.paths = paths_of(decoded, _M.build_whole_route)
+    renumber(decoded, positions)
+    decoded.paths = build_paths(decoded, _M.build_whole_route)
     return decoded
 end
 
---- @tparam table o hosts: state:kind("host", build_host); re_find, re_match: of regex.lua; and what
---   matching.new() takes
-function _M.new(o)
+--- @tparam table deps has the fields that matching.new() needs, and:
+--   hosts     the collection of pushed hosts
+--   re_find   works like ngx.re.find
+--   re_match  works like ngx.re.match
+function _M.new(deps)
     return setmetatable({
-        hosts = o.hosts, re_find = o.re_find, re_match = o.re_match,
-        young = {}, old = {}, count = 0, rules = matching.new(o), classes = {},
+        hosts = deps.hosts, re_find = deps.re_find, re_match = deps.re_match,
+        young = {}, old = {}, count = 0, rules = matching.new(deps), classes = {},
     }, mt)
 end
 
@@ -257,6 +262,7 @@ local function lookup(self, name, stamp)
     return self.hosts:get("", stamp)
 end
 
+-- Cache the host of a name. The cache has two generations: when `young` is full, it replaces `old`.
 local function remember(self, name, found)
     if self.count >= MAX_NAMES then
         self.old, self.young, self.count = self.young, {}, 0
@@ -269,12 +275,12 @@ end
 
 --- Find the host that serves a name.
 -- @tparam string name lower case, without port and trailing dot ($host)
--- @tparam number stamp of state:stamp()
+-- @tparam number stamp identifies the version of the configuration
 -- @return[1] table the host
--- @return[2] nil, true when there is one that cannot be used
+-- @return[2] nil, true if the host exists but could not be loaded
 -- @return[3] nil when there is none
 function _M:host(name, stamp)
-    if #name > MAX_NAME_BYTES or byte(name) == 42 then -- "*": no client's name is a wildcard
+    if #name > MAX_NAME_BYTES or byte(name) == 42 then -- 42 is "*"; a client must not select a wildcard host by its literal name
         return self.hosts:get("", stamp)
     end
     -- Exact names are found in the collection itself. Caching them here would allocate a table for
@@ -299,7 +305,7 @@ function _M:host(name, stamp)
     return host, broken
 end
 
---- Give a router whose host() finds only the hosts of one Ingress class.
+--- Return a router whose host() finds only the hosts of one Ingress class.
 -- @tparam string|nil class nil for the hosts of the shared addresses
 function _M:in_class(class)
     if not class then
@@ -322,30 +328,30 @@ function _M:host_on(listener, name, stamp)
     return self.rules:host(listener, name, stamp)
 end
 
---- Find out whether the current request is among those that a route must not serve.
--- @tparam table|nil reading see deny_prefixes.lua
--- @treturn table|nil the closed route that takes its place
+--- Test the current request against the route's deny prefixes, which are paths that another rule protects.
+-- @tparam table|nil reading another interpretation of the URL to test instead; see deny_prefixes.lua
+-- @treturn table|nil a route that rejects the request; nil if no deny prefix matches
 function _M:closing(route, path, reading)
     return route.closings and closings.find(self.rules, route, path, reading)
 end
 
 -- Find the longest prefix. The loop is numeric: LuaJIT compiles an early exit from that, but not
 -- from ipairs.
--- @treturn number|nil place of the route
+-- @treturn number|nil position of the route
 -- @treturn number|nil length of the prefix
 local function match_prefix(paths, path)
     local length, lengths = #path, paths.lengths
     for i = 1, #lengths do
         local n = lengths[i]
         if n == length then
-            local place = look_up(paths.prefix, path)
-            if place then
-                return place, n
+            local position = look_up(paths.prefix, path)
+            if position then
+                return position, n
             end
         elseif n < length and path:byte(n + 1) == SLASH then
-            local place = look_up(paths.prefix, path:sub(1, n))
-            if place then
-                return place, n
+            local position = look_up(paths.prefix, path:sub(1, n))
+            if position then
+                return position, n
             end
         end
     end
@@ -353,7 +359,7 @@ end
 
 --- Run one regex of a host.
 -- @return as match()
-local function run(self, host, regex, path)
+local function run_regex(self, host, regex, path)
     local pattern, route = regex[1], host[regex[2]]
     local found, err
     if route.capturing then
@@ -371,33 +377,32 @@ local function run(self, host, regex, path)
     return nil, nil, err
 end
 
---- May a regex take a path from the older prefix of that length? Its literal beginning must be
--- longer.
--- @tparam string under a "/" at its end stands for the end of the path, too
-local function goes_before(under, length, path)
-    local n = #under
-    if byte(under, n) == SLASH then
+--- Report whether a regex outranks an older prefix of the given length. Its literal prefix must be longer and must match the path.
+-- @tparam string literal the literal prefix of the regex; a trailing "/" also matches the end of the path
+local function outranks_prefix(literal, length, path)
+    local n = #literal
+    if byte(literal, n) == SLASH then
         n = n - 1
     end
-    return n > length and path:sub(1, #under) == (#path == n and sub(under, 1, n) or under)
+    return n > length and path:sub(1, #literal) == (#path == n and sub(literal, 1, n) or literal)
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil length of the older prefix that has the path unless a regex goes before it
+-- @tparam number|nil length the length of the matching older prefix, if any; a regex must outrank it
 -- @return as match()
 local function match_regex(self, host, path, length)
     local paths = host.paths
     local index = paths.index
     local lists = index and regexes.begin(index, path)
-    local under = length and paths.elder.under
-    local compared = under and path:lower()
+    local literal_prefixes = length and paths.elder.under
+    local lower_path = literal_prefixes and path:lower()
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
-        local place = not index and i or regexes.next(lists, path, self.re_find, REGEX_OPTIONS)
-        if not place then
+        local position = not index and i or regexes.next(lists, path, self.re_find, REGEX_OPTIONS)
+        if not position then
             return nil
         end
-        if not under or goes_before(under[place], length, compared) then
-            local route, found, err, regex = run(self, host, paths.regex[place], path)
+        if not literal_prefixes or outranks_prefix(literal_prefixes[position], length, lower_path) then
+            local route, found, err, regex = run_regex(self, host, paths.regex[position], path)
             -- After an error, going on could hand the request to a route that was not meant for it.
             if route or err then
                 return route, found, err, regex
@@ -409,33 +414,33 @@ end
 --- Match on a host whose older paths take precedence over regexes.
 local function match_older(self, host, path)
     local elder = host.paths.elder
-    local place, length = elder.exact and look_up(elder.exact, path), nil
-    if place then
-        return host[place]
+    local position, length = elder.exact and look_up(elder.exact, path), nil
+    if position then
+        return host[position]
     end
     if elder.lengths then
-        place, length = match_prefix(elder, path)
+        position, length = match_prefix(elder, path)
     end
     local route, found, err, regex = match_regex(self, host, path, length)
-    if route or err or not place then
+    if route or err or not position then
         return route, found, err, regex
     end
-    return host[place]
+    return host[position]
 end
 
 --- Find the route for a path.
--- @tparam table host of host()
--- @param path text (span.lua), normalised and decoded ($uri)
+-- @tparam table host a result of host()
+-- @param path the normalized and decoded path ($uri), as a string or a span (span.lua)
 -- @treturn[1] table route
 -- @treturn[1] table captures of its regex, if the route rewrites or has filters
 -- @treturn[2] nil when there is none
 -- @treturn[3] nil, nil, string why a regex could not be run
 function _M:match(host, path)
     local paths = host.paths
-    local place = paths.exact and look_up(paths.exact, path)
+    local position = paths.exact and look_up(paths.exact, path)
         or paths.lengths and match_prefix(paths, path)
-    if place then
-        return host[place]
+    if position then
+        return host[position]
     end
     if paths.rules then
         return self.rules:match(host, path)
@@ -448,7 +453,7 @@ function _M:match(host, path)
     end
 end
 
---- Find the route for what match() finds none for. It has no backend.
+--- Return the fallback route for requests that match no path. It has no backend.
 -- @treturn table|nil
 function _M.rest(_, host)
     return host.paths.rest
@@ -474,7 +479,7 @@ end
 
 --- List the hosts whose rules may serve a request for a host, in their order.
 -- @treturn table
--- @treturn boolean|nil true if a further one cannot be used
+-- @treturn boolean|nil true if the next host in the list could not be loaded
 function _M:chain(host)
     if host.paths.rules then
         return self.rules:chain(host)

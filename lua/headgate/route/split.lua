@@ -1,8 +1,8 @@
 --- Splits traffic by weight: among the backends of a route, or the variants of a route rule.
 local _M = {}
 
---- Make the running sums of weights.
--- @tparam table|nil weights nil: each of the n shares has the weight 1
+--- Return the cumulative weights of n choices. For example, the weights { 1, 3, 2 } give { 1, 4, 6 }.
+-- @tparam table|nil weights nil gives every choice the weight 1
 function _M.bounds(n, weights)
     local bounds = {}
     for i = 1, n do
@@ -11,19 +11,19 @@ function _M.bounds(n, weights)
     return bounds
 end
 
---- Draw one of the shares.
+--- Pick one of the choices at random, using the cumulative weights from bounds().
 -- @tparam function random as math.random
-function _M.pick(shares, bounds, random)
+function _M.pick(choices, bounds, random)
     local n = random() * bounds[#bounds]
-    if n < bounds[1] then -- two shares need no loop, which LuaJIT would fail to compile
-        return shares[1]
+    if n < bounds[1] then -- with two choices, this avoids the loop, which LuaJIT would fail to compile
+        return choices[1]
     end
-    for i = 2, #shares - 1 do
+    for i = 2, #choices - 1 do
         if n < bounds[i] then
-            return shares[i]
+            return choices[i]
         end
     end
-    return shares[#shares]
+    return choices[#choices]
 end
 
 return _M

@@ -1,18 +1,18 @@
---- Puts large checks of policies back into the routes that use them. The daemon pushes such a check
--- once, as a setting, and a route has only references to its entries (gateway/filter/stored.go).
+--- Resolves references to large access checks. To avoid repeating such a check in every route, the daemon pushes it once, as a named
+-- setting. Routes contain only references of the form { stored = name } (see gateway/filter/stored.go).
 local _M = {}
 
 local NONE = {}
 
--- The decoded settings by name. One stays here as long as a route uses it.
+-- A weak cache of decoded settings, by name. An entry stays as long as a route uses it.
 local decoded_by_name = setmetatable({}, { __mode = "v" })
 
-local function read(o, name)
+local function load_setting(deps, name)
     local stored = decoded_by_name[name]
     if not stored then
-        local hash = o.dict:get("setting/" .. name)
-        local body = hash and o.dict:get("body/" .. hash) or error("a policy is missing", 0)
-        stored = assert(o.decode(body))
+        local hash = deps.dict:get("setting/" .. name)
+        local body = hash and deps.dict:get("body/" .. hash) or error("a policy is missing", 0)
+        stored = assert(deps.decode(body))
         decoded_by_name[name] = stored
     end
     return stored
@@ -31,14 +31,14 @@ local function copy(value)
     return result
 end
 
---- The nth reference to a setting stands for its nth entry. It adds the fields that differ from
--- route to route, such as the owner.
-local function resolve_list(o, list)
+--- Replace the references in a list of checks. The nth reference to a setting means the nth entry of that setting.
+-- A reference also carries the fields that differ between routes, such as the owner.
+local function resolve_list(deps, list)
     local counts = {}
     for i, reference in ipairs(list) do
         local name = reference.stored
         if name then
-            local stored = read(o, name)
+            local stored = load_setting(deps, name)
             counts[name] = (counts[name] or 0) + 1
             list[i] = setmetatable(copy(stored.list[counts[name]]), { keeps_alive = stored })
             for key, value in pairs(reference) do
@@ -49,13 +49,15 @@ local function resolve_list(o, list)
 end
 
 --- Resolve the references of a pushed route in place. It raises an error if a setting is missing.
--- @tparam table o dict: of the state; decode: of JSON
-function _M.resolve(o, pushed)
-    local steps = pushed and pushed.stepped and pushed.stepped.steps
-    if steps and steps.stored then
-        steps.stored = nil -- it is no filter, but makes workers of release 0.3 close the route
-        for _, conf in pairs(steps) do
-            resolve_list(o, conf.list or NONE)
+-- @tparam table deps
+--   dict    the shared dict that holds the pushed configuration
+--   decode  decodes JSON
+function _M.resolve(deps, pushed)
+    local filters = pushed and pushed.stepped and pushed.stepped.steps
+    if filters and filters.stored then
+        filters.stored = nil -- a marker, not a filter; it makes workers of release 0.3 fail closed
+        for _, conf in pairs(filters) do
+            resolve_list(deps, conf.list or NONE)
         end
     end
 end

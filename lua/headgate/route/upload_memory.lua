@@ -3,7 +3,7 @@
 local _M = {}
 
 --- @tparam number budget bytes. A namespace gets half of what the other namespaces leave free.
--- @tparam function defer see shared/cleanups.lua
+-- @tparam function defer defer(callback) runs the callback when the current request ends
 -- @treturn function function(namespace, bytes) reserves memory until the current request ends, or
 --   returns false
 function _M.new(budget, defer)

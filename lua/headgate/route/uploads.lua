@@ -11,35 +11,35 @@ local upload_memory = require "headgate.route.upload_memory"
 local _M = {}
 
 local MIB = 1024 * 1024
--- uploadWindowKiB in gateway/nginxconf.
+-- The size of the wide window. It must equal uploadWindowKiB in gateway/nginxconf.
 local WINDOW = MIB
 -- Beyond this budget, an HTTP/2 upload gets the usual window.
 local HTTP2_BUDGET = 64 * MIB
 -- All HTTP/3 streams have the large window, so an upload beyond this budget must be refused.
 local HTTP3_BUDGET = 512 * MIB
 
---- The names of the copies of "location /" begin with this.
+--- A route's "profile" names its nginx location. The copies of "location /" use this name.
 _M.DEFAULT_PROFILE = "headgate"
 
 local function window_for(length)
     return length > 0 and length < WINDOW and length or WINDOW
 end
 
---- @tparam table o
---   config  see init/config.lua
---   get     reads variables of nginx
---   bodies  see bodies.lua; nil if bodies on disk are not limited
---   defer   see shared/cleanups.lua
--- @treturn table the functions below. Their argument length is -1 if it is unknown.
-function _M.new(o)
-    local config, get, bodies = o.config, o.get, o.bodies
-    -- Idle gRPC streams have no length and last for hours. They must not take the windows of files.
-    local reserve_sized = upload_memory.new(HTTP2_BUDGET, o.defer)
-    local reserve_unsized = upload_memory.new(HTTP2_BUDGET, o.defer)
-    local reserve_http3 = upload_memory.new(HTTP3_BUDGET, o.defer)
+--- @tparam table deps
+--   config  the settings from nginx.conf; see init/config.lua
+--   get     reads an nginx variable
+--   bodies  reserves disk space for bodies (bodies.lua); nil if there is no limit
+--   defer   runs a callback when the current request ends
+-- @treturn table the functions below. Their `length` argument is the size of the body, or -1 if that is unknown.
+function _M.new(deps)
+    local config, get, bodies = deps.config, deps.get, deps.bodies
+    -- Idle gRPC streams have no length and last for hours. They get a separate budget, so that they cannot starve file uploads.
+    local reserve_sized = upload_memory.new(HTTP2_BUDGET, deps.defer)
+    local reserve_unsized = upload_memory.new(HTTP2_BUDGET, deps.defer)
+    local reserve_http3 = upload_memory.new(HTTP3_BUDGET, deps.defer)
     local self = {}
 
-    --- Without the log phase, nothing would release a reservation.
+    --- Report whether a body is large enough for a wide window. The log phase is required, because it releases the reservation.
     local function needs_window(protocol, length)
         return (length < 0 or length > SMALL) and config.log_phase
             and get("server_protocol") == protocol

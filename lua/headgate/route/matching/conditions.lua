@@ -1,6 +1,6 @@
---- The conditions of a rule beside its path (model.Conditions). Each is a function of the matcher
--- (matching.lua), which remembers what was last read of the request: neighbouring rules mostly ask
--- for the same header.
+--- Compiles the method, header and query conditions of a Gateway API rule (model.Conditions in Go) into a function.
+-- That function takes the matcher of matching.lua, which reads the current request. The matcher caches the last header that was read,
+-- because neighbouring rules usually test the same header.
 local cookies = require "headgate.pdk.cookies"
 local header_variable = require("headgate.http.text").header_variable
 local span = require "headgate.ffi.span"
@@ -10,71 +10,73 @@ local concat, ipairs = table.concat, ipairs
 local _M = {}
 
 local NONE = {}
---- Anchored, compiled by the JIT of PCRE, once. The daemon has anchored the end.
+--- The ngx.re options: anchor at the start, use PCRE's JIT, and compile once. The daemon has already anchored the end.
 _M.REGEX_OPTIONS = "ajo"
 
-local function read_variable(m, variable)
-    if m.header ~= variable then
-        m.header, m.value = variable, m.get(variable, span.of) or false
+local function read_variable(matcher, variable)
+    if matcher.header ~= variable then
+        matcher.header, matcher.value = variable, matcher.get(variable, span.of) or false
     end
-    return m.value
+    return matcher.value
 end
 
 --- A match must not see the session of a login. Otherwise another team on the hostname could find
 -- out the cookie one character at a time, by watching which of its rules gets the request.
-local function read_cookies(m, variable)
-    if m.header ~= variable then
-        local header = read_variable(m, variable)
+local function read_cookies(matcher, variable)
+    if matcher.header ~= variable then
+        local header = read_variable(matcher, variable)
         if header and header:find(cookies.SESSION, 1, true) then
-            m.value = cookies.without_sessions(tostring(header)) or false
+            matcher.value = cookies.without_sessions(tostring(header)) or false
         end
     end
-    return m.value
+    return matcher.value
 end
 
-local function read_parameter(m, name)
-    if not m.query or #name >= span.LONG then
-        m.query = m.args(name)
+-- The parsed query is cached. It omits very long names unless they were requested, so such a name needs a new parse.
+local function read_parameter(matcher, name)
+    if not matcher.query or #name >= span.LONG then
+        matcher.query = matcher.args(name)
     end
-    return m.query[name]
+    return matcher.query[name]
 end
 
+-- Build one test. kind is "=" for equality, "" for presence, or "~" for a regex match.
 local function condition(read, name, kind, wanted)
     if kind == "=" then
-        return function(m) return read(m, name) == wanted end
+        return function(matcher) return read(matcher, name) == wanted end
     elseif kind == "" then
-        return function(m) return read(m, name) and true end
+        return function(matcher) return read(matcher, name) and true end
     elseif kind ~= "~" then
         error("unknown comparison " .. tostring(kind), 0)
     end
-    return function(m)
-        local value = not m.failure and read(m, name)
+    return function(matcher)
+        local value = not matcher.failure and read(matcher, name)
         if not value then
             return false
         end
-        local found, _, err = m.re_find(value, wanted, _M.REGEX_OPTIONS)
-        m.failure = err or false
+        local found, _, err = matcher.re_find(value, wanted, _M.REGEX_OPTIONS)
+        matcher.failure = err or false
         return found ~= nil
     end
 end
 
---- Closures instead of a list: LuaJIT compiles short loops badly.
+--- Combine two tests with AND; a may be nil. We nest closures instead of keeping a list, because LuaJIT compiles short loops badly.
 local function both(a, b)
-    return a and function(m) return a(m) and b(m) or false end or b
+    return a and function(matcher) return a(matcher) and b(matcher) or false end or b
 end
 
---- @tparam table rule as it was pushed
+--- @tparam table rule from the daemon. A header or query condition is { name, kind, value, optional form of the value to match with }.
 -- @treturn function|nil function(matcher) reports whether all conditions hold; nil without any
 function _M.compile(rule)
     local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)
-    for _, h in ipairs(rule.headers or NONE) do
+    for _, header_match in ipairs(rule.headers or NONE) do
         -- HTTP/3 has no Host header.
-        local variable = h[1] == "host" and "headgate_host" or header_variable(h[1])
+        local variable = header_match[1] == "host" and "headgate_host" or header_variable(header_match[1])
         local read = variable == "http_cookie" and read_cookies or read_variable
-        holds = both(holds, condition(read, variable, h[2], h[4] or h[3]))
+        holds = both(holds, condition(read, variable, header_match[2], header_match[4] or header_match[3]))
     end
-    for _, q in ipairs(rule.query or NONE) do
-        holds = both(holds, condition(read_parameter, q[1], q[2], q[4] or q[3]))
+    for _, query_match in ipairs(rule.query or NONE) do
+        holds = both(holds, condition(read_parameter, query_match[1], query_match[2], query_match[4] or query_match[3]))
     end
     return holds
 end
@@ -82,11 +84,11 @@ end
 --- The conditions of a pushed rule, as model.Conditions.String writes them.
 function _M.describe(rule)
     local parts = { rule.method and "method " .. rule.method }
-    for _, h in ipairs(rule.headers or NONE) do
-        parts[#parts + 1] = "header " .. concat(h, "", 1, 3)
+    for _, header_match in ipairs(rule.headers or NONE) do
+        parts[#parts + 1] = "header " .. concat(header_match, "", 1, 3)
     end
-    for _, q in ipairs(rule.query or NONE) do
-        parts[#parts + 1] = "query " .. concat(q, "", 1, 3)
+    for _, query_match in ipairs(rule.query or NONE) do
+        parts[#parts + 1] = "query " .. concat(query_match, "", 1, 3)
     end
     return concat(parts, ", ")
 end

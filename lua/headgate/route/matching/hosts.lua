@@ -1,6 +1,7 @@
---- Builds the hosts of Gateways' listeners for matching.lua, from what luastate/rule_host.go
--- writes. A host is the list of its rules in their order, and indexes that lead to their places. A
--- large one is pushed in pages, of which only the new ones are decoded.
+--- Builds the virtual hosts of Gateway API listeners from the daemon's JSON (luastate/rule_host.go), for use by matching.lua.
+--
+-- A host is an array of rules in order of precedence, with indexes that map paths to positions in that array. A rule that splits
+-- traffic has several routes, its "variants". The daemon pushes a large host in pages, and we decode only the pages that changed.
 local class_of = require("headgate.route.class").of
 local conditions = require "headgate.route.matching.conditions"
 local label = require("headgate.telemetry.metrics").label
@@ -18,9 +19,9 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- Tells router:match() that the host is one of these.
+-- This value of host.paths tells router:match() that the host belongs to a Gateway API listener.
 local PATHS = { rules = true }
--- The fields of a host that build_indexes() sets. They hold places, not rules.
+-- The fields of a host that build_indexes() sets. They hold positions, not rules. "vague" lists the placeholders of invalid rules.
 local INDEXES = {
     "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "vague", "page_starts",
 }
@@ -34,7 +35,7 @@ local function copy(route)
     return other
 end
 
---- The copy of an "inline" route that uses its profile.
+--- Return the version of an inlined route (see below) that does use its own nginx location.
 function _M.for_large_body(route)
     if not route.large then
         local large = copy(route)
@@ -43,17 +44,17 @@ function _M.for_large_body(route)
     return route.large
 end
 
---- If a profile only streams bodies or allows larger ones, only requests with such a body need it.
--- Others save the jump to a named location.
+--- A profile is a named nginx location. If it differs from "location /" only in how it handles large bodies (route.inline),
+-- we hide it, so that all other requests avoid the internal redirect.
 local function inlined(route)
     if route.inline then
         route.large_profile, route.profile = route.profile, nil
-        route = copy(route) -- half the size, and so fewer misses of the processor's cache
+        route = copy(route) -- the copy is half the size, which saves CPU cache misses
     end
     return route
 end
 
---- A route that knows its rule, for explain.lua.
+--- Return a copy of the route that also describes its rule, for `headgate explain`.
 local function with_rule(route, host, rule)
     route = copy(route)
     route.inline = nil
@@ -84,26 +85,26 @@ local function build_rule(rule, variants, namespace)
     return built
 end
 
-local function build_page(o, host, decoded)
+local function build_page(deps, host, decoded)
     local routes, page = {}, {}
     for i, pushed in ipairs(decoded.routes) do
-        stored_checks.resolve(o, pushed)
-        local route = o.route(host.name, pushed)
-        routes[i] = o.whole and route or inlined(route)
+        stored_checks.resolve(deps, pushed)
+        local route = deps.route(host.name, pushed)
+        routes[i] = deps.whole and route or inlined(route)
     end
     for i, rule in ipairs(decoded.rules) do
         local variants = {}
         for k, n in ipairs(rule.to) do
             local route = routes[n] or error("a rule names a route that is missing", 0)
             matched_identity.mark(route, rule)
-            variants[k] = o.whole and with_rule(route, host, rule) or route
+            variants[k] = deps.whole and with_rule(route, host, rule) or route
         end
         page[i] = build_rule(rule, variants, decoded.routes[rule.to[1]].source[2])
     end
     return page
 end
 
-local function table_in(holder, key)
+local function ensure_table(holder, key)
     local inner = holder[key]
     if not inner then
         inner = {}
@@ -113,37 +114,37 @@ local function table_in(holder, key)
 end
 
 local function append(holder, key, value)
-    local list = table_in(holder, key)
+    local list = ensure_table(holder, key)
     list[#list + 1] = value
 end
 
---- Let a key lead to the first rule that has it, and that rule to the others.
-local function link(host, index, key, place)
+--- Index the first rule for a path. Further rules for that path are listed in host.same_path, under the first rule's position.
+local function add_to_index(host, index, key, position)
     if index[key] then
-        append(table_in(host, "same_path"), index[key], place)
+        append(ensure_table(host, "same_path"), index[key], position)
     else
-        index[key] = place
+        index[key] = position
     end
 end
 
 local function index_page(host, page)
     local before = #host
     for i = 1, #page do
-        local rule, place = page[i], before + i
-        host[place] = rule
+        local rule, position = page[i], before + i
+        host[position] = rule
         if rule.vague then
-            append(host, "vague", place)
+            append(host, "vague", position)
         elseif rule.type == "exact" then
-            link(host, table_in(host, "exact"), rule.path, place)
+            add_to_index(host, ensure_table(host, "exact"), rule.path, position)
         elseif rule.type == "regex" then
-            append(host, "regex", { rule.regex[1], place, rule.regex[3], rule.regex[4] })
+            append(host, "regex", { rule.regex[1], position, rule.regex[3], rule.regex[4] })
         elseif rule.type ~= "prefix" then
             error("unknown type of path " .. tostring(rule.type), 0)
         elseif rule.path == "" then
-            link(host, host, "root", place)
+            add_to_index(host, host, "root", position)
         else
-            link(host, table_in(host, "prefix"), rule.path, place)
-            local lengths = table_in(host, "lengths") -- the longest come first
+            add_to_index(host, ensure_table(host, "prefix"), rule.path, position)
+            local lengths = ensure_table(host, "lengths") -- the longest come first
             if lengths[#lengths] ~= #rule.path then
                 lengths[#lengths + 1] = #rule.path
             end
@@ -177,8 +178,9 @@ local function same_paths(a, b)
     return #a == #b
 end
 
---- Most changes move no path. A large host then keeps its indexes, which take milliseconds to make.
-local function keep_indexes(host, previous)
+--- Reuse the indexes of the previous version if no path has moved, as after most changes. For a large host, rebuilding them
+-- takes milliseconds. Returns false if they must be rebuilt.
+local function reuse_indexes(host, previous)
     local pages, before = host.pages, previous and previous.pages or NONE
     if #pages ~= #before or before == NONE then
         return false
@@ -188,7 +190,7 @@ local function keep_indexes(host, previous)
             return false
         end
     end
-    move(previous, 1, #previous, 1, host) -- at once: the unchanged pages are in no cache
+    move(previous, 1, #previous, 1, host) -- one bulk copy, because the unchanged pages are not in the CPU cache
     for i, page in ipairs(pages) do
         if page ~= before[i] then
             move(page, 1, #page, previous.page_starts[i], host)
@@ -201,30 +203,34 @@ local function keep_indexes(host, previous)
 end
 
 --- @treturn table the pages in their order, and by their hashes
-local function build_pages(o, host, hashes, known)
+local function build_pages(deps, host, hashes, known)
     -- All are fetched before any is decoded, because the next push may drop them.
     local pages = new_table(#hashes, #hashes)
     for i, hash in ipairs(hashes) do
-        pages[i] = known[hash] or o.dict:get("body/" .. hash) or error("a page is missing", 0)
+        pages[i] = known[hash] or deps.dict:get("body/" .. hash) or error("a page is missing", 0)
     end
     for i, hash in ipairs(hashes) do
-        pages[i] = known[hash] or build_page(o, host, assert(o.decode(pages[i])))
+        pages[i] = known[hash] or build_page(deps, host, assert(deps.decode(pages[i])))
         pages[hash] = pages[i]
     end
     return pages
 end
 
---- Make the build function of state:kind("host").
--- @tparam table o other: the build function for hosts of Ingresses; route: function(host name,
---   pushed route); whole: routes are to be explained; dict: of the state; decode: of JSON
-function _M.builder(o)
+--- Return the function that builds any host from its decoded JSON, its ID and its previous version.
+-- @tparam table deps
+--   other   builds the host of an Ingress
+--   route   route(hostname, pushed_route) builds one route
+--   whole   true to keep the details that `headgate explain` needs
+--   dict    the shared dict that holds the pushed configuration
+--   decode  decodes JSON
+function _M.builder(deps)
     return own_paths.adding(function(decoded, id, previous)
         if not decoded.rules and not decoded.pages then
             for _, pushed in ipairs(decoded.routes or NONE) do
-                stored_checks.resolve(o, pushed)
+                stored_checks.resolve(deps, pushed)
             end
-            stored_checks.resolve(o, decoded.rest)
-            local host, err = o.other(decoded, id, previous)
+            stored_checks.resolve(deps, decoded.rest)
+            local host, err = deps.other(decoded, id, previous)
             local class = host and id and class_of(id)
             if class then
                 host.id, host.class = id, class
@@ -232,16 +238,16 @@ function _M.builder(o)
             return host, err
         end
         local name, listener = match(id, "^([^/]*)/(.*)$")
-        -- A large host mostly keeps its length, and would grow to it in a dozen steps.
+        -- Preallocate a large host. Its length rarely changes, and the table would otherwise be resized a dozen times.
         local host = decoded.pages and previous and new_table(#previous, HOST_FIELDS) or {}
         host.id, host.name, host.listener, host.paths = id, name, listener, PATHS
         if decoded.pages then
-            host.pages = build_pages(o, host, decoded.pages, previous and previous.pages or NONE)
+            host.pages = build_pages(deps, host, decoded.pages, previous and previous.pages or NONE)
         end
-        if not (host.pages and keep_indexes(host, previous)) then
-            build_indexes(host, host.pages or { build_page(o, host, decoded) })
+        if not (host.pages and reuse_indexes(host, previous)) then
+            build_indexes(host, host.pages or { build_page(deps, host, decoded) })
         end
-        -- Most hosts send everything to one place: their requests read two tables less.
+        -- Most hosts send every request to one route. host.only is a shortcut to that route, which saves two table lookups.
         host.only = host.root == 1 and not host[1].holds and not host[1].yields and host[1].route
             or nil
         return host
@@ -258,17 +264,20 @@ local function labels_of(host)
     return labels
 end
 
---- Make function(name, label), which reports whether some listener has a label of the metrics.
--- Labels hold the plain host name, so that all listeners count in one series.
--- @tparam table o state; hosts: state:kind("host"); listeners: see listener/listeners.lua
-function _M.label_finder(o)
+--- Return a function(hostname, label) that reports whether any listener still has a route with that metrics label.
+-- Labels contain the hostname without the listener, so that all listeners count in one series.
+-- @tparam table deps
+--   state      the pushed configuration
+--   hosts      the collection of pushed hosts
+--   listeners  finds the listeners for a hostname; see listener/listeners.lua
+function _M.label_finder(deps)
     return function(name, wanted)
         if match(wanted, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$") then
-            return false -- that of an Ingress
+            return false -- the label belongs to an Ingress
         end
-        local stamp = o.state:stamp()
-        for id in pairs(o.listeners:covering(name, stamp)) do
-            local host = o.hosts:peek(name .. "/" .. id, stamp)
+        local stamp = deps.state:stamp()
+        for id in pairs(deps.listeners:covering(name, stamp)) do
+            local host = deps.hosts:peek(name .. "/" .. id, stamp)
             if host then
                 host.labels = host.labels or labels_of(host)
                 if host.labels[wanted] then

@@ -1,5 +1,10 @@
---- Finds out whether a backend could take a request for one that needs other checks than those of
--- its route. See docs/design/0026-readings-of-a-path.md.
+--- Detects URLs that could bypass access control because a backend interprets them differently than the router does.
+--
+-- For example, /public/..;/admin matches the route /public, but a servlet container serves /admin. Each such interpretation is called
+-- a "reading". We route every reading, and reject the request if one of them needs an access check that the request's own route lacks.
+-- The check_* functions return the reason for rejecting, or a false value. See design page 0026 in docs/design.
+--
+-- A "ban" is a check that depends on the path, such as a deny prefix. A route is "closed" if it rejects every request.
 local checks = require "headgate.route.protection.checks"
 local escape = require("headgate.http.spelling").escape
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
@@ -18,7 +23,7 @@ local UNDECIDED = "the path has too many readings, or a regular expression canno
     .. "and other paths of the host have checks that this route lacks"
 
 --- The different sets of checks that the routes of a host have.
-local function sets_of(host)
+local function check_sets_of(host)
     if not host.checks then
         local sets = {}
         for _, entry in ipairs(host) do
@@ -46,15 +51,17 @@ local function describe(reading, route)
         source and format(" (%s %s/%s)", source[1], source[2], source[3]) or "")
 end
 
---- @tparam table o router: one that explain does not watch; filters: see filters.lua; loose: true
---   to guard the readings of route/protection/loose.lua, too
-function _M.new(o)
-    local router = o.router
-    local loosely = o.loose and loose.new(router)
+--- @tparam table deps
+--   router   the real router, not the recording wrapper of `headgate explain`
+--   filters  evaluates the bans of a route's filters; see filters.lua
+--   loose    true to also consider backends that ignore letter case and a trailing slash; see loose.lua
+function _M.new(deps)
+    local router = deps.router
+    local find_loose_rules = deps.loose and loose.new(router)
     local self = {}
 
     --- Could any path of a host refuse a request that has passed the checks of a route?
-    local function guards_more(host, route)
+    local function has_stricter_path(host, route)
         if host.only == route and not route.closings
             or host.checks == NONE and not host.listener then
             return false
@@ -62,7 +69,7 @@ function _M.new(o)
         local passed = checks.of(route)
         local chain, broken = router:chain(host)
         for _, each in ipairs(chain) do
-            for set in pairs(sets_of(each)) do
+            for set in pairs(check_sets_of(each)) do
                 if checks.has_bans(set) or not checks.cover(passed, set) then
                     return true
                 end
@@ -72,28 +79,28 @@ function _M.new(o)
     end
 
     --- Would a route refuse a reading because of its path?
-    -- @treturn table|nil the route that stands for the refusal
+    -- @treturn table|nil the route that rejects the reading
     local function banned(r, route, reading, captures)
         return router:closing(route, reading.path, reading)
-            or route.steps and o.filters.refuses({
+            or route.steps and deps.filters.refuses({
                 host = reading.host, route = route, path = reading.path, captures = captures,
                 listener = r.listener, stamp = r.stamp, phase = r.phase,
                 served = r, loose = reading.loose,
             }) and route
     end
 
-    --- Of the routes of a rule, find one that would not let the request through unchecked. A
-    -- backend that is missing beside others closes only its share of the requests.
-    local function obstacle(r, rule, reading)
+    --- Find a route of the rule that would reject this reading, or that needs a check which the request has not passed.
+    -- If the rule splits traffic, a closed route counts only if all of the rule's routes are closed.
+    local function find_blocking_route(r, rule, reading)
         local passed, closed, served = checks.of(r.route), nil, false
         for _, route in ipairs(rule.variants or { rule.route }) do
-            local wanted = checks.of(route)
+            local required = checks.of(route)
             if route.unavailable == true then
                 closed = route
-            elseif rule ~= r.rule and not checks.cover(passed, wanted) then
+            elseif rule ~= r.rule and not checks.cover(passed, required) then
                 return route
             else
-                local refusal = checks.has_bans(wanted) and banned(r, route, reading, rule.captures)
+                local refusal = checks.has_bans(required) and banned(r, route, reading, rule.captures)
                 if refusal then
                     return refusal
                 end
@@ -103,33 +110,33 @@ function _M.new(o)
         return not served and closed
     end
 
-    --- @tparam table reading host, path, and name if that is not $host
-    -- @tparam boolean known it is the reading that the route itself judges
-    local function judge(r, reading, known)
+    --- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
+    -- @tparam boolean is_routed_path true if the router used this reading, so that its checks run anyway
+    local function check_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
-        local others = not loosely and NONE or loosely(reading.host, reading.path, rule)
-        if err or not others then
+        local loose_rules = not find_loose_rules and NONE or find_loose_rules(reading.host, reading.path, rule)
+        if err or not loose_rules then
             return UNDECIDED
         end
-        local route = rule and not known and obstacle(r, rule, reading)
+        local route = rule and not is_routed_path and find_blocking_route(r, rule, reading)
         if not route and reading.path == "/" and redirects(rule) then
-            -- The backend does not know app-root. It serves "/" as a path of the rule behind it.
-            local behind, failed = router:rule(reading.host, ANY_PATH)
+            -- The backend does not know about the app-root redirect, so "/" needs the checks of the rule that covers all other paths.
+            local fallback_rule, failed = router:rule(reading.host, ANY_PATH)
             if failed then
                 return UNDECIDED
             end
-            route = behind and obstacle(r, behind, reading)
+            route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
         end
         reading.loose = true
-        for _, other in ipairs(others) do
-            route = route or obstacle(r, other, reading)
+        for _, other in ipairs(loose_rules) do
+            route = route or find_blocking_route(r, other, reading)
         end
         return route and describe(reading, route)
     end
 
-    --- Judge the readings that keep an escape such as "%20", where a rule is written with it. Other
-    -- rules do not count, or a protected "/" would take them from an open path with a space.
-    local function judge_raw(r, host, target, name)
+    --- Check the readings in which an escape such as "%20" stays encoded, but only against rules whose own path has that escape.
+    -- Otherwise "/my%20files" would miss the public rule "/my files", match a protected "/", and be rejected.
+    local function check_raw_readings(r, host, target, name)
         local paths = readings.of_path(target, true)
         if not paths then
             return UNDECIDED
@@ -137,19 +144,19 @@ function _M.new(o)
         for _, path in ipairs(paths) do
             if readings.has_text_escapes(path) then
                 local rule, err = router:rule(host, path)
-                local blind = router:rule(host, (gsub(path, "%%", "\1"))) or NONE
-                local why = err and UNDECIDED
-                    or rule and (rule.route or rule) ~= (blind.route or blind)
-                    and judge(r, { host = host, path = path, name = name })
-                if why then
-                    return why
+                local rule_without_escapes = router:rule(host, (gsub(path, "%%", "\1"))) or NONE
+                local reason = err and UNDECIDED
+                    or rule and (rule.route or rule) ~= (rule_without_escapes.route or rule_without_escapes)
+                    and check_reading(r, { host = host, path = path, name = name })
+                if reason then
+                    return reason
                 end
             end
         end
     end
 
-    local function judge_all(r, host, target, name)
-        if not guards_more(host, r.route) then
+    local function check_all_readings(r, host, target, name)
+        if not has_stricter_path(host, r.route) then
             return nil
         end
         local paths = readings.of_path(target)
@@ -158,36 +165,36 @@ function _M.new(o)
         end
         r.rule = r.rule or router:rule(r.host, r.path)
         for i, path in ipairs(paths) do
-            local known = i == 1 and not name and path == r.path
-            local why = judge(r, { host = host, path = path, name = name }, known)
-            if why then
-                return why
+            local is_routed_path = i == 1 and not name and path == r.path
+            local reason = check_reading(r, { host = host, path = path, name = name }, is_routed_path)
+            if reason then
+                return reason
             end
         end
         return readings.has_text_escapes(target:match("^[^?]*"))
-            and judge_raw(r, host, target, name) or nil
+            and check_raw_readings(r, host, target, name) or nil
     end
 
-    --- Judge a request for each reading of a host name that is not plain.
-    local function judge_names(r, name, target)
-        local names, before = readings.of_name(name)
+    --- Check each reading of an unusual hostname, such as "a@b.example".
+    local function check_hostnames(r, name, target)
+        local names, path_prefix = readings.of_name(name)
         if not names then
             return "the host name is too long, and has characters that no name may have"
         end
-        local joined = before and gsub("/" .. before, "^/\\", "/") .. target
-        local why = joined and judge_all(r, r.host, joined, name)
+        local joined = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
+        local reason = joined and check_all_readings(r, r.host, joined, name)
         for _, other in ipairs(names) do
             local host, broken, refusal = router:host(other, r.stamp)
-            why = why or (broken or refusal)
+            reason = reason or (broken or refusal)
                 and format('a backend may read the host name as "%s", which is refused', other)
-                or host and (judge_all(r, host, target, other)
-                    or joined and judge_all(r, host, joined, other))
+                or host and (check_all_readings(r, host, target, other)
+                    or joined and check_all_readings(r, host, joined, other))
         end
-        return why
+        return reason
     end
 
-    --- No rule describes a rewritten path, so nobody knows where a ".." in it leads.
-    local function judge_rewrite(r)
+    --- Reject ".." in a rewritten path. The rules describe paths before the rewrite, so we cannot tell where it leads.
+    local function check_rewrite(r)
         local route, rules, path = r.route, r.snippet, r.path
         if route.rewrite and not r.keeps_path then
             path = rewrite.build(route.rewrite, r.captures, escape)
@@ -195,33 +202,33 @@ function _M.new(o)
             and not (rules and (rules.internal or rules.scope.target)) then
             return nil
         end
-        if readings.climbs(path) and guards_more(r.host, route) then
+        if readings.climbs(path) and has_stricter_path(r.host, route) then
             return 'a backend may find ".." in the rewritten path, and so reach a path of the host '
                 .. "that has a check"
         end
     end
 
     --- Can any path of a host need other checks than a route has? This is cheap.
-    self.possible = guards_more
+    self.possible = has_stricter_path
 
     --- Could the host of another name refuse a request that has passed the checks of a route?
-    -- @tparam string|boolean name of checked_host.claimed()
+    -- @tparam string|boolean name the hostname from X-Forwarded-Host, or true if that header is malformed
     function self.guards_name(name, host, route, stamp)
         if name == true then
             return true
         end
         local other, broken, refusal = router:host(name, stamp)
         return broken or refusal
-            or other and (other ~= host or route.closings) and guards_more(other, route)
+            or other and (other ~= host or route.closings) and has_stricter_path(other, route)
     end
 
-    --- Look at the readings of a request, before a filter changes it.
+    --- Check all readings of a request, and store any reason to reject it in r.ambiguity. Call this before the filters run.
     -- @tparam table r host, route, captures, path, listener, stamp and phase, as in filters.lua
     -- @treturn table r
     function self.judge(r)
         r.path = tostring(r.path)
         if r.carried and r.carried.page then
-            return r -- the author has chosen the path of an error page
+            return r -- the path of an error page comes from the configuration, not from the client
         end
         local get = r.phase.get
         local name, target = get("host") or "", get("request_uri")
@@ -230,19 +237,19 @@ function _M.new(o)
             target = escape(r.path) -- as nginx will write it
         end
         r.judged = true
-        r.ambiguity = judge_all(r, r.host, target)
-            or not readings.is_plain_name(name) and judge_names(r, name, target)
+        r.ambiguity = check_all_readings(r, r.host, target)
+            or not readings.is_plain_name(name) and check_hostnames(r, name, target)
         return r
     end
 
-    --- Say why a request that judge() has seen must not go to a backend, once its filters have run.
+    --- Return the reason why the request must not reach a backend. Call this after self.judge() and after the filters.
     -- @treturn string|nil
     function self.refusal(r)
         return r.ambiguity
-            or r.rerouted and not r.is_page and judge_all(r, r.host, escape(r.rerouted))
+            or r.rerouted and not r.is_page and check_all_readings(r, r.host, escape(r.rerouted))
             or r.evades and r:evades()
             and "a backend may read the path as one that a snippet limits or rewrites"
-            or judge_rewrite(r)
+            or check_rewrite(r)
     end
 
     return self

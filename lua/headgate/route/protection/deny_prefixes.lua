@@ -1,5 +1,6 @@
---- Refuses the requests that reach a route although another rule protects them (model.Closing,
--- "closings" on the wire). The daemon decides which those are; this module only matches them.
+--- Matches deny prefixes. A deny prefix makes a route reject requests that it would otherwise serve, because another rule protects
+-- their path. For example, a public route "/" must not serve "/admin" without the login of the rule for "/admin".
+-- The daemon computes the list (model.Closing in Go, route.closings here).
 local conditions = require "headgate.route.matching.conditions"
 local covers = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
@@ -13,81 +14,82 @@ local _M = {}
 
 local NONE = {}
 local STAR, UNIX = byte("*"), byte("u")
--- The regex of a Gateway API route turns the option "i" off.
+-- These options ignore letter case. The regex of a Gateway API route switches that off with "(?-i)".
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
---- Prepare the deny prefixes of a pushed route.
+--- Prepare the deny prefixes of a route. `holds` tests the method, headers and query, and `route` rejects a matching request.
 function _M.build(list)
-    for _, closing in ipairs(list) do
-        closing.holds = conditions.compile(closing)
-        for _, except in ipairs(closing.except) do
+    for _, deny_prefix in ipairs(list) do
+        deny_prefix.holds = conditions.compile(deny_prefix)
+        for _, except in ipairs(deny_prefix.except) do
             except.holds = conditions.compile(except)
         end
-        closing.route = {
-            unavailable = true, protected = true, source = closing.source,
+        deny_prefix.route = {
+            unavailable = true, protected = true, source = deny_prefix.source,
             rule = {
-                type = closing.type, path = closing.path, when = conditions.describe(closing),
+                type = deny_prefix.type, path = deny_prefix.path, when = conditions.describe(deny_prefix),
             },
         }
     end
     return list
 end
 
-local function matches(m, rule, path)
+local function matches(matcher, rule, path)
     local found
     if rule.type == "regex" then
         local _, err
-        found, _, err = m.re_find(path, rule.path, REGEX_OPTIONS)
-        m.failure = m.failure or err
+        found, _, err = matcher.re_find(path, rule.path, REGEX_OPTIONS)
+        matcher.failure = matcher.failure or err
     else
         found = covers(rule, path)
     end
-    return found and (not rule.holds or rule.holds(m))
+    return found and (not rule.holds or rule.holds(matcher))
 end
 
---- A connection that comes through a unix socket names its destination in a PROXY header.
+--- Return the port to which the client connected. On a Unix socket ($server_addr starts with "u"), a PROXY header supplies it.
 local function port_of(get)
     local unix = byte(get("server_addr") or "") == UNIX
     return tonumber(get(unix and "proxy_protocol_server_port" or "server_port") or "")
 end
 
-local function matches_loosely(m, rule, path)
+-- Match while ignoring letter case and a trailing slash.
+local function matches_loosely(matcher, rule, path)
     local caseless = {
         type = rule.type, holds = rule.holds,
         path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path),
     }
-    return matches(m, caseless, lower(path))
-        or matches(m, caseless, other_ending(lower(path)))
+    return matches(matcher, caseless, lower(path))
+        or matches(matcher, caseless, other_ending(lower(path)))
 end
 
-local function has_name(wanted, name)
+local function matches_hostname(wanted, name)
     return name == wanted or byte(wanted) == STAR and sub(name, 1 - #wanted) == sub(wanted, 2)
 end
 
-local function applies(m, closing, path, reading)
-    local has = reading.loose and matches_loosely or matches
-    if closing.port and (port_of(m.get) or closing.port) ~= closing.port
-        or closing.host and not has_name(closing.host, reading.name or m.get("host") or "")
-        or not has(m, closing, path) then
+local function applies(matcher, deny_prefix, path, reading)
+    local match = reading.loose and matches_loosely or matches
+    if deny_prefix.port and (port_of(matcher.get) or deny_prefix.port) ~= deny_prefix.port
+        or deny_prefix.host and not matches_hostname(deny_prefix.host, reading.name or matcher.get("host") or "")
+        or not match(matcher, deny_prefix, path) then
         return false
     end
-    for _, except in ipairs(closing.except) do
-        if has(m, except, path) then
+    for _, except in ipairs(deny_prefix.except) do
+        if match(matcher, except, path) then
             return false
         end
     end
     return true
 end
 
---- Find the closed route that replaces a route with deny prefixes for the current request.
--- @tparam table m the matcher of matching.lua
--- @tparam table|nil reading of ambiguity.lua: name, in place of $host; loose
+--- Return a rejecting route if a deny prefix matches the current request, or if a regex fails (fail closed).
+-- @tparam table matcher reads the current request; see matching.lua
+-- @tparam table|nil reading another interpretation of the URL. Its field `name` replaces $host, and `loose` selects matches_loosely.
 -- @treturn table|nil
-function _M.find(m, route, path, reading)
-    m.header, m.query, m.failure = false, false, false
-    for _, closing in ipairs(route.closings) do
-        if applies(m, closing, path, reading or NONE) or m.failure then
-            return closing.route
+function _M.find(matcher, route, path, reading)
+    matcher.header, matcher.query, matcher.failure = false, false, false
+    for _, deny_prefix in ipairs(route.closings) do
+        if applies(matcher, deny_prefix, path, reading or NONE) or matcher.failure then
+            return deny_prefix.route
         end
     end
     return nil

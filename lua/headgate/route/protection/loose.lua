@@ -1,5 +1,5 @@
---- Finds the rules that have a path when letter case and a trailing slash do not count, which is
--- how Express routes (guardLoosePaths).
+--- Finds the rules that match a path "loosely", which means ignoring letter case and a trailing slash. Frameworks such as Express
+-- route that way, so a request for "/Admin/" could bypass the checks of "/admin". The setting guardLoosePaths enables this search.
 local other_ending = require("headgate.http.text").other_ending
 
 local byte, gsub, lower, sub = string.byte, string.gsub, string.lower, string.sub
@@ -10,35 +10,37 @@ local _M = {}
 local NONE = {}
 local SLASH = byte("/")
 
--- For each index of paths, its keys by their lower case.
-local folded = setmetatable({}, { __mode = "k" })
+-- A cache that maps each path index of a host to its keys, grouped by their lower-case form.
+local lowercase_keys = setmetatable({}, { __mode = "k" })
 
 local function keys_of(index, text)
-    if not folded[index] then
+    if not lowercase_keys[index] then
         local keys = {}
         for key in pairs(index) do
             local list = keys[lower(key)] or {}
             keys[lower(key)], list[#list + 1] = list, key
         end
-        folded[index] = keys
+        lowercase_keys[index] = keys
     end
-    return folded[index][text] or NONE
+    return lowercase_keys[index][text] or NONE
 end
 
---- Add a path as the rules of one host write it, from the most specific one on.
--- @treturn boolean|nil true if one of them takes every request for it
-local function respell(host, path, all)
+--- Append to `results` each spelling of the path that a rule of the host would match, the most specific first.
+-- For example, with a rule for "/admin", the path "/ADMIN/x" yields "/admin/x".
+-- @treturn boolean|nil true if one of these rules has no further conditions, so that less specific rules cannot win
+local function add_spellings(host, path, results)
     local text, settled = lower(path), false
     local function add(index, n)
         for _, key in ipairs(keys_of(index or NONE, sub(text, 1, n))) do
-            all[#all + 1] = key .. sub(path, n + 1)
+            results[#results + 1] = key .. sub(path, n + 1)
             local rule = host[index[key]]
             settled = settled or not (rule.holds or rule.yields)
         end
     end
-    for _, place in ipairs(host.vague or NONE) do
-        local key = host[place].path
-        all[#all + 1] = sub(text, 1, #key) == lower(key) and key .. sub(path, #key + 1) or nil
+    -- host.vague lists the positions of the placeholders for invalid rules.
+    for _, position in ipairs(host.vague or NONE) do
+        local key = host[position].path
+        results[#results + 1] = sub(text, 1, #key) == lower(key) and key .. sub(path, #key + 1) or nil
     end
     for _, paths in ipairs(host.paths.rules and { host } or { host.paths, host.paths.elder }) do
         add(paths.exact, #path)
@@ -63,36 +65,37 @@ local function caseless(run)
 end
 
 --- @tparam table router
--- @treturn function function(host, path, own) gives a list of rules as router:rule() does, or nil
---   if a regex cannot be run; own is the rule that has the path as it is written
+-- @treturn function find(host, path, strict_rule) returns the list of loosely matching rules, or nil if a regex fails.
+--   strict_rule is the rule that matches the path as the client sent it.
 function _M.new(router)
     local re_find = caseless(router.re_find)
     local lenient = router:with_regexes(re_find, caseless(router.re_match))
 
     local function spellings(host, path)
-        local all = { path }
-        for _, each in ipairs(router:chain(host)) do
-            if respell(each, path, all) then
+        local results = { path }
+        for _, chain_host in ipairs(router:chain(host)) do
+            if add_spellings(chain_host, path, results) then
                 break
             end
         end
-        return all
+        return results
     end
 
-    --- A rule that matches both endings has lost to the one that serves the path.
-    local function needs_ending(rule, path, own)
-        return rule.type == "exact" or rule.type == "regex" and (own or NONE).type ~= "exact"
+    --- Report whether a rule matches only after the trailing slash was added or removed. A rule that matches both forms
+    -- is irrelevant, because it has already lost to strict_rule.
+    local function needs_other_ending(rule, path, strict_rule)
+        return rule.type == "exact" or rule.type == "regex" and (strict_rule or NONE).type ~= "exact"
             and not re_find(path, rule.regex[1], "aijo")
     end
 
-    return function(host, path, own)
+    return function(host, path, strict_rule)
         local rules = {}
-        for _, ending in ipairs({ path, other_ending(path) }) do
-            for _, spelled in ipairs(spellings(host, ending)) do
+        for _, path_variant in ipairs({ path, other_ending(path) }) do
+            for _, spelled in ipairs(spellings(host, path_variant)) do
                 local rule, err = lenient:rule(host, spelled)
                 if err then
                     return nil
-                elseif rule and (ending == path or needs_ending(rule, path, own)) then
+                elseif rule and (path_variant == path or needs_other_ending(rule, path, strict_rule)) then
                     rules[#rules + 1] = rule
                 end
             end
