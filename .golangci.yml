@@ -29,25 +29,37 @@ linters:
     - usetesting
 
   settings:
-    # The directions between the rooms, as an editor shows them while one types. Which
-    # library each single room may use is the table in test/check/arch.
+    # These rules let an editor flag a wrong import in gateway/ while you type. The complete order of the
+    # folders, and the libraries that each folder may use, are in test/check/arch/imports_test.go.
     depguard:
       rules:
-        gateway:
-          files: ["**/gateway/**/*.go", "!$test"]
+        gateway-order:
+          files: ["**/gateway/**/*.go"]
           deny:
-            - {pkg: headgate/sync, desc: "gateway/ thinks; moving things is sync/'s"}
-            - {pkg: headgate/vip, desc: "gateway/ knows nothing of the VIP"}
-            - {pkg: headgate/cmd, desc: "cmd/ imports everybody; nobody imports cmd/"}
-            - {pkg: k8s.io/client-go, desc: "gateway/ sees snapshots, never a client"}
-            - {pkg: log, desc: "gateway/ returns Problems; it logs nothing"}
-            - {pkg: net/http, desc: "gateway/ is pure"}
-            - {pkg: os, desc: "gateway/ is pure"}
-        gateway-tests:
-          files: ["**/gateway/**/*_test.go"]
+            - {pkg: headgate/cmd, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/migrate, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/daemon, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/ops, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/component, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/sync, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/api, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/group, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/config, desc: "gateway/ must not import a folder above it"}
+            - {pkg: headgate/vip, desc: "gateway/ must not import a folder above it"}
+        pure:
+          files:
+            - "**/gateway/**/*.go"
+            - "**/internal/shell/*.go"
+            - "**/internal/sorted/*.go"
+            - "**/internal/spelling/*.go"
+            - "**/internal/textfile/*.go"
+            - "**/internal/units/*.go"
+            - "!$test"
           deny:
-            - {pkg: headgate/sync, desc: "a test that needs more than one room lives in test/"}
-            - {pkg: headgate/vip, desc: "a test that needs more than one room lives in test/"}
+            - {pkg: k8s.io/client-go, desc: "a pure package reads snapshots, and never calls the API server"}
+            - {pkg: log, desc: "a pure package returns problems instead of logging them"}
+            - {pkg: net/http, desc: "a pure package does no I/O"}
+            - {pkg: os, desc: "a pure package does no I/O"}
         everywhere:
           files: [$all]
           deny:

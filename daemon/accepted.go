@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"sync"
 
 	"headgate/config"
@@ -17,10 +16,6 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/lastgood"
 )
-
-// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. All units start from the copy if the
-// file on disk is invalid.
-func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
 
 // The mode of the copy: the proxy's user reads it by the group of the folder, and cannot write it.
 const acceptedMode = 0o640
@@ -67,7 +62,7 @@ func (d *daemon) keepAccepted(c config.Config) {
 }
 
 func (d *daemon) copyFile(c config.Config) error {
-	accepted := AcceptedFile(d.config.StateDir)
+	accepted := assemble.AcceptedFile(d.config.StateDir)
 	if d.file == "" {
 		return statefile.Remove(accepted)
 	}

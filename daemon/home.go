@@ -1,10 +1,15 @@
 package daemon
 
 import (
+	"context"
+
+	"headgate/api/diffreport"
 	"headgate/component"
 	"headgate/component/clusters"
 	"headgate/component/clusters/home"
 	"headgate/config"
+	"headgate/gateway/compose"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/layers"
@@ -15,7 +20,7 @@ func (d *daemon) homeAccess() home.Daemon {
 	return home.Daemon{
 		Watch:    d.source.watch,
 		Guarded:  d.guard,
-		Applied:  d.applied,
+		Applied:  d.homeBaseline,
 		Pointers: d.proxyPointers,
 		Clusters: func() *clusters.Manager {
 			manager, _ := component.Find[*clusters.Manager](d.components) // every daemon that reads a cluster has one
@@ -25,6 +30,21 @@ func (d *daemon) homeAccess() home.Daemon {
 			return d.objects.PreviewAbove(layer, base)
 		},
 	}
+}
+
+// homeBaseline captures the applied state, so that the home component can compare another cluster with it.
+func (d *daemon) homeBaseline(ctx context.Context) (home.Baseline, error) {
+	moment, err := d.applied(ctx)
+	if err != nil {
+		return home.Baseline{}, err
+	}
+	compare := func(ctx context.Context, objects *snapshot.Snapshot, ways *reach.Table) (diffreport.Report, *compose.Result, error) {
+		moment.Answer.Ways = ways
+		// A broken route in the new home must not fall back to the rules of the route with the same name in the old home.
+		moment.Answer.Objects = objects
+		return moment.Compare(ctx, objects, d.control)
+	}
+	return home.Baseline{Ways: moment.Answer.Ways, Compare: compare}, nil
 }
 
 // proxyPointers returns the objects in the state log. known is false until the proxy has answered, and if the proxy is ahead of the log,

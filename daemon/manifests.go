@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/api/diffreport"
 	"headgate/component"
 	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 	"headgate/ops/apply"
-	"headgate/ops/diff"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
 	"headgate/sync/status/kubestatus"
@@ -43,10 +43,10 @@ func appliedManifests(h *component.Host) component.Component {
 }
 
 // tryOut builds objects beside the loop, and compares the result with what is served.
-func (d *daemon) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diff.Report, *compose.Result, error) {
+func (d *daemon) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
 	moment, err := d.applied(ctx)
 	if err != nil {
-		return diff.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
+		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
 	return moment.Compare(ctx, d.objects.PreviewAbove(d.apply.Manifests, objects), d.control)
 }

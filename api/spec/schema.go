@@ -138,7 +138,8 @@ func pointee(t reflect.Type) reflect.Type {
 func releasedPackageName(name string) string {
 	released := map[string]string{
 		"auth": "access", "backends": "peers", "bgpconfig": "peering", "conntracksync": "flowsync", "diff": "difference",
-		"drain": "flows", "drift": "agreement", "heartbeat": "detect", "vipclient": "process",
+		"diffreport": "difference", "drain": "flows", "drift": "agreement", "heartbeat": "detect", "routecheck": "routes",
+		"vipclient": "process",
 	}
 	return cmp.Or(released[name], name)
 }

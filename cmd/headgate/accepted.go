@@ -25,7 +25,7 @@ func acceptedConfig(cmd *cobra.Command, need config.Need) (config.Config, error)
 	if stateDir == "" || cmd.Flag("config").Value.String() == os.DevNull {
 		return config.Config{}, errNeverAccepted
 	}
-	accepted := daemon.AcceptedFile(stateDir)
+	accepted := assemble.AcceptedFile(stateDir)
 	if _, err := os.Stat(accepted); err != nil {
 		return config.Config{}, errNeverAccepted
 	}
@@ -95,7 +95,7 @@ func runningConfig(cmd *cobra.Command) (config.Config, error) {
 	// These commands run no program that the configuration names. The copy is still read with the rights of its owner.
 	_ = account.AsOwner(func() error {
 		overrides, _ := givenFlags(cmd) // salvageFolders has checked them
-		accepted, err := assemble.Host().Load(daemon.AcceptedFile(stateDir), overrides, config.NoSource)
+		accepted, err := assemble.Host().Load(assemble.AcceptedFile(stateDir), overrides, config.NoSource)
 		if err == nil {
 			c = accepted
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/config"
-	"headgate/daemon"
+	"headgate/sync/assemble"
 )
 
 // configuredHost has a configuration file, and a state folder for the copy that the daemon accepted last.
@@ -48,7 +48,7 @@ func (h configuredHost) writeTo(path, text string) {
 }
 
 func (h configuredHost) write(text string)  { h.writeTo(h.file, text) }
-func (h configuredHost) accept(text string) { h.writeTo(daemon.AcceptedFile(h.dir), text) }
+func (h configuredHost) accept(text string) { h.writeTo(assemble.AcceptedFile(h.dir), text) }
 
 func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 	for name, broken := range map[string]struct{ text, want string }{

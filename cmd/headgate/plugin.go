@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -9,7 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/config"
+	"headgate/daemon"
 	"headgate/gateway/filter/plugins"
+	"headgate/gateway/problem"
 	"headgate/ops/plugintest"
 	"headgate/sync/source/pluginfile"
 )
@@ -88,7 +91,13 @@ Exit codes:
 				}
 				suites = append(suites, suite)
 			}
-			failures, err := plugintest.Run(cmd.Context(), c.Proxy, version, suites, cmd.OutOrStdout())
+			startGateway := func(ctx context.Context, c config.Config, use func([]problem.Problem, string)) error {
+				return daemon.WithListeners(ctx, c, version, use)
+			}
+			results, failures, err := plugintest.Run(cmd.Context(), c.Proxy, startGateway, suites)
+			if _, printErr := fmt.Fprint(cmd.OutOrStdout(), results); err == nil {
+				err = printErr
+			}
 			if err == nil && failures > 0 {
 				return &exitError{code: exitFailed}
 			}

@@ -15,9 +15,9 @@ import (
 	"headgate/gateway/admission"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
 	"headgate/internal/textfile"
-	"headgate/ops/routes"
 )
 
 const (
@@ -137,7 +137,7 @@ func describe(v admission.Verdict, kind, name string) (refusals, warnings []stri
 
 // describeChecks lists the paths of an object that have a policy. The author learns no exceptions of another namespace.
 func describeChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
-	for _, path := range routes.CheckedPaths(v.Built, func(r *model.Route) bool {
+	for _, path := range routecheck.CheckedPaths(v.Built, func(r *model.Route) bool {
 		return len(r.Policies) > 0 && r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
 	}) {
 		for i, c := range path.Checks {

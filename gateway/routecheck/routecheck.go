@@ -1,4 +1,6 @@
-package routes
+// Package routecheck lists the access checks that a request must pass on a route, such as an IP allowlist or a login, and the object
+// that asks for each. The admission webhook, `headgate lint`, `headgate explain` and the dashboard show these lists.
+package routecheck
 
 import (
 	"cmp"
@@ -34,7 +36,7 @@ func (c Check) String() string {
 // Checks lists the address list of a route, and then its other checks in the order of their filters.
 func Checks(r *model.Route) (checks []Check) {
 	if r.Clients != "" {
-		checks = append(checks, Check{Name: sourceRange, Kind: r.Source.Kind, Object: objectOf(r)})
+		checks = append(checks, Check{Name: SourceRange, Kind: r.Source.Kind, Object: SourceName(r)})
 	}
 	for _, kind := range all.Kinds() {
 		at := slices.IndexFunc(r.Filters, func(f model.Filter) bool { return f.Kind() == kind.Name() })
@@ -49,7 +51,7 @@ func Checks(r *model.Route) (checks []Check) {
 			checks = append(checks, Check{Name: cmp.Or(kind.Policy.Name, kind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions()})
 		}
 		if len(origins) == 0 && kind.Policy.Name == "" {
-			checks = append(checks, Check{Name: kind.Name(), Kind: r.Source.Kind, Object: objectOf(r)})
+			checks = append(checks, Check{Name: kind.Name(), Kind: r.Source.Kind, Object: SourceName(r)})
 		}
 	}
 	return checks
@@ -89,7 +91,7 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 				continue
 			}
 			p := CheckedPath{
-				Kind: r.Source.Kind, Object: objectOf(r), Checks: append([]Check{}, Checks(r)...), Closed: r.Unavailable,
+				Kind: r.Source.Kind, Object: SourceName(r), Checks: append([]Check{}, Checks(r)...), Closed: r.Unavailable,
 				Path: strings.TrimSpace(cmp.Or(string(h.Name), "*") + cmp.Or(r.Match.Path.Value, "/") + " " + redact.Hider(redact.Blank).Conditions(r.Match.When).String()),
 			}
 			if p.Closed != "" {
@@ -130,4 +132,12 @@ func checksOfPolicy(policies []*edgepolicy.Status, name string) (checks []Check)
 		}
 	}
 	return checks
+}
+
+// SourceRange is the name of the check of the client IP. That check is not a filter, but lists show it among the filters.
+const SourceRange = "source_range"
+
+// SourceName returns the name of the object that defines a route, such as "shop/web".
+func SourceName(r *model.Route) string {
+	return strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/")
 }

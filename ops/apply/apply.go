@@ -13,11 +13,11 @@ import (
 
 	"headgate/api"
 	"headgate/api/admin"
+	"headgate/api/diffreport"
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/ingress"
-	"headgate/ops/diff"
 	"headgate/sync/source/manifeststore"
 	"headgate/sync/source/pluginfile"
 )
@@ -34,7 +34,7 @@ type Result struct {
 	// Served is false if the proxy has not confirmed the version in time. It is stored, and the daemon keeps trying.
 	Served bool `json:"served"`
 	// Diff is left out if nothing changed.
-	Diff *diff.Report `json:"diff,omitempty"`
+	Diff *diffreport.Report `json:"diff,omitempty"`
 }
 
 // Outcome is for the audit trail.
@@ -46,7 +46,7 @@ func (r Result) Outcome() string {
 type Config struct {
 	Manifests *manifeststore.Overlay
 	// Compare builds a snapshot and compares it with what is served.
-	Compare func(context.Context, *snapshot.Snapshot) (diff.Report, *compose.Result, error)
+	Compare func(context.Context, *snapshot.Snapshot) (diffreport.Report, *compose.Result, error)
 	// Allowed reports whether manifests may be changed.
 	Allowed func() bool
 	Proxy   pluginfile.Loader
@@ -107,7 +107,7 @@ func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Re
 	return result, nil
 }
 
-func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.Draft) (*diff.Report, error) {
+func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.Draft) (*diffreport.Report, error) {
 	if d.Plugin != nil {
 		if mistake, answered := pluginfile.Try(ctx, s.Proxy, d.Plugin); mistake != nil {
 			return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "the proxy cannot load the plugin", []string{mistake.Error()})
@@ -130,7 +130,7 @@ func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.D
 
 // objections are the errors that the change gives to applied objects. Those of the cluster's objects are only reported: a tenant
 // must not be able to block the administrator.
-func objections(d *manifeststore.Draft, report diff.Report, built *compose.Result) []string {
+func objections(d *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
 	var found []string
 	for _, p := range report.Problems.New {
 		if strings.HasPrefix(p.Origin, snapshot.AppliedOrigin) && isMistake(p) {

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"headgate/api"
-	"headgate/ops/diff"
+	"headgate/api/diffreport"
 	"headgate/sync/source/manifeststore"
 )
 
@@ -70,14 +70,14 @@ func (s *Service) Operations() []api.Operation {
 	}
 }
 
-func (s *Service) whatIf(ctx context.Context, in diffInput) (diff.Report, error) {
+func (s *Service) whatIf(ctx context.Context, in diffInput) (diffreport.Report, error) {
 	if err := s.asking.take(ctx); err != nil {
-		return diff.Report{}, err
+		return diffreport.Report{}, err
 	}
 	defer s.asking.release()
 	objects, err := s.Manifests.WhatIf([]byte(in.Body.Manifests))
 	if err != nil {
-		return diff.Report{}, err
+		return diffreport.Report{}, err
 	}
 	report, _, err := s.Compare(ctx, objects)
 	return report, err

@@ -7,7 +7,6 @@ import (
 
 	"headgate/api/vipclient"
 	"headgate/config"
-	"headgate/daemon"
 	"headgate/internal/statefile"
 	"headgate/sync/assemble"
 )
@@ -32,7 +31,7 @@ func stateFolderOf(c config.Config) stateFolder {
 		paths.Quarantine,
 	}
 	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.
-	lastGoodCode := []string{paths.Includes, in(pluginCopies), daemon.AcceptedFile(c.StateDir)}
+	lastGoodCode := []string{paths.Includes, in(pluginCopies), assemble.AcceptedFile(c.StateDir)}
 
 	return stateFolder{
 		path:     c.StateDir,

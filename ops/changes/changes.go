@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api/diffreport"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
@@ -37,8 +38,8 @@ type Entry struct {
 	Reload []plan.Reason `json:"reload,omitempty"`
 	Error  string        `json:"error,omitempty"`
 	// Objects counts what was pushed. Pushes lists the first 50; lists of entries may leave out their details.
-	Objects int           `json:"objects"`
-	Pushes  []diff.Change `json:"pushes"`
+	Objects int                 `json:"objects"`
+	Pushes  []diffreport.Change `json:"pushes"`
 }
 
 // record is an Entry and what its details are made from. It is never changed once it is listed.
@@ -110,7 +111,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lastID++
-	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), Reload: reload.Reasons, Pushes: []diff.Change{}}
+	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), Reload: reload.Reasons, Pushes: []diffreport.Change{}}
 	if reload.Err != nil {
 		e.Error = reload.Err.Error()
 		h.others.takeLast(func(r *record) bool { return r.Error == e.Error })
@@ -148,12 +149,12 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 func isUpstream(e reconcile.Edit) bool { return strings.HasPrefix(e.Pointer, "upstream/") }
 
 func (r *record) add(e reconcile.Edit) {
-	action := diff.Edit
+	action := diffreport.Edit
 	switch {
 	case !e.Existed:
-		action = diff.Add
+		action = diffreport.Add
 	case e.After == nil:
-		action = diff.Remove
+		action = diffreport.Remove
 	}
 	switch {
 	case r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes, e.Existed && e.Before == nil:

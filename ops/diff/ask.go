@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/api/diffreport"
 	"headgate/config"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
@@ -27,7 +28,7 @@ func Ask(ctx context.Context, runtimeDir string) (Answer, error) {
 
 // CompareRunning is Compare for the manifests of c, with the daemon and the proxy that run on this host. version is that of
 // this binary.
-func CompareRunning(ctx context.Context, a Answer, c config.Config, version string) (Report, error) {
+func CompareRunning(ctx context.Context, a Answer, c config.Config, version string) (diffreport.Report, error) {
 	control := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket})
 	defer control.Close()
 	report, err := Compare(ctx, a, c.Manifests, running{control, c.RuntimeDir}, time.Now())

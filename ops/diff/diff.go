@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/api/diffreport"
 	"headgate/component/acme"
 	"headgate/component/pluginfolder"
 	"headgate/gateway/claim"
@@ -34,58 +35,12 @@ type Daemon interface {
 	CheckRegexes(ctx context.Context, patterns []string) (map[string]string, error)
 }
 
-// Report is what would change.
-type Report struct {
-	Revision uint64   `json:"revision"` // that the proxy has now
-	Pushes   []Change `json:"pushes"`
-	Reloads  []Reload `json:"reloads"`
-	Problems Problems `json:"problems"`
-	// Notes say what could not be compared.
-	Notes []string `json:"notes"`
-}
-
-// Change is one object.
-type Change struct {
-	Action Action `json:"action"`
-	Kind   string `json:"kind"` // "host", "upstream", "certificate", "certificate of", "setting", "port", "listener"
-	Name   string `json:"name"`
-	// Details say what changes within it, a line each.
-	Details []string `json:"details"`
-}
-
-// Action is what happens to an object.
-type Action string
-
-// The actions.
-const (
-	Add    Action = "add"
-	Edit   Action = "change"
-	Remove Action = "remove"
-)
-
-// Reload is one reason to reload.
-type Reload struct {
-	Reason plan.Reason `json:"reason"`
-	Detail string      `json:"detail,omitempty"`
-}
-
-// Problems of objects that come and go.
-type Problems struct {
-	New  []admin.Problem `json:"new"`
-	Gone []admin.Problem `json:"gone"`
-}
-
-// Empty reports that nothing would change.
-func (r Report) Empty() bool {
-	return len(r.Pushes) == 0 && len(r.Reloads) == 0 && len(r.Problems.New) == 0 && len(r.Problems.Gone) == 0
-}
-
 // Compare builds the folders as the daemon would, and compares the result with the applied state. An error means that nothing could be
 // compared, as when a folder cannot be read.
-func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now time.Time) (Report, error) {
+func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now time.Time) (diffreport.Report, error) {
 	objects, err := read(a, folders, now)
 	if err != nil {
-		return Report{}, err
+		return diffreport.Report{}, err
 	}
 	objects = pluginfolder.Read(ctx, a.PluginDir, a.StateDir, objects)
 	objects.Clusters = a.Clusters
@@ -96,7 +51,7 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	}
 	if a.ACMEDir != "" {
 		if objects, err = acme.ReadOver(a.ACMEDir, objects); err != nil { // without them, all would seem to be removed
-			return Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
+			return diffreport.Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
 		}
 	}
 	report, _, err := compareObjects(ctx, a, objects, daemon, now)
@@ -106,9 +61,9 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	return report, err
 }
 
-func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon Daemon, now time.Time) (Report, *compose.Result, error) {
-	report := Report{Revision: a.Revision, Pushes: []Change{}, Reloads: []Reload{}, Notes: []string{},
-		Problems: Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
+func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon Daemon, now time.Time) (diffreport.Report, *compose.Result, error) {
+	report := diffreport.Report{Revision: a.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
+		Problems: diffreport.Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects := new(*s)
 	objects.Resolutions = a.Resolutions
 	objects.Verdicts = a.Verdicts
@@ -147,7 +102,7 @@ func read(a Answer, folders []string, now time.Time) (*snapshot.Snapshot, error)
 type comparison struct {
 	answer Answer
 	daemon Daemon
-	report *Report
+	report *diffreport.Report
 	// fetched counts the questions for objects.
 	fetched int
 }
@@ -251,7 +206,7 @@ func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
 			detail = fmt.Sprintf("%d MiB to %d MiB", d.StateBytes>>20, p.StateBytes>>20)
 		default: // the reason says it all
 		}
-		c.report.Reloads = append(c.report.Reloads, Reload{Reason: reason, Detail: detail})
+		c.report.Reloads = append(c.report.Reloads, diffreport.Reload{Reason: reason, Detail: detail})
 	}
 }
 
@@ -263,10 +218,10 @@ func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.
 			continue
 		}
 		was, exists := c.answer.Pointers[p.Name]
-		change := Change{Action: Add}
+		change := diffreport.Change{Action: diffreport.Add}
 		var old *object
 		if exists {
-			change.Action = Edit
+			change.Action = diffreport.Edit
 			old = c.fetch(ctx, p.Name, was)
 		}
 		change.Kind, change.Name = words(p.Name)
@@ -279,7 +234,7 @@ func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.
 		if luastate.IsPage(pointer) {
 			continue
 		}
-		change := Change{Action: Remove}
+		change := diffreport.Change{Action: diffreport.Remove}
 		change.Kind, change.Name = words(pointer)
 		change.Details = describe(c.fetch(ctx, pointer, c.answer.Pointers[pointer]).describe(pointer, references), nil)
 		c.report.Pushes = append(c.report.Pushes, change)
@@ -288,7 +243,7 @@ func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.
 		kind, name := words(pointer)
 		c.note("%s %s is too large for the proxy: what it has stays", kind, name)
 	}
-	slices.SortStableFunc(c.report.Pushes, func(a, b Change) int {
+	slices.SortStableFunc(c.report.Pushes, func(a, b diffreport.Change) int {
 		if d := kindRank(a.Kind) - kindRank(b.Kind); d != 0 {
 			return d
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/api/diffreport"
 	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
@@ -138,7 +139,7 @@ func folder(t *testing.T, text string) string {
 	return dir
 }
 
-func compare(t *testing.T, d *daemon, text string) Report {
+func compare(t *testing.T, d *daemon, text string) diffreport.Report {
 	t.Helper()
 	report, err := Compare(t.Context(), d.answer(), []string{folder(t, text)}, d, now)
 	if err != nil {
@@ -148,10 +149,10 @@ func compare(t *testing.T, d *daemon, text string) Report {
 }
 
 // outline lists the changes and problems of a report, so that a case can name several in one string.
-func outline(r Report) string {
+func outline(r diffreport.Report) string {
 	var lines []string
 	for _, c := range r.Pushes {
-		head := map[Action]string{Add: "+ ", Edit: "~ ", Remove: "- "}[c.Action] + c.Kind + " " + c.Name
+		head := map[diffreport.Action]string{diffreport.Add: "+ ", diffreport.Edit: "~ ", diffreport.Remove: "- "}[c.Action] + c.Kind + " " + c.Name
 		lines = append(lines, strings.Join(append([]string{head}, c.Details...), "\n    "))
 	}
 	for _, p := range r.Problems.New {
@@ -314,7 +315,7 @@ func TestObjectsThatMovedOn(t *testing.T) {
 	a := d.answer()
 	d.moment.State = luastate.State{} // it has built again since
 	report, err := Compare(t.Context(), a, []string{folder(t, strings.Replace(site, "192.0.2.10", "192.0.2.11", 1))}, d, now)
-	if err != nil || len(report.Pushes) != 1 || report.Pushes[0].Action != Edit || len(report.Pushes[0].Details) > 0 {
+	if err != nil || len(report.Pushes) != 1 || report.Pushes[0].Action != diffreport.Edit || len(report.Pushes[0].Details) > 0 {
 		t.Errorf("%+v, %v", report.Pushes, err)
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/api/diffreport"
 	"headgate/gateway/annotations"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/all"
@@ -182,14 +183,14 @@ func selfSigned(t *testing.T) []byte {
 }
 
 // pushed compares two models as Compare does with what it has built.
-func pushed(t *testing.T, before, after *model.Model) []Change {
+func pushed(t *testing.T, before, after *model.Model) []diffreport.Change {
 	t.Helper()
 	state := luastate.NewEncoder().Encode(before)
 	answer := Answer{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: configOf(before), Identities: Identities(before.Identities)}
 	for _, o := range state.Objects() {
 		answer.Pointers[o.Pointer], answer.Bodies[o.Hash] = o.Hash, len(o.Body)
 	}
-	var report Report
+	var report diffreport.Report
 	c := comparison{answer: answer, daemon: &daemon{t: t, moment: Moment{State: state}}, report: &report}
 	desired := plan.Desired{Config: configOf(after), State: luastate.NewEncoder().Encode(after)}
 	c.pushes(t.Context(), plan.Diff(c.applied(), desired).Delta, desired.State, c.references(t.Context(), desired, after.Settings.DefaultProfile))
@@ -386,7 +387,7 @@ func TestEveryEditHasWords(t *testing.T) {
 		}
 		for _, change := range changes {
 			text := strings.Join(change.Details, "\n")
-			if change.Action == Edit && (text == "" || text == unknownFields && !listed(impliedBy(), path)) {
+			if change.Action == diffreport.Edit && (text == "" || text == unknownFields && !listed(impliedBy(), path)) {
 				t.Errorf("%s: no word about the %s %s: add it to Describe of its filter, or of gateway/luastate", path, change.Kind, change.Name)
 			}
 			if strings.Contains(text, "secret\n") || strings.Contains(text, "very") || strings.Contains(text, hex.EncodeToString(hash[:4])) {

@@ -1,6 +1,7 @@
 package diff
 
 import (
+	"headgate/api/diffreport"
 	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
@@ -35,9 +36,9 @@ func (g *Glossary) References(clients func(pointer string) []byte) luastate.Refe
 }
 
 // ChangeOf names the object under a pointer, without details.
-func ChangeOf(action Action, pointer string) Change {
+func ChangeOf(action diffreport.Action, pointer string) diffreport.Change {
 	kind, name := words(pointer)
-	return Change{Action: action, Kind: kind, Name: name, Details: []string{}}
+	return diffreport.Change{Action: action, Kind: kind, Name: name, Details: []string{}}
 }
 
 // Details says what differs between two bodies of an object, a line each, without secrets. nil stands for no object.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"headgate/api/diffreport"
 	"headgate/gateway/compose"
 	"headgate/gateway/luastate"
 	"headgate/gateway/snapshot"
@@ -11,7 +12,7 @@ import (
 )
 
 // Compare is like the function Compare, for use inside the daemon. It also returns the build.
-func (m Moment) Compare(ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client) (Report, *compose.Result, error) {
+func (m Moment) Compare(ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client) (diffreport.Report, *compose.Result, error) {
 	return compareObjects(ctx, m.Answer, objects, inside{proxy, m.State}, time.Now())
 }
 

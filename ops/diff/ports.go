@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"headgate/api/diffreport"
 	"headgate/gateway/model"
 	"headgate/ops/services"
 )
@@ -12,21 +13,21 @@ import (
 const portKind = "port"
 
 // PortChanges lists the TCP and UDP ports that differ. Their peers are those of upstreams, which are compared by themselves.
-func PortChanges(before, after []*model.Stream) []Change {
+func PortChanges(before, after []*model.Stream) []diffreport.Change {
 	old := describePorts(before)
 	next := describePorts(after)
 	all := maps.Clone(old)
 	maps.Copy(all, next)
-	var list []Change
+	var list []diffreport.Change
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		change := Change{Action: Edit, Kind: portKind, Name: name, Details: changes(old[name], next[name])}
+		change := diffreport.Change{Action: diffreport.Edit, Kind: portKind, Name: name, Details: changes(old[name], next[name])}
 		switch {
 		case len(change.Details) == 0:
 			continue
 		case old[name] == nil:
-			change.Action = Add
+			change.Action = diffreport.Add
 		case next[name] == nil:
-			change.Action = Remove
+			change.Action = diffreport.Remove
 		}
 		list = append(list, change)
 	}

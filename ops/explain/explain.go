@@ -17,8 +17,8 @@ import (
 	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
-	"headgate/ops/routes"
 	"headgate/ops/services"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
@@ -79,8 +79,8 @@ type Explanation struct {
 	Match   *Match   `json:"match,omitempty"`
 	Source  *Source  `json:"source,omitempty"`
 	// Policies are the EdgePolicies of the route, the nearest last. Checks are what it asks of every request.
-	Policies []string       `json:"policies,omitempty"`
-	Checks   []routes.Check `json:"checks,omitempty"`
+	Policies []string           `json:"policies,omitempty"`
+	Checks   []routecheck.Check `json:"checks,omitempty"`
 	// Filters say what annotations such as enable-cors do to the request.
 	Filters []string `json:"filters,omitempty"`
 	// Location is where a redirect leads.
@@ -365,7 +365,7 @@ func (e *explainer) route() {
 	e.Filters = r.Notes
 	if route := e.modelRoute(); route != nil {
 		e.Policies = route.Policies
-		e.Checks = routes.Checks(route)
+		e.Checks = routecheck.Checks(route)
 	}
 	if s := e.seen.Sent; s != nil {
 		e.Sent = &Sent{Method: s.Method, URI: e.shownURL(s.URI), Host: s.Host, Rewritten: v.Rewrites}

@@ -19,8 +19,8 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
-	"headgate/ops/routes"
 	"headgate/sync/assemble"
 	"headgate/sync/source/manifests"
 )
@@ -58,7 +58,7 @@ type Report struct {
 	// Notes say what was not judged.
 	Notes []string `json:"notes"`
 	// Paths are listed on request.
-	Paths []routes.CheckedPath `json:"paths,omitempty"`
+	Paths []routecheck.CheckedPath `json:"paths,omitempty"`
 }
 
 // Severity is what the webhook would do.
@@ -112,7 +112,7 @@ func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	r.Notes = append(r.Notes, verdict.Unchecked...)
 	r.add(files, addSchemaProblems(assumed.apply(verdict.Problems), invalidValues, built))
 	if o.Checks {
-		r.Paths = routes.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(admission.Kinds(), route.Source.Kind) })
+		r.Paths = routecheck.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(admission.Kinds(), route.Source.Kind) })
 	}
 	return r
 }

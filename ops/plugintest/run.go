@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -14,16 +13,20 @@ import (
 	"strings"
 
 	"headgate/config"
-	"headgate/daemon"
 	"headgate/gateway/problem"
 	"headgate/sync/source/pluginfile"
 )
 
-// Run runs all cases in one gateway, prints a line for each, and returns how many have failed.
-func Run(ctx context.Context, proxy config.Proxy, version string, suites []*Suite, out io.Writer) (failures int, err error) {
+// StartGateway runs a temporary gateway with the configuration c until use returns. It passes use the problems of the objects and the
+// path of the proxy's error log.
+type StartGateway func(ctx context.Context, c config.Config, use func(problems []problem.Problem, errorLog string)) error
+
+// Run sends the requests of all suites through a temporary gateway. It returns the result of each case as text, and the number of cases
+// that failed. An error means that the cases could not run, for example because a plugin has a syntax error.
+func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*Suite) (results string, failures int, err error) {
 	dir, err := os.MkdirTemp("", "headgate-plugin-")
 	if err != nil {
-		return 0, fmt.Errorf("make a folder: %w", err)
+		return "", 0, fmt.Errorf("make a folder: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var trials []*trial
@@ -34,32 +37,31 @@ func Run(ctx context.Context, proxy config.Proxy, version string, suites []*Suit
 	}()
 	for _, s := range suites {
 		if slices.ContainsFunc(trials, func(t *trial) bool { return t.plugin.Name == s.plugin.Name }) {
-			return 0, fmt.Errorf("two plugins are called %s: test them one after the other", s.plugin.Name)
+			return "", 0, fmt.Errorf("two plugins are called %s: test them one after the other", s.plugin.Name)
 		}
 		if err := os.WriteFile(filepath.Join(dir, s.plugin.Name+pluginfile.Extension), []byte(s.plugin.Source), 0o600); err != nil {
-			return 0, err
+			return "", 0, err
 		}
 		for _, c := range s.cases {
 			t := newTrial(c, s.plugin, fmt.Sprintf("case-%d", len(trials)+1))
 			trials = append(trials, t)
 			if err := os.WriteFile(filepath.Join(dir, t.namespace+".yaml"), t.manifest(), 0o600); err != nil {
-				return 0, err
+				return "", 0, err
 			}
 		}
 	}
 	c, address, err := configuration(ctx, proxy, dir)
 	if err != nil {
-		return 0, err
+		return "", 0, err
 	}
 	var report strings.Builder
 	var unloadable error
-	err = daemon.WithListeners(ctx, c, version, func(problems []problem.Problem, errorLog string) {
+	err = start(ctx, c, func(problems []problem.Problem, errorLog string) {
 		if unloadable = mistakeIn(problems, dir); unloadable == nil {
 			failures = runAll(ctx, trials, gateway{address, errorLog, problems}, &report)
 		}
 	})
-	_, unprinted := io.WriteString(out, report.String())
-	return failures, cmp.Or(err, unloadable, unprinted)
+	return report.String(), failures, cmp.Or(err, unloadable)
 }
 
 // configuration is the default one, on a free port of loopback.

@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
+	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/telemetry/traffic"
@@ -76,7 +77,7 @@ func (t Table) Describe(hit Hit) Route {
 	r := hit.route
 	out := Route{
 		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: conditions(r), Rule: r.RuleField(),
-		Class: h.Class, Kind: r.Source.Kind, Object: objectOf(r), Traffic: t.figures(hit),
+		Class: h.Class, Kind: r.Source.Kind, Object: routecheck.SourceName(r), Traffic: t.figures(hit),
 	}
 	if port := t.portOf(out.Listener); port != nil {
 		out.Port = port.Address.Port()
@@ -98,8 +99,6 @@ func conditions(r *model.Route) string {
 		return fmt.Sprintf("[redacted %x]", sum[:4])
 	}).Conditions(r.Match.When).String()
 }
-
-func objectOf(r *model.Route) string { return strings.Trim(r.Source.Namespace+"/"+r.Source.Name, "/") }
 
 func canaries(r *model.Route) []canary.Canary {
 	f, _ := model.FilterOf[canary.Filter](r.Filters)
@@ -163,15 +162,12 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	return found
 }
 
-// sourceRange stands for the list of client addresses among the names of filters.
-const sourceRange = "source_range"
-
 func appendFilters(names []string, h *model.Host, r *model.Route) []string {
 	if h.Passthrough {
 		names = append(names, "tls_passthrough")
 	}
 	if r.Clients != "" {
-		names = append(names, sourceRange)
+		names = append(names, routecheck.SourceRange)
 	}
 	for _, f := range r.Inline {
 		switch f.(type) {

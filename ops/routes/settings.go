@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
+	"headgate/gateway/routecheck"
 	"headgate/ops/diff"
 )
 
@@ -14,7 +15,7 @@ import (
 type Detail struct {
 	Route       Route               `json:"route"`
 	Certificate model.CertificateID `json:"certificate,omitempty"`
-	Checks      []Check             `json:"checks,omitempty"`
+	Checks      []routecheck.Check  `json:"checks,omitempty"`
 	Settings    []Setting           `json:"settings,omitempty"`
 }
 
@@ -29,7 +30,8 @@ func (t Table) Find(like Route) (hit Hit, found bool) {
 	if at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: like.Host, Listener: like.Listener, Class: like.Class}); known {
 		h := t.Model.Hosts[at]
 		for i, r := range h.Routes {
-			if r.Match.Path.Type == like.Type && r.Match.Path.Value == like.Path && (like.Object == "" || like.Object == objectOf(r)) &&
+			if r.Match.Path.Type == like.Type && r.Match.Path.Value == like.Path &&
+				(like.Object == "" || like.Object == routecheck.SourceName(r)) &&
 				(conditions(r) == like.When || r.Match.When.String() == like.When) {
 				return hitAt(h, i), true
 			}
@@ -42,7 +44,7 @@ func (t Table) Find(like Route) (hit Hit, found bool) {
 func (t Table) Detail(hit Hit) Detail {
 	d := Detail{Route: t.Describe(hit), Certificate: hit.host.Certificate}
 	for _, r := range hit.variants {
-		d.Checks = appendNew(d.Checks, Checks(r))
+		d.Checks = appendNew(d.Checks, routecheck.Checks(r))
 	}
 	return d
 }

@@ -59,6 +59,10 @@ type Paths struct {
 	TLS           string // 0750 folder of the certificates that nginx shows to, and verifies, peers with
 }
 
+// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. All units start from the copy if the
+// file on disk is invalid.
+func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
+
 // PathsOf places everything below the two folders of c.
 func PathsOf(c config.Config) Paths {
 	run := func(name ...string) string { return filepath.Join(append([]string{c.RuntimeDir}, name...)...) }

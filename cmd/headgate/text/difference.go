@@ -5,13 +5,13 @@ import (
 	"io"
 	"strings"
 
-	"headgate/ops/diff"
+	"headgate/api/diffreport"
 )
 
 // Difference prints what would change. Reloads come first, because they matter most.
-func Difference(w io.Writer, r diff.Report) error {
+func Difference(w io.Writer, r diffreport.Report) error {
 	var b strings.Builder
-	sign := map[diff.Action]string{diff.Add: "+", diff.Edit: "~", diff.Remove: "-"}
+	sign := map[diffreport.Action]string{diffreport.Add: "+", diffreport.Edit: "~", diffreport.Remove: "-"}
 	for _, reload := range r.Reloads {
 		fmt.Fprintf(&b, "reload for %s", reload.Reason)
 		if reload.Detail != "" {
@@ -41,11 +41,11 @@ func Difference(w io.Writer, r diff.Report) error {
 	return nil
 }
 
-func differenceSummary(r diff.Report) string {
+func differenceSummary(r diffreport.Report) string {
 	if r.Empty() {
 		return fmt.Sprintf("nothing would change at revision %d", r.Revision)
 	}
-	count := map[diff.Action]int{}
+	count := map[diffreport.Action]int{}
 	for _, change := range r.Pushes {
 		count[change.Action]++
 	}
@@ -54,5 +54,5 @@ func differenceSummary(r diff.Report) string {
 		reload = "one reload"
 	}
 	return fmt.Sprintf("objects: %d to add, %d to change, %d to remove; %s; problems: %d new, %d gone",
-		count[diff.Add], count[diff.Edit], count[diff.Remove], reload, len(r.Problems.New), len(r.Problems.Gone))
+		count[diffreport.Add], count[diffreport.Edit], count[diffreport.Remove], reload, len(r.Problems.New), len(r.Problems.Gone))
 }

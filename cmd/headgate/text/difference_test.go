@@ -4,20 +4,20 @@ import (
 	"testing"
 
 	"headgate/api/admin"
+	"headgate/api/diffreport"
 	"headgate/gateway/plan"
-	"headgate/ops/diff"
 )
 
 func TestDifference(t *testing.T) {
-	r := diff.Report{Revision: 7}
+	r := diffreport.Report{Revision: 7}
 	if got := printed(t, Difference, r); got != "nothing would change at revision 7\n" {
 		t.Errorf("without changes: %q", got)
 	}
-	r.Reloads = []diff.Reload{{Reason: plan.FirstStart}, {Reason: plan.Listener, Detail: "+ http 127.0.0.1:81"}}
-	r.Pushes = []diff.Change{
-		{Action: diff.Add, Kind: "host", Name: "store.test"},
-		{Action: diff.Remove, Kind: "host", Name: "shop.test"},
-		{Action: diff.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ endpoint 192.0.2.11:8080", "- endpoint 192.0.2.10:8080"}},
+	r.Reloads = []diffreport.Reload{{Reason: plan.FirstStart}, {Reason: plan.Listener, Detail: "+ http 127.0.0.1:81"}}
+	r.Pushes = []diffreport.Change{
+		{Action: diffreport.Add, Kind: "host", Name: "store.test"},
+		{Action: diffreport.Remove, Kind: "host", Name: "shop.test"},
+		{Action: diffreport.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ endpoint 192.0.2.11:8080", "- endpoint 192.0.2.10:8080"}},
 	}
 	r.Problems.New = []admin.Problem{{Origin: "site.yaml:1", Reason: "Unreadable", Message: "not YAML"}}
 	r.Problems.Gone = []admin.Problem{{Kind: "Ingress", Namespace: "shop", Name: "web", Reason: "BackendNotFound", Message: "no Service"}}

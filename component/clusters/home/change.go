@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/api"
+	"headgate/api/diffreport"
 	"headgate/component/clusters"
-	"headgate/ops/diff"
 )
 
 const (
@@ -35,10 +35,10 @@ type Request struct {
 // Change is the response of POST /clusters/home.
 type Change struct {
 	// From and To are equal if the cluster was the home already. Difference is missing then.
-	From       string       `json:"from"`
-	To         string       `json:"to"`
-	Difference *diff.Report `json:"difference,omitempty"`
-	Losses     []Loss       `json:"losses,omitempty"`
+	From       string             `json:"from"`
+	To         string             `json:"to"`
+	Difference *diffreport.Report `json:"difference,omitempty"`
+	Losses     []Loss             `json:"losses,omitempty"`
 	// Changed is true if this request has made To the home of the group.
 	Changed bool `json:"changed"`
 	// Pending lists the hosts that are alive and do not serve the new home yet. They keep trying.

@@ -17,16 +17,17 @@ import (
 
 	"headgate/api"
 	"headgate/api/admin"
+	"headgate/api/diffreport"
 	"headgate/component"
 	"headgate/component/clusters"
 	"headgate/config"
 	"headgate/gateway/compose"
+	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/group"
 	"headgate/group/gossip"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
-	"headgate/ops/diff"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/layers"
@@ -46,11 +47,19 @@ type Daemon struct {
 	// Clusters returns the manager of the component clusters.
 	Clusters func() *clusters.Manager
 	// Applied returns what the proxy serves, to compare with.
-	Applied func(context.Context) (diff.Moment, error)
+	Applied func(context.Context) (Baseline, error)
 	// PreviewAbove adds the layers above the given one to a snapshot.
 	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
 	// Pointers returns the objects in the proxy with their hashes. known is false if the state log cannot tell.
 	Pointers func() (pointers map[string]string, known bool)
+}
+
+// Baseline is the state that the proxy serves. The preview of a new home cluster is compared with it.
+type Baseline struct {
+	// Ways says how the pods of each node are reached now.
+	Ways *reach.Table
+	// Compare builds the objects of another cluster with the given ways to its nodes, and reports what would change in the proxy.
+	Compare func(ctx context.Context, objects *snapshot.Snapshot, ways *reach.Table) (diffreport.Report, *compose.Result, error)
 }
 
 // Keeper makes this host follow the home of its group. Its methods may be called from any goroutine.

@@ -8,13 +8,13 @@ import (
 	"sync"
 	"time"
 
+	"headgate/api/diffreport"
 	"headgate/config"
 	"headgate/config/configmap"
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
-	"headgate/ops/diff"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lastgood"
@@ -28,7 +28,7 @@ const (
 
 // preview is what a change of the home would do.
 type preview struct {
-	report   diff.Report
+	report   diffreport.Report
 	result   *compose.Result
 	losses   []Loss
 	handover *handover
@@ -97,7 +97,7 @@ func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configM
 
 // compare builds the objects of the named cluster with the handover and all other layers.
 func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
-	moment, err := k.daemon.Applied(ctx)
+	baseline, err := k.daemon.Applied(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -114,9 +114,8 @@ func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Sna
 	p.handover = k.layer.current.Load().next(now, objects, webhook)
 	objects = k.daemon.PreviewAbove(k.layer, withObjects(objects, p.handover.changesTo(objects)))
 
-	moment.Answer.Ways = withHome(moment.Answer.Ways, nameOf(k.host.CurrentConfig(), now.objects.Kubeconfig), name)
-	moment.Answer.Objects = objects // a broken route in the new home cannot fall back to the rules of its namesake
-	if p.report, p.result, err = moment.Compare(ctx, objects, k.host.Proxy); err != nil {
+	ways := withHome(baseline.Ways, nameOf(k.host.CurrentConfig(), now.objects.Kubeconfig), name)
+	if p.report, p.result, err = baseline.Compare(ctx, objects, ways); err != nil {
 		return nil, err
 	}
 	p.losses = append(p.losses, findLosses(now, served{objects, p.result}, time.Now())...)

@@ -10,17 +10,17 @@ import (
 // order lists the folders from top to bottom. A package belongs to the longest entry that contains it, and imports only from
 // that entry and from later ones.
 var order = strings.Fields(`
-	cmd migrate
+	cmd migrate daemon ops component
 
-	daemon component/webhook component/clusters/home ops component
 	sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
-	api group group/gossip config internal
+
+	api group group/gossip config
 
 	vip vip/speaker vip/election vip/served vip/grade
 
-	gateway/compose/composetest gateway/admission gateway/translate gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
-	gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
-	gateway/redact gateway internal/sorted
+	gateway/compose/composetest gateway/routecheck gateway/admission gateway/translate gateway/plan gateway/nginxconf gateway/compose
+	gateway/luastate gateway/foreign gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim
+	gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot gateway/redact gateway
 
 	internal web lua`)
 
@@ -54,17 +54,18 @@ var libraries = map[string]string{
 	"k8s.io/apimachinery": "component cmd migrate ops sync/status sync/source " +
 		"gateway/compose/composetest gateway/translate gateway/snapshot gateway/ipam",
 	"sigs.k8s.io/gateway-api": "cmd migrate ops sync/status sync/source gateway/translate gateway/filter gateway/snapshot",
-	"k8s.io/client-go":        "component cmd ops/doctor ops/bundle sync/status/kubestatus sync/source/kubewatch",
-	"k8s.io/klog":             "sync/source/kubewatch",
-	"sigs.k8s.io/json":        "sync/source/manifests gateway/snapshot",
-	"sigs.k8s.io/yaml":        "cmd migrate sync/source gateway/compose/composetest gateway/filter/blocktest",
-	"sigs.k8s.io/kustomize":   "migrate/gitops",
-	"gopkg.in/evanphx":        "migrate/gitops",
-	"go.yaml.in/yaml":         "cmd migrate sync/source/manifests config",
+	"k8s.io/client-go": "component cmd ops/backup ops/bundle ops/clustersetup ops/doctor ops/setup ops/webhooksetup " +
+		"sync/status/kubestatus sync/source/kubewatch",
+	"k8s.io/klog":           "sync/source/kubewatch",
+	"sigs.k8s.io/json":      "sync/source/manifests gateway/snapshot",
+	"sigs.k8s.io/yaml":      "cmd migrate ops sync/source gateway/compose/composetest gateway/filter/blocktest",
+	"sigs.k8s.io/kustomize": "migrate/gitops",
+	"gopkg.in/evanphx":      "migrate/gitops",
+	"go.yaml.in/yaml":       "cmd migrate ops/backup ops/setup sync/source/manifests config",
 
 	"golang.org/x/net/publicsuffix": "gateway/filter/authenticate/oidc",
 
-	"github.com/coreos/go-systemd":        "cmd daemon sync/nginx/nginxproc",
+	"github.com/coreos/go-systemd":        "cmd daemon sync/nginx/nginxproc internal/fdstore",
 	"github.com/go-jose/go-jose":          "gateway/jwk",
 	"github.com/go-viper/mapstructure":    "config",
 	"github.com/google/nftables":          "vip/drain vip/nat",
@@ -86,14 +87,17 @@ var libraries = map[string]string{
 	"github.com/yuin/gopher-lua/ast":   "sync/source/pluginfile", // and not the package above, which runs Lua
 	"github.com/yuin/gopher-lua/parse": "sync/source/pluginfile",
 	"github.com/vishvananda/netlink":   "ops sync/backend sync/nginx/nginxproc vip",
-	"golang.org/x":                     "cmd migrate sync vip internal/rawio internal/tick",
+	"golang.org/x":                     "cmd migrate daemon ops component sync api group config vip internal",
 	"github.com/klauspost/compress":    "api/admin",
 	"google.golang.org/protobuf":       "sync/telemetry/tracing api/admin",
 }
 
+// pureHelpers are the only packages of internal/ that gateway/ may import. The others read files, sockets or the clock.
+const pureHelpers = "internal/shell internal/sorted internal/spelling internal/textfile internal/units"
+
 // The pure folders only compute, and import none of the impure packages.
 const (
-	pure   = "cmd/headgate/text migrate ops/scrapeconfig sync/source/rbac vip/election vip/served gateway"
+	pure   = "cmd/headgate/text migrate ops/scrapeconfig sync/source/rbac vip/election vip/served gateway " + pureHelpers
 	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
 )
 
@@ -125,6 +129,9 @@ func refusal(importer, imported string) string {
 	if ours {
 		if rank(path) < rank(importer) {
 			return "that goes against the order"
+		}
+		if inAny(importer, "gateway "+pureHelpers) && within(path, "internal") && !inAny(path, pureHelpers) {
+			return "a pure package may import only the pure helpers of internal/"
 		}
 		return ""
 	}
@@ -186,7 +193,14 @@ func TestRefusal(t *testing.T) {
 		{"cmd/headgate", module + "/daemon", false},
 		{"cmd/headgate", module + "/vip/speaker", false},
 		{"cmd/headgate", module + "/bench/load", true},
-		{"daemon", module + "/ops/setup", true},
+		{"daemon", module + "/cmd/headgate/text", true},
+		{"ops/backup", module + "/daemon", true},
+		{"component/webhook", module + "/ops/routes", true},
+		{"component/clusters/home", module + "/ops/diff", true},
+		{"internal/statefile", module + "/gateway/model", true},
+		{"internal/units", "os", true},
+		{"gateway/compose", module + "/internal/sorted", false},
+		{"gateway/compose", module + "/internal/statefile", true},
 		{"daemon/vipd", module + "/vip/speaker", false},
 		{"daemon/vipd", module + "/sync/source/kubewatch", true},
 		{"ops/doctor", module + "/daemon/vipd", true},

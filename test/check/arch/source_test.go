@@ -65,7 +65,7 @@ func faults(fset *token.FileSet, f *ast.File) []fault {
 	}
 	commented := linesWithComments(fset, f)
 	name := fset.Position(f.Pos()).Filename
-	pure := strings.HasPrefix(name, "gateway/") && !strings.HasSuffix(name, "_test.go")
+	pure := inAny(name, "gateway "+pureHelpers) && !strings.HasSuffix(name, "_test.go")
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
@@ -79,7 +79,7 @@ func faults(fset *token.FileSet, f *ast.File) []fault {
 				report(n, called+" without its reason in a comment beside it")
 			}
 			if pure && (called == "time.Now" || called == "time.Since") {
-				report(n, called+" in gateway/: the clock is an argument")
+				report(n, called+" in a pure package: take the time as an argument")
 			}
 		}
 		return true
