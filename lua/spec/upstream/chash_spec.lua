@@ -1,3 +1,4 @@
+-- Tests consistent hashing of keys to peers (endpoints). The helper module `crowd` builds lists of peers and seeded random generators.
 local bit = require "bit"
 local chash = require "headgate.upstream.chash"
 local crowd = require "spec.support.crowd"
@@ -11,34 +12,35 @@ for i = 1, 3000 do
     KEYS[i] = "user-" .. i
 end
 
-local function owners(circle, ctx)
+-- Return the address that the ring picks for each of KEYS.
+local function owners(ring, ctx)
     local out = {}
     for i, key in ipairs(KEYS) do
-        out[i] = circle:winner(key, ctx or {}).address
+        out[i] = ring:winner(key, ctx or {}).address
     end
     return out
 end
 
-local function new(peers, previous)
+local function new_ring(peers, previous)
     return chash.new(peers, previous, crowd.hash)
 end
 
---- Peers with addresses that chance says, sorted.
-local function chance_peers(random, n, weights)
+--- Create n peers with random addresses, sorted by address. Their weights are random up to max_weight, or all 1 without it.
+local function random_peers(random, n, max_weight)
     local list, seen = {}, {}
     while #list < n do
         local address = ("10.%d.%d.%d:80"):format(random(9), random(250), random(250))
         if not seen[address] then
             seen[address] = true
-            list[#list + 1] = { address, weights and random(weights) or 1 }
+            list[#list + 1] = { address, max_weight and random(max_weight) or 1 }
         end
     end
     table.sort(list, function(a, b) return a[1] < b[1] end)
     return crowd.peers(list)
 end
 
---- The address that ingress-nginx picks for each key, by the definition of its ring.
-local function by_definition(peers)
+--- Return the address that ingress-nginx picks for each of KEYS. This is a slow but straightforward implementation of its ring.
+local function reference_ketama(peers)
     local points, out = {}, {}
     for _, peer in ipairs(peers) do
         local point = 0
@@ -60,11 +62,11 @@ local function by_definition(peers)
     return out
 end
 
-local function without(list, at)
+local function without(list, index)
     local out = {}
-    for i, p in ipairs(list) do
-        if i ~= at then
-            out[#out + 1] = p
+    for i, peer in ipairs(list) do
+        if i ~= index then
+            out[#out + 1] = peer
         end
     end
     return out
@@ -72,109 +74,109 @@ end
 
 local function shuffled(list, random)
     local out = {}
-    for i, p in ipairs(list) do
-        table.insert(out, random(i), p)
+    for i, peer in ipairs(list) do
+        table.insert(out, random(i), peer)
     end
     return out
 end
 
 describe("consistent hash", function()
-    it("moves no key that need not move when a peer goes or comes", function()
+    it("moves only the keys of a removed peer", function()
         local random = crowd.random()
         for round = 1, 30 do
             local n = 1 + random(40)
-            local list = chance_peers(random, n, round % 3 == 0 and 5 or nil)
+            local list = random_peers(random, n, round % 3 == 0 and 5 or nil)
             local total = 0
-            for _, p in ipairs(list) do
-                total = total + p.weight
+            for _, peer in ipairs(list) do
+                total = total + peer.weight
             end
-            local at = random(n)
-            local all, left = owners(new(list)), owners(new(without(list, at)))
+            local index = random(n)
+            local all, after_removal = owners(new_ring(list)), owners(new_ring(without(list, index)))
             local moved = 0
             for i = 1, #KEYS do
-                if all[i] == list[at].address then
+                if all[i] == list[index].address then
                     moved = moved + 1
                 else
-                    assert.equal(all[i], left[i])
+                    assert.equal(all[i], after_removal[i])
                 end
             end
-            -- 1/n + ε: a peer has its share, within what eight points allow.
-            local share = list[at].weight / total
+            -- The moved keys are the peer's fair share, plus a tolerance, because a peer has only eight points on the ring.
+            local share = list[index].weight / total
             assert.is_true(moved / #KEYS <= share * 1.35 + 0.01, n .. ": " .. moved / #KEYS)
         end
     end)
 
-    it("moves 1/n of the keys on average, whoever goes", function()
+    it("moves 1/n of the keys on average when one of n peers is removed", function()
         local random = crowd.random()
-        local list = chance_peers(random, 10)
-        local all, moved = owners(new(list)), 0
-        for at = 1, 10 do
-            local left = owners(new(without(list, at)))
+        local list = random_peers(random, 10)
+        local all, moved = owners(new_ring(list)), 0
+        for index = 1, 10 do
+            local after_removal = owners(new_ring(without(list, index)))
             for i = 1, #KEYS do
-                moved = moved + (all[i] ~= left[i] and 1 or 0)
+                moved = moved + (all[i] ~= after_removal[i] and 1 or 0)
             end
         end
         assert.equal(#KEYS, moved)
     end)
 
-    it("moves only the keys of peers that are out, and to many others", function()
+    it("moves only the keys of unavailable peers, and spreads them widely", function()
         local random = crowd.random()
         for _ = 1, 20 do
-            local list = chance_peers(random, 3 + random(20))
-            local circle = new(list)
-            local before, heirs = owners(circle), {}
-            for _, p in ipairs(list) do
-                p.blocked = random(3) == 1
+            local list = random_peers(random, 3 + random(20))
+            local ring = new_ring(list)
+            local before, receivers = owners(ring), {}
+            for _, peer in ipairs(list) do
+                peer.blocked = random(3) == 1
             end
             list[1].blocked, list[2].blocked, list[3].blocked = true, false, false
             local tried = random(2) == 1 and { [list[2].address] = true } or nil
-            local now, counted = owners(circle, { tried = tried }), 0
-            local out = {}
-            for _, p in ipairs(list) do
-                out[p.address] = p.blocked or tried and tried[p.address] or false
+            local now, receiver_count = owners(ring, { tried = tried }), 0
+            local unavailable = {}
+            for _, peer in ipairs(list) do
+                unavailable[peer.address] = peer.blocked or tried and tried[peer.address] or false
             end
             for i = 1, #KEYS do
-                if not out[before[i]] then
+                if not unavailable[before[i]] then
                     assert.equal(before[i], now[i])
                 else
-                    assert.is_false(out[now[i]])
-                    if before[i] == list[1].address and not heirs[now[i]] then
-                        heirs[now[i]], counted = true, counted + 1
+                    assert.is_false(unavailable[now[i]])
+                    if before[i] == list[1].address and not receivers[now[i]] then
+                        receivers[now[i]], receiver_count = true, receiver_count + 1
                     end
                 end
             end
             local up = 0
-            for _, o in pairs(out) do
-                up = up + (o and 0 or 1)
+            for _, is_unavailable in pairs(unavailable) do
+                up = up + (is_unavailable and 0 or 1)
             end
-            assert.is_true(counted >= up * 0.6, counted .. " of " .. up)
-            -- What is taken out is as what is not there, for everybody who decides.
-            local there = {}
-            for _, p in ipairs(list) do
-                there[#there + 1] = not out[p.address] and p or nil
+            assert.is_true(receiver_count >= up * 0.6, receiver_count .. " of " .. up)
+            -- The result must be the same as if the unavailable peers had been removed.
+            local remaining = {}
+            for _, peer in ipairs(list) do
+                remaining[#remaining + 1] = not unavailable[peer.address] and peer or nil
             end
-            assert.same(owners(new(there)), now)
-            assert.same(before, owners(circle, { any = true }))
+            assert.same(owners(new_ring(remaining)), now)
+            assert.same(before, owners(ring, { any = true }))
         end
     end)
 
-    it("decides the same whatever it has seen before, and in whatever order", function()
+    it("does not depend on earlier rings or on the order of the peers", function()
         local random = crowd.random()
-        local circle
+        local ring
         for _ = 1, 20 do
-            local list = chance_peers(random, random(12), 3)
-            circle = new(list, circle)
-            local expected = owners(new(list))
-            assert.same(expected, owners(circle))
-            assert.same(expected, owners(new(shuffled(list, random))))
-            local same_again = new(list, circle)
-            assert.equal(circle.points, same_again.points) -- not built again
+            local list = random_peers(random, random(12), 3)
+            ring = new_ring(list, ring)
+            local expected = owners(new_ring(list))
+            assert.same(expected, owners(ring))
+            assert.same(expected, owners(new_ring(shuffled(list, random))))
+            local same_again = new_ring(list, ring)
+            assert.equal(ring.points, same_again.points) -- not built again
             assert.same(expected, owners(same_again))
         end
     end)
 
     it("breaks ties by address", function()
-        -- A hash that undoes the other one (FNV-1a) in the first of the points of each peer.
+        -- A peer's first point depends on the sum of this hash and FNV-1a. Negating FNV-1a makes the first points of all peers collide.
         local function hash(s)
             local h = 2166136261ULL
             for i = 1, #s do
@@ -196,14 +198,14 @@ describe("consistent hash", function()
 
     it("spreads keys evenly", function()
         for n, allowed in pairs({ [2] = 0.1, [5] = 0.15, [20] = 0.2, [300] = 0.4 }) do
-            local circle, count = new(crowd.pods(n)), {}
+            local ring, count = new_ring(crowd.pods(n)), {}
             local keys = n * 400
             for i = 1, keys do
-                local address = circle:winner("k" .. i, {}).address
+                local address = ring:winner("k" .. i, {}).address
                 count[address] = (count[address] or 0) + 1
             end
-            for address, c in pairs(count) do
-                assert.is_true(math.abs(c / 400 - 1) < allowed, n .. " " .. address .. " " .. c)
+            for address, key_count in pairs(count) do
+                assert.is_true(math.abs(key_count / 400 - 1) < allowed, n .. " " .. address .. " " .. key_count)
             end
         end
     end)
@@ -214,10 +216,10 @@ describe("consistent hash", function()
                 { "10.0.0.1:80", weights[1] }, { "10.0.0.2:80", weights[2] },
                 { "10.0.0.3:80", weights[3] },
             })
-            local circle, count = new(list), {}
+            local ring, count = new_ring(list), {}
             for i = 1, 16000 do
-                local p = circle:winner("k" .. i, {})
-                count[p] = (count[p] or 0) + 1
+                local peer = ring:winner("k" .. i, {})
+                count[peer] = (count[peer] or 0) + 1
             end
             for i, share in ipairs({ 2000, 4000, 10000 }) do
                 local got = count[list[i]] / share
@@ -226,22 +228,22 @@ describe("consistent hash", function()
         end
         -- Memory is bounded, whatever the weights are.
         local list = crowd.pods(5000)
-        for i, p in ipairs(list) do
-            p.weight = i % 2 == 0 and 65535 or 65534
+        for i, peer in ipairs(list) do
+            peer.weight = i % 2 == 0 and 65535 or 65534
         end
-        local circle = new(list)
-        assert.is_true(circle.count <= 200000, circle.count)
+        local ring = new_ring(list)
+        assert.is_true(ring.count <= 200000, ring.count)
         list = crowd.peers({ { "a", 1 }, { "b", 65535 } })
-        assert.is_true(new(list).count < 300)
+        assert.is_true(new_ring(list).count < 300)
     end)
 
-    it("hands a peer in slow start its keys one after another, and none twice", function()
-        local list = chance_peers(crowd.random(), 8)
-        local circle = new(list)
-        local full, before = owners(circle), nil
+    it("gradually moves keys to a peer in slow start, and never back", function()
+        local list = random_peers(crowd.random(), 8)
+        local ring = new_ring(list)
+        local full, before = owners(ring), nil
         for _, share in ipairs({ 0.1, 0.4, 0.8, 1 }) do
             list[3].share = share
-            local now, got, own = owners(circle), 0, 0
+            local now, got, own = owners(ring), 0, 0
             for i = 1, #KEYS do
                 if full[i] == list[3].address then
                     own = own + 1
@@ -254,102 +256,102 @@ describe("consistent hash", function()
             assert.is_true(math.abs(got / own - share) < 0.08, got / own)
             before = now
         end
-        for _, p in ipairs(list) do
-            p.share = 0.000001 -- all are new
+        for _, peer in ipairs(list) do
+            peer.share = 0.000001 -- all are new
         end
-        assert.is_table(circle:winner("x", {}))
+        assert.is_table(ring:winner("x", {}))
     end)
 
-    it("builds peers at a bearable price", function()
+    it("builds the ring with a bounded number of instructions per peer", function()
         local list = crowd.pods(1000)
-        local hash = function(s) -- crc32 of nginx is a call into C; a fake that costs as little
+        local hash = function(s) -- a cheap fake, because nginx's crc32 is a C function and costs no Lua instructions
             return #s * 7919 + s:byte(-6) * 104729 + s:byte(-7) * 1299709 + s:byte(-8) * 15485863
         end
-        local price = work.count(function() chash.new(list, nil, hash) end) / #list
-        assert.is_true(price < 2400, price) -- 10,000 took 15 ms at 1,900
+        local instructions = work.count(function() chash.new(list, nil, hash) end) / #list
+        assert.is_true(instructions < 2400, instructions) -- at 1,900 instructions each, 10,000 peers took 15 ms
     end)
 end)
 
 describe("chash", function()
-    it("picks by the key, and draws without one", function()
-        local b = new_balancer(crowd.pods(5), nil, crowd.options())
-        local first = b:pick({ key = "a" })
+    it("picks by the key, and randomly without a key", function()
+        local algorithm = new_balancer(crowd.pods(5), nil, crowd.options())
+        local first = algorithm:pick({ key = "a" })
         for _ = 1, 20 do
-            assert.equal(first, b:pick({ key = "a" }))
+            assert.equal(first, algorithm:pick({ key = "a" }))
         end
-        local count = crowd.counts(b, 5000)
-        for _, p in ipairs(b.peers) do
-            assert.is_true(math.abs(count[p.address] / 1000 - 1) < 0.15)
+        local count = crowd.counts(algorithm, 5000)
+        for _, peer in ipairs(algorithm.peers) do
+            assert.is_true(math.abs(count[peer.address] / 1000 - 1) < 0.15)
         end
     end)
 
     it("keeps a key on a peer that pauses, until that peer hangs or fails", function()
-        local b = new_balancer(crowd.pods(5), nil, crowd.options())
-        local owner = b:pick({ key = "a" })
+        local algorithm = new_balancer(crowd.pods(5), nil, crowd.options())
+        local owner = algorithm:pick({ key = "a" })
         owner.blocked = true
         owner.silence = ejections.PAUSED
-        assert.equal(owner, b:pick({ key = "a" }))
-        assert.not_equal(owner, b:pick({ key = "a", tried = { [owner.address] = true } }))
+        assert.equal(owner, algorithm:pick({ key = "a" }))
+        assert.not_equal(owner, algorithm:pick({ key = "a", tried = { [owner.address] = true } }))
         for _ = 1, 50 do
-            assert.not_equal(owner, b:pick({}))
+            assert.not_equal(owner, algorithm:pick({}))
         end
         owner.silence = ejections.HUNG
-        assert.not_equal(owner, b:pick({ key = "a" }))
+        assert.not_equal(owner, algorithm:pick({ key = "a" }))
     end)
 
-    it("draws from a key's group of peers", function()
+    it("picks randomly within a key's subset of peers", function()
         local random = crowd.random()
         local list = crowd.pods(20)
         local options = crowd.options({ random = random, subset = 3 })
-        local b = new_balancer(list, nil, options)
-        local function group(balancer, key)
+        local algorithm = new_balancer(list, nil, options)
+        local function sample_subset(balancer, key)
             local found, n = {}, 0
             for _ = 1, 60 do
-                local p = balancer:pick({ key = key })
-                n = n + (found[p.address] and 0 or 1)
-                found[p.address] = (found[p.address] or 0) + 1
+                local peer = balancer:pick({ key = key })
+                n = n + (found[peer.address] and 0 or 1)
+                found[peer.address] = (found[peer.address] or 0) + 1
             end
             return found, n
         end
         local changed = 0
-        local fewer = new_balancer(without(list, 7), b, options)
+        local fewer = new_balancer(without(list, 7), algorithm, options)
         for i = 1, 100 do
-            local found, n = group(b, "k" .. i)
+            local found, n = sample_subset(algorithm, "k" .. i)
             assert.equal(3, n)
-            local after = group(fewer, "k" .. i)
+            local after = sample_subset(fewer, "k" .. i)
             for address in pairs(found) do
                 if address ~= list[7].address then
-                    assert.is_truthy(after[address]) -- the others of a group stay in it
+                    assert.is_truthy(after[address]) -- the other members stay in the subset
                 end
             end
             changed = changed + (found[list[7].address] and 1 or 0)
         end
-        assert.is_true(changed > 3 and changed < 30, changed) -- 3/20 of the groups
+        assert.is_true(changed > 3 and changed < 30, changed) -- about 3/20 of the subsets contain the removed peer
     end)
 
-    it("takes all peers for a group when there are not more", function()
+    it("uses all peers if the subset is at least as large as the upstream", function()
         local list = crowd.pods(3)
-        local b = new_balancer(list, nil, crowd.options({ subset = 5 }))
-        local count = crowd.counts(b, 3000, { key = "x" })
-        for _, p in ipairs(list) do
-            assert.is_true(math.abs(count[p.address] / 1000 - 1) < 0.1)
+        local algorithm = new_balancer(list, nil, crowd.options({ subset = 5 }))
+        local count = crowd.counts(algorithm, 3000, { key = "x" })
+        for _, peer in ipairs(list) do
+            assert.is_true(math.abs(count[peer.address] / 1000 - 1) < 0.1)
         end
         list[1].blocked = true
         list[2].blocked = true
-        assert.equal(list[3], b:pick({ key = "x" }))
+        assert.equal(list[3], algorithm:pick({ key = "x" }))
     end)
 end)
 
 describe("the ring of ingress-nginx", function()
-    it("picks its peers, whatever their weights and the ring before", function()
-        local peers = chance_peers(crowd.random(), 5, 4)
-        assert.same(by_definition(peers), owners(chash.new(peers, new(peers), crowd.hash, true)))
+    it("matches ingress-nginx, regardless of weights and of the previous ring", function()
+        local peers = random_peers(crowd.random(), 5, 4)
+        assert.same(reference_ketama(peers), owners(chash.new(peers, new_ring(peers), crowd.hash, true)))
     end)
 
-    it("gives the keys of a blocked peer to those that get them once it is gone", function()
+    it("treats a blocked peer like a removed one", function()
         local peers = crowd.pods(4)
         peers[2].blocked = true
-        assert.same(by_definition(without(peers, 2)),
+        assert.same(reference_ketama(without(peers, 2)),
             owners(chash.new(peers, nil, crowd.hash, true)))
     end)
 end)

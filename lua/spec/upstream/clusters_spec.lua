@@ -1,16 +1,18 @@
+-- Tests balancing over the peers (endpoints) of several Kubernetes clusters, as in a blue-green migration.
 local balancer = require "headgate.upstream.balancer"
 local crowd = require "spec.support.crowd"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
 
-local TESTER, STRANGER = "\10\0\5\1", "\10\0\6\1"
+-- Binary client IPs. Only clients in TEST_CLIENTS (10.0.5.0/24) may select a cluster with the test header Headgate-Cluster.
+local TEST_CLIENT_IP, OTHER_CLIENT_IP = "\10\0\5\1", "\10\0\6\1"
 local TEST_CLIENTS = { ipv4 = { 0x0a000500, 0x0a000600 }, ipv6 = {} }
 
 local function digest(text)
     return ("%08x%08x"):format(fixture.crc32(text), fixture.crc32(text .. "2")):rep(2)
 end
 
---- A cluster whose peers are "blue:1", "blue:2" and so on. The weight may be "standby".
+--- Describe a cluster with `pods` peers, whose addresses are "blue:1", "blue:2" and so on. The weight is a number or "standby".
 local function cluster(name, weight, pods)
     local share = { name = name, weight = tonumber(weight), standby = weight == "standby" }
     share.peers = {}
@@ -24,8 +26,8 @@ local function cluster_of(address)
     return address and address:match("^%a+") or "none"
 end
 
---- One worker with one upstream, which has the given settings.
-local function gateway(settings, random)
+--- Create a fake worker with one upstream, which has the given settings.
+local function new_gateway(settings, random)
     local proxy, var = peers_fixture.proxy(), {}
     local bindings = peers_fixture.dict(proxy.clock)
     bindings.set = bindings.safe_set
@@ -39,10 +41,10 @@ local function gateway(settings, random)
         peers = peers_fixture.worker(proxy), get = fixture.reader(var), dict = bindings,
         activity = { record = function() end },
     })
-    local g = { clock = proxy.clock }
+    local gateway = { clock = proxy.clock }
 
-    --- With one cluster, this pushes an upstream without the field clusters.
-    function g.push(...)
+    --- Replace the upstream's clusters. With a single cluster, the result is an ordinary upstream without the field `clusters`.
+    function gateway.push(...)
         local shares, pushed = { ... }, setmetatable({ peers = {} }, { __index = settings })
         for _, share in ipairs(shares) do
             table.move(share.peers, 1, #share.peers, #pushed.peers + 1, pushed.peers)
@@ -54,38 +56,41 @@ local function gateway(settings, random)
         if #shares > 1 then
             pushed.clusters = { shares = shares, first = "blue", testClients = TEST_CLIENTS }
         end
-        g.upstream = build(pushed, "shop/web/80", g.upstream)
+        gateway.upstream = build(pushed, "shop/web/80", gateway.upstream)
     end
 
-    function g.request(client, tried)
+    -- Pick a peer, and return its address and the peer. `client` may have ip, uri, cookie and header (the test header's value).
+    -- `tried` is the set of addresses that have already failed this request.
+    function gateway.request(client, tried)
         var.cookie_s, var.headgate_cookie = client.cookie, nil
-        var.binary_remote_addr = client.ip or STRANGER
+        var.binary_remote_addr = client.ip or OTHER_CLIENT_IP
         var.http_headgate_cluster = client.header
         var.uri = client.uri
         ngx.ctx = {}
-        g.upstream.runtime:look()
-        local peer = g.upstream.affinity:pick(g.upstream, { tried = tried }, balancer.pick)
+        gateway.upstream.runtime:look()
+        local peer = gateway.upstream.affinity:pick(gateway.upstream, { tried = tried }, balancer.pick)
         client.cookie = (var.headgate_cookie or ""):match("^s=([^;]+)") or client.cookie
         return peer and peer.address, peer
     end
 
-    --- How many of some new clients each cluster gets.
-    function g.spread(requests, counts)
+    --- Send each request from a different client, and count the requests by cluster.
+    function gateway.spread(requests, counts)
         counts = counts or {}
         for i = 1, requests do
-            local name = cluster_of(g.request({ uri = "/" .. i, ip = "client " .. i }))
+            local name = cluster_of(gateway.request({ uri = "/" .. i, ip = "client " .. i }))
             counts[name] = (counts[name] or 0) + 1
         end
         return counts
     end
 
-    function g.eject(name, pods)
+    -- Eject the first `pods` peers of a cluster.
+    function gateway.eject(name, pods)
         for i = 1, pods do
-            g.upstream.runtime:eject(g.upstream.clusters.by_name[name].ready[i], "failed")
+            gateway.upstream.runtime:eject(gateway.upstream.clusters.by_name[name].ready[i], "failed")
         end
     end
 
-    return g
+    return gateway
 end
 
 local BY_URI = { algorithm = "chash", hash = { { "variable", "uri" } } }
@@ -101,12 +106,12 @@ local STICKY = {
 
 describe("several clusters", function()
     for _, algorithm in ipairs({ "round_robin", "random", "least_conn", "p2c", "ewma", "chash" }) do
-        it("share by weight and not by pods, with 16 workers and " .. algorithm, function()
+        it("share traffic by weight and not by their number of pods, with 16 workers and " .. algorithm, function()
             local counts, random = {}, crowd.random()
             for _ = 1, 16 do
-                local g = gateway({ algorithm = algorithm }, random)
-                g.push(cluster("blue", 90, 1), cluster("green", 10, 9), cluster("new", 0, 3))
-                g.spread(625, counts)
+                local gateway = new_gateway({ algorithm = algorithm }, random)
+                gateway.push(cluster("blue", 90, 1), cluster("green", 10, 9), cluster("new", 0, 3))
+                gateway.spread(625, counts)
             end
             assert.near(1000, counts.green, 30)
             assert.equal(10000, counts.green + counts.blue)
@@ -114,7 +119,7 @@ describe("several clusters", function()
     end
 
     it("move only the shifted part of the keys of a hash", function()
-        local before, after = gateway(BY_URI), gateway(BY_URI)
+        local before, after = new_gateway(BY_URI), new_gateway(BY_URI)
         before.push(cluster("blue", 100, 3))
         after.push(cluster("blue", 90, 3), cluster("green", 10, 3))
         local moved = 0
@@ -128,101 +133,103 @@ describe("several clusters", function()
         assert.near(1000, moved, 200)
     end)
 
-    it("judge panic mode for each cluster", function()
-        local g = gateway({})
-        g.push(cluster("blue", 50, 20), cluster("green", 50, 1))
-        g.eject("blue", 15)
-        assert.is_true(g.upstream.runtime.panic)
-        assert.near(50, g.spread(100).blue, 2)
-        g.eject("blue", 20)
-        assert.is_false(g.upstream.runtime.panic)
-        assert.same({ green = 100 }, g.spread(100))
-        g.clock.at = g.clock.at + 60
-        assert.near(50, g.spread(100).blue, 2)
+    -- In panic mode, ejections are ignored because more than half of the peers are ejected.
+    it("decide on panic mode for each cluster", function()
+        local gateway = new_gateway({})
+        gateway.push(cluster("blue", 50, 20), cluster("green", 50, 1))
+        gateway.eject("blue", 15)
+        assert.is_true(gateway.upstream.runtime.panic)
+        assert.near(50, gateway.spread(100).blue, 2)
+        gateway.eject("blue", 20)
+        assert.is_false(gateway.upstream.runtime.panic)
+        assert.same({ green = 100 }, gateway.spread(100))
+        gateway.clock.at = gateway.clock.at + 60
+        assert.near(50, gateway.spread(100).blue, 2)
     end)
 
     it("use a standby only while the others have no healthy peer, and weight 0 never", function()
-        local g = gateway({ down = { "blue:2" } })
-        g.push(cluster("blue", 50, 2), cluster("empty", 50, 0), cluster("green", "standby", 1),
+        local gateway = new_gateway({ down = { "blue:2" } })
+        gateway.push(cluster("blue", 50, 2), cluster("empty", 50, 0), cluster("green", "standby", 1),
             cluster("new", 0, 2))
-        assert.same({ blue = 20 }, g.spread(20))
-        g.eject("blue", 1)
-        assert.same({ green = 20 }, g.spread(20))
-        g.eject("green", 1)
-        local counts = g.spread(200)
+        assert.same({ blue = 20 }, gateway.spread(20))
+        gateway.eject("blue", 1)
+        assert.same({ green = 20 }, gateway.spread(20))
+        gateway.eject("green", 1)
+        local counts = gateway.spread(200)
         assert.equal(200, counts.blue + counts.green)
-        assert.is_nil((g.request({}, { ["blue:1"] = true, ["blue:2"] = true, ["green:1"] = true })))
+        assert.is_nil((gateway.request({}, { ["blue:1"] = true, ["blue:2"] = true, ["green:1"] = true })))
     end)
 
     it("retry in another cluster at once, and in a standby after two failures", function()
-        local g = gateway({})
-        g.push(cluster("blue", 99, 9), cluster("green", 1, 1))
-        assert.equal("green:1", (g.request({}, { ["blue:1"] = true })))
-        g.push(cluster("blue", 99, 9), cluster("green", "standby", 1))
-        assert.equal("blue", cluster_of(g.request({}, { ["blue:1"] = true })))
-        assert.equal("green:1", (g.request({}, { ["blue:1"] = true, ["blue:2"] = true })))
+        local gateway = new_gateway({})
+        gateway.push(cluster("blue", 99, 9), cluster("green", 1, 1))
+        assert.equal("green:1", (gateway.request({}, { ["blue:1"] = true })))
+        gateway.push(cluster("blue", 99, 9), cluster("green", "standby", 1))
+        assert.equal("blue", cluster_of(gateway.request({}, { ["blue:1"] = true })))
+        assert.equal("green:1", (gateway.request({}, { ["blue:1"] = true, ["blue:2"] = true })))
     end)
 
     it("prefer a second connection to a healthy NodePort to a dead cluster", function()
-        local g = gateway({ reconnectMs = 250, down = { "blue:1", "blue:2" } })
-        g.push(cluster("blue", 50, 2), cluster("green", 50, 1))
-        assert.equal("green:1", (g.request({}, { ["green:1"] = true })))
+        local gateway = new_gateway({ reconnectMs = 250, down = { "blue:1", "blue:2" } })
+        gateway.push(cluster("blue", 50, 2), cluster("green", 50, 1))
+        assert.equal("green:1", (gateway.request({}, { ["green:1"] = true })))
     end)
 
     it("count only the capacity of the clusters that serve", function()
-        local g = gateway({ limits = { peer = 1 } })
-        g.push(cluster("blue", 99, 1), cluster("green", 1, 1), cluster("spare", "standby", 5))
-        local runtime = g.upstream.runtime
+        local gateway = new_gateway({ limits = { peer = 1 } })
+        gateway.push(cluster("blue", 99, 1), cluster("green", 1, 1), cluster("spare", "standby", 5))
+        local runtime = gateway.upstream.runtime
         assert.equal(2, runtime.open)
+        -- Fill blue's only peer, and then green's. The standby must not take the excess requests.
         for _, expected in ipairs({ { green = 5 }, { none = 5 } }) do
             local peer = runtime.ready[expected.green and 1 or 2]
             assert.is_true(runtime:enter(peer))
             assert.is_false(runtime:enter(peer))
-            assert.same(expected, g.spread(5))
+            assert.same(expected, gateway.spread(5))
         end
     end)
 
-    it("obey the test header only from the test networks, and not in own calls", function()
-        local g = gateway({})
-        g.push(cluster("blue", 100, 1), cluster("empty", 0, 0), cluster("green", 0, 1))
-        assert.equal("blue:1", (g.request({ header = "green", ip = STRANGER })))
-        assert.equal("green:1", (g.request({ header = "green", ip = TESTER })))
-        assert.equal("blue:1", balancer.pick(g.upstream, {}).address)
-        assert.is_nil((g.request({ header = "green", ip = TESTER }, { ["green:1"] = true })))
+    it("obey the test header only from the test networks, and not for the proxy's own requests", function()
+        local gateway = new_gateway({})
+        gateway.push(cluster("blue", 100, 1), cluster("empty", 0, 0), cluster("green", 0, 1))
+        assert.equal("blue:1", (gateway.request({ header = "green", ip = OTHER_CLIENT_IP })))
+        assert.equal("green:1", (gateway.request({ header = "green", ip = TEST_CLIENT_IP })))
+        assert.equal("blue:1", balancer.pick(gateway.upstream, {}).address)
+        assert.is_nil((gateway.request({ header = "green", ip = TEST_CLIENT_IP }, { ["green:1"] = true })))
         for _, name in ipairs({ "empty", "gren", "" }) do
-            assert.is_nil((g.request({ header = name, ip = TESTER })))
-            assert.equal(1, g.upstream.count)
+            assert.is_nil((gateway.request({ header = name, ip = TEST_CLIENT_IP })))
+            assert.equal(1, gateway.upstream.count)
         end
     end)
 
     it("keep the share of a cluster whose tries failed only for test requests", function()
-        for ip, share in pairs({ [TESTER] = 50, [STRANGER] = 0 }) do
-            local g = gateway({})
-            g.push(cluster("blue", 100, 1), cluster("green", 0, 1))
+        for ip, share in pairs({ [TEST_CLIENT_IP] = 50, [OTHER_CLIENT_IP] = 0 }) do
+            local gateway = new_gateway({})
+            gateway.push(cluster("blue", 100, 1), cluster("green", 0, 1))
             for _ = 1, 5 do
-                g.request({ header = "green", ip = ip })
-                g.upstream.runtime:failed("green:1", 502, "-", "")
+                gateway.request({ header = "green", ip = ip })
+                gateway.upstream.runtime:failed("green:1", 502, "-", "")
             end
-            g.push(cluster("blue", 50, 1), cluster("green", 50, 1))
-            assert.near(share, g.spread(100).green or 0, 2)
+            gateway.push(cluster("blue", 50, 1), cluster("green", 50, 1))
+            assert.near(share, gateway.spread(100).green or 0, 2)
         end
     end)
 
-    it("have no endpoints if all are at weight 0, except for a test", function()
-        local g = gateway({})
-        g.push(cluster("blue", 100, 0), cluster("green", 0, 2))
-        assert.equal(0, g.upstream.count)
-        g.request({ header = "green", ip = TESTER })
-        assert.equal(2, g.upstream.count)
+    it("have no endpoints if all are at weight 0, except for a test request", function()
+        local gateway = new_gateway({})
+        gateway.push(cluster("blue", 100, 0), cluster("green", 0, 2))
+        assert.equal(0, gateway.upstream.count)
+        gateway.request({ header = "green", ip = TEST_CLIENT_IP })
+        assert.equal(2, gateway.upstream.count)
     end)
 
     it("free the clusters of earlier pushes", function()
-        local g = gateway(STICKY["a balanced cookie"])
+        local gateway = new_gateway(STICKY["a balanced cookie"])
         local first = setmetatable({}, { __mode = "v" })
         for pods = 9, 1, -1 do
-            g.push(cluster("blue", 100, pods), cluster("green", 0, 1))
-            g.request({})
-            first[1] = pods == 9 and g.upstream.clusters.by_name.blue or first[1]
+            gateway.push(cluster("blue", 100, pods), cluster("green", 0, 1))
+            gateway.request({})
+            first[1] = pods == 9 and gateway.upstream.clusters.by_name.blue or first[1]
         end
         require("jit").flush() -- traces refer to the functions that they have called
         collectgarbage()
@@ -231,90 +238,90 @@ describe("several clusters", function()
 
     for name, settings in pairs(STICKY) do
         it("keep sessions by " .. name .. " when pods replace their NodePorts", function()
-            local g, clients = gateway(settings), {}
+            local gateway, clients = new_gateway(settings), {}
             local blue, green = cluster("blue", 0, 3), cluster("green", 100, 3)
             green.pods = blue.peers -- both clusters have the same pod addresses
-            g.push(blue, green)
+            gateway.push(blue, green)
             for i = 1, 100 do
                 clients[i] = { ip = "client " .. i }
-                local address, peer = g.request(clients[i])
+                local address, peer = gateway.request(clients[i])
                 assert.equal("green", cluster_of(address))
-                assert.equal(address, (g.request(clients[i])))
+                assert.equal(address, (gateway.request(clients[i])))
                 clients[i].pod = peer.pod
             end
-            g.push({ peers = green.pods })
+            gateway.push({ peers = green.pods })
             for _, client in ipairs(clients) do
-                assert.equal(client.pod, (g.request(client)))
+                assert.equal(client.pod, (gateway.request(client)))
             end
         end)
 
-        it("move no session by " .. name .. " to an equal pod of another cluster", function()
-            local g, client = gateway(settings), {}
+        it("move no session by " .. name .. " to a pod with the same IP in another cluster", function()
+            local gateway, client = new_gateway(settings), {}
             local blue, green = cluster("blue", 0, 1), cluster("green", 100, 1)
             green.pods = blue.peers
-            g.push(blue, green)
-            g.request(client)
-            g.push(blue, { name = "green", weight = 100, peers = { "green:2" } })
-            assert.equal("green:2", (g.request(client)))
+            gateway.push(blue, green)
+            gateway.request(client)
+            gateway.push(blue, { name = "green", weight = 100, peers = { "green:2" } })
+            assert.equal("green:2", (gateway.request(client)))
         end)
 
         it("keep sessions by " .. name .. " while a cluster is replaced", function()
-            local g, clients = gateway(settings), {}
-            local function arrive()
+            local gateway, clients = new_gateway(settings), {}
+            local function add_100_clients()
                 local on_green = 0
                 for _ = 1, 100 do
                     local client = { ip = "client " .. #clients }
-                    client.peer = g.request(client)
+                    client.peer = gateway.request(client)
                     on_green = on_green + (cluster_of(client.peer) == "green" and 1 or 0)
                     table.insert(clients, client)
                 end
                 return on_green
             end
-            g.push(cluster("blue", 100, 3))
-            arrive()
+            gateway.push(cluster("blue", 100, 3))
+            add_100_clients()
             for _, weight in ipairs({ 0, 50, 100, 0 }) do
-                g.push(cluster("blue", 100 - weight, 3), cluster("green", weight, 2))
+                gateway.push(cluster("blue", 100 - weight, 3), cluster("green", weight, 2))
                 for _, client in ipairs(clients) do
-                    assert.equal(client.peer, (g.request(client)))
+                    assert.equal(client.peer, (gateway.request(client)))
                 end
-                assert.near(weight, arrive(), weight == 50 and 15 or 0)
+                assert.near(weight, add_100_clients(), weight == 50 and 15 or 0)
             end
-            g.push(cluster("green", 100, 2))
+            gateway.push(cluster("green", 100, 2))
             for _, client in ipairs(clients) do
-                assert(g.request(client) == client.peer or cluster_of(client.peer) == "blue")
+                assert(gateway.request(client) == client.peer or cluster_of(client.peer) == "blue")
             end
         end)
 
         it("move a session by " .. name .. " when its peer at weight 0 fails", function()
-            local g, client = gateway(settings), {}
-            g.push(cluster("blue", 100, 3), cluster("green", 0, 1))
-            local own = g.request(client)
-            g.push(cluster("blue", 0, 3), cluster("green", 100, 1))
-            assert.equal(own, (g.request(client)))
-            assert.equal(2, g.upstream.count) -- so the balancer allows a retry
-            assert.equal("green:1", (g.request(client, { [own] = true })))
-            assert.equal(own, (g.request(client))) -- one lost connection does not end the session
-            g.eject("blue", 3)
-            assert.equal("green:1", (g.request(client)))
+            local gateway, client = new_gateway(settings), {}
+            gateway.push(cluster("blue", 100, 3), cluster("green", 0, 1))
+            local session_peer = gateway.request(client)
+            gateway.push(cluster("blue", 0, 3), cluster("green", 100, 1))
+            assert.equal(session_peer, (gateway.request(client)))
+            assert.equal(2, gateway.upstream.count) -- so the balancer allows a retry
+            assert.equal("green:1", (gateway.request(client, { [session_peer] = true })))
+            assert.equal(session_peer, (gateway.request(client))) -- one lost connection does not end the session
+            gateway.eject("blue", 3)
+            assert.equal("green:1", (gateway.request(client)))
         end)
 
         it("let the test header override a session by " .. name, function()
-            local g, client = gateway(settings), { ip = TESTER }
-            g.push(cluster("blue", 100, 3), cluster("green", 0, 3))
-            g.request(client)
+            local gateway, client = new_gateway(settings), { ip = TEST_CLIENT_IP }
+            gateway.push(cluster("blue", 100, 3), cluster("green", 0, 3))
+            gateway.request(client)
             client.header = "green"
-            local tested = g.request(client)
+            local tested = gateway.request(client)
             assert.equal("green", cluster_of(tested))
-            assert.equal(tested, (g.request(client)))
-            assert.equal("blue", cluster_of(g.request({ ip = TESTER })))
+            assert.equal(tested, (gateway.request(client)))
+            assert.equal("blue", cluster_of(gateway.request({ ip = TEST_CLIENT_IP })))
         end)
 
-        it("keep made-up cookies away from weight 0, with " .. name, function()
-            local g = gateway(settings)
-            g.push(cluster("blue", 0, 3), cluster("green", 100, 1))
+        it("keep forged cookies away from a cluster with weight 0, with " .. name, function()
+            local gateway = new_gateway(settings)
+            gateway.push(cluster("blue", 0, 3), cluster("green", 100, 1))
             local of_ingress_nginx = digest("shop-web-80blue:1") .. "|x"
             for _, cookie in ipairs({ "blue", "0123456789abcdef", "1|x", of_ingress_nginx }) do
-                assert.equal("green:1", (g.request({ cookie = cookie })))
+                assert.equal("green:1", (gateway.request({ cookie = cookie })))
             end
         end)
     end

@@ -1,7 +1,7 @@
 local fixture = require "spec.support.fixture"
 local sticky_cookie = require "headgate.upstream.affinity.cookie"
 
-local function new(cookie, var)
+local function new_handler(cookie, var)
     local ngx = {
         var = var, time = function() return 1000 end,
         http_time = function(t) return "<" .. t .. ">" end,
@@ -9,42 +9,44 @@ local function new(cookie, var)
     return sticky_cookie.new(cookie, { ngx = ngx, get = fixture.reader(var) })
 end
 
-local function sent(cookie, var)
+-- Return the Set-Cookie header for the value "v". `cookie` holds the cookie's settings, and `var` the request's nginx variables.
+local function set_cookie_header(cookie, var)
     var = var or {}
-    new(cookie, var):send("v")
+    new_handler(cookie, var):send("v")
     return var.headgate_cookie
 end
 
 describe("sticky cookie", function()
     it("has all attributes", function()
-        assert.equal("INGRESSCOOKIE=v; Path=/; HttpOnly", sent({}))
+        assert.equal("INGRESSCOOKIE=v; Path=/; HttpOnly", set_cookie_header({}))
         assert.equal("s=v; Expires=<4600>; Max-Age=60; Domain=a.test; Path=/p; Secure; HttpOnly; "
             .. "SameSite=Strict",
-            sent({
+            set_cookie_header({
                 name = "s", expires = 3600, maxAge = 60, domain = "a.test", path = "/p",
                 secure = true, sameSite = "Strict",
             }))
     end)
 
-    it("takes the path of the route where it has none", function()
-        local function at(cookie, path)
-            return sent(cookie, { headgate_cookie_path = path })
+    it("takes the path of the route if no path is configured", function()
+        local function with_route_path(cookie, path)
+            return set_cookie_header(cookie, { headgate_cookie_path = path })
         end
-        assert.equal("INGRESSCOOKIE=v; Path=/r; HttpOnly", at({}, "/r"))
-        assert.equal("INGRESSCOOKIE=v; Path=/p; HttpOnly", at({ path = "/p" }, "/r"))
+        assert.equal("INGRESSCOOKIE=v; Path=/r; HttpOnly", with_route_path({}, "/r"))
+        assert.equal("INGRESSCOOKIE=v; Path=/p; HttpOnly", with_route_path({ path = "/p" }, "/r"))
         for _, path in ipairs({ "", "x", "/a;b", "/a\r\nX: y", "/\0", "/\127", "/ä" }) do
-            assert.equal("INGRESSCOOKIE=v; Path=/; HttpOnly", at({}, path))
+            assert.equal("INGRESSCOOKIE=v; Path=/; HttpOnly", with_route_path({}, path))
         end
     end)
 
-    it("is secure by the scheme, if nothing else is said", function()
-        for _, c in ipairs({
+    it("is Secure over HTTPS, unless configured otherwise", function()
+        -- Columns: the settings, the connection's scheme, the scheme that a trusted proxy reported, and whether Secure is expected.
+        for _, case in ipairs({
             { {}, "http", nil, false }, { {}, "https", nil, true },
-            { {}, "http", "https", true }, { {}, "https", "http", false }, -- a trusted proxy told
+            { {}, "http", "https", true }, { {}, "https", "http", false },
             { { secure = true }, "http", nil, true }, { { secure = false }, "https", nil, false },
         }) do
-            local text = sent(c[1], { scheme = c[2], headgate_scheme = c[3] })
-            assert.equal(c[4], text:find("; Secure", 1, true) ~= nil)
+            local text = set_cookie_header(case[1], { scheme = case[2], headgate_scheme = case[3] })
+            assert.equal(case[4], text:find("; Secure", 1, true) ~= nil)
         end
     end)
 
@@ -68,18 +70,18 @@ describe("sticky cookie", function()
         }) do
             local function attribute(same_site, conditional)
                 local cookie = { sameSite = same_site, conditionalNone = conditional }
-                return sent(cookie, { http_user_agent = agent }):match("SameSite=(%a+)")
+                return set_cookie_header(cookie, { http_user_agent = agent }):match("SameSite=(%a+)")
             end
             assert.equal(not misreads and "None" or nil, attribute("None", true), agent)
             assert.equal("None", attribute("None", nil))
             assert.equal("Lax", attribute("Lax", true))
         end
-        assert.is_truthy(sent({ sameSite = "None", conditionalNone = true }):find("SameSite=None"))
+        assert.is_truthy(set_cookie_header({ sameSite = "None", conditionalNone = true }):find("SameSite=None"))
     end)
 
-    it("reads a value that may be ours, and no other", function()
+    it("reads any value of 1 to 128 bytes", function()
         local function read(value)
-            return new({ name = "s" }, { cookie_s = value }):read()
+            return new_handler({ name = "s" }, { cookie_s = value }):read()
         end
         assert.equal("abc", read("abc"))
         assert.equal("\0\255", read("\0\255"))

@@ -1,9 +1,11 @@
+-- Tests the check that rejects backend responses whose end a client could not detect, such as a final status below 200.
 local fixture = require "spec.support.fixture"
 local framing = require "headgate.upstream.framing"
 
 describe("framing", function()
-    --- What becomes of an answer: the code that it ends with, and whether that is logged.
-    local function check(status, upgrade)
+    --- Run the check for a response status and the request's Upgrade header. Returns the code passed to ngx.exit, or nil if the
+    -- response is allowed. It also asserts that exactly the rejected responses are logged.
+    local function exit_code_for(status, upgrade)
         local code, logged = nil, false
         framing.new({
             ngx = {
@@ -19,23 +21,23 @@ describe("framing", function()
         return code
     end
 
-    it("lets final answers and tunnels through", function()
+    it("lets final responses and requested upgrades through", function()
         for _, status in ipairs({ 200, 204, 304, 404, 502, 999 }) do
-            assert.is_nil(check(status))
+            assert.is_nil(exit_code_for(status))
         end
-        assert.is_nil(check(101, "websocket"))
+        assert.is_nil(exit_code_for(101, "websocket"))
     end)
 
-    it("refuses what has no framing", function()
+    it("rejects other statuses below 200 with 502", function()
         for _, status in ipairs({ 0, 99, 100, 103, 199 }) do
-            assert.equal(502, check(status))
-            assert.equal(502, check(status, "websocket"))
+            assert.equal(502, exit_code_for(status))
+            assert.equal(502, exit_code_for(status, "websocket"))
         end
-        assert.equal(502, check(101, ""))
-        assert.equal(502, check(101))
+        assert.equal(502, exit_code_for(101, ""))
+        assert.equal(502, exit_code_for(101))
     end)
 
-    it("closes the connection where no head can be sent", function()
-        assert.equal(-1, check(9))
+    it("closes the connection after a response that is not HTTP", function()
+        assert.equal(-1, exit_code_for(9)) -- nginx reports such a response as status 9; -1 is ngx.ERROR
     end)
 end)

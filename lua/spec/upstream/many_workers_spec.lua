@@ -1,21 +1,24 @@
--- Balancing must give the same results however the requests are spread over the workers.
+-- Load balancing must give the same results regardless of how requests are spread over the nginx workers.
+-- Every test has one upstream, "u". A "runtime" is one worker's state for that upstream, and a "peer" is one of its endpoints.
 local crowd = require "spec.support.crowd"
 local peers_fixture = require "spec.support.peers_fixture"
 
-local FOUR = { peers = { "a:1", "b:1", "c:1", "d:1" } }
-local QUEUED = { peers = { "a:1" }, limits = { peer = 1, queue = 5, queueMs = 2000 } }
+local FOUR_PEERS = { peers = { "a:1", "b:1", "c:1", "d:1" } }
+local WITH_QUEUE = { peers = { "a:1" }, limits = { peer = 1, queue = 5, queueMs = 2000 } }
+-- The nginx variables of a request to the peer a:1 that could not connect, and of one that got a response.
 local FAILURE = peers_fixture.reader({
     upstream_addr = "a:1", upstream_header_time = "-", upstream_connect_time = "-",
 })
 local SUCCESS = peers_fixture.reader({ upstream_addr = "a:1", upstream_header_time = "0.001" })
 
---- @treturn table a proxy with `runtimes`, one for each worker, and any(), which draws one of them
-local function start(workers, pushed, options)
+--- Create a fake proxy whose workers all know the upstream.
+-- @treturn table the proxy, with `runtimes` (one per worker), and any(), which returns the runtime of a random worker
+local function start_proxy(workers, upstream, options)
     local proxy = peers_fixture.proxy()
     local random = crowd.random()
     proxy.runtimes = {}
     for i = 1, workers do
-        proxy.runtimes[i] = peers_fixture.worker(proxy, options):runtime("u", pushed)
+        proxy.runtimes[i] = peers_fixture.worker(proxy, options):runtime("u", upstream)
     end
     function proxy.any()
         return proxy.runtimes[random(workers)]
@@ -25,8 +28,8 @@ end
 
 for _, workers in ipairs({ 1, 64 }) do
     describe("with " .. workers .. " workers", function()
-        it("only failures in a row eject, however far apart they are", function()
-            local proxy = start(workers, FOUR)
+        it("a peer is only ejected after three consecutive failures", function()
+            local proxy = start_proxy(workers, FOUR_PEERS)
             for round = 1, 100 do
                 proxy.any().registry:finished("u", 502, FAILURE)
                 proxy.any().registry:finished("u", 502, FAILURE)
@@ -41,8 +44,8 @@ for _, workers in ipairs({ 1, 64 }) do
         end)
 
         --- Send 1,000 requests in 10 s, of which every nth fails once.
-        local function retries(nth)
-            local proxy = start(workers, FOUR)
+        local function count_retries(nth)
+            local proxy = start_proxy(workers, FOUR_PEERS)
             local made, broken_promises = 0, 0
             for i = 1, 1000 do
                 proxy.clock.at = proxy.clock.at + 0.01
@@ -59,12 +62,13 @@ for _, workers in ipairs({ 1, 64 }) do
         end
 
         it("the retry budget allows its share and no more", function()
-            assert.equal(100, retries(10))
-            assert.near(230, retries(1), 10)
+            assert.equal(100, count_retries(10))
+            -- 20 % of 1,000 requests, plus the minimum of 3 per second.
+            assert.near(230, count_retries(1), 10)
         end)
 
-        it("the queue has one size and one order", function()
-            local proxy = start(workers, QUEUED)
+        it("the queue's size limit and order apply across all workers", function()
+            local proxy = start_proxy(workers, WITH_QUEUE)
             local waiting = {}
             for _ = 1, 100 do
                 local queue = proxy.any().admission.queue
@@ -82,7 +86,7 @@ for _, workers in ipairs({ 1, 64 }) do
         end)
 
         it("requests that are stuck on an ejected peer leave the others their capacity", function()
-            local proxy = start(workers, { peers = { "a:1", "b:1" }, limits = { peer = 1 } })
+            local proxy = start_proxy(workers, { peers = { "a:1", "b:1" }, limits = { peer = 1 } })
             local stuck = proxy.any()
             assert.is_true(stuck.admission:enter() and stuck:enter(stuck.ready[1]))
             stuck:eject(stuck.ready[1], "hangs")
@@ -94,7 +98,7 @@ end
 
 describe("the queue", function()
     it("skips the requests of a worker that is stuck", function()
-        local proxy = start(2, QUEUED)
+        local proxy = start_proxy(2, WITH_QUEUE)
         proxy.runtimes[1].admission.queue:join(5, math.huge)
         local before = proxy.clock.at
         assert.is_true(proxy.runtimes[2].admission:enter())
@@ -102,7 +106,7 @@ describe("the queue", function()
     end)
 
     it("keeps its order when the tickets wrap around", function()
-        local proxy = start(2, QUEUED)
+        local proxy = start_proxy(2, WITH_QUEUE)
         proxy.dict:safe_set("ticket/u", 2 ^ 30 - 2)
         for i, runtime in ipairs(proxy.runtimes) do
             runtime.admission.queue:join(5, math.huge)
@@ -112,7 +116,7 @@ describe("the queue", function()
 
     it("drops a request whose client has left", function()
         local closed = false
-        local proxy = start(1, QUEUED, { client_closed = function() return closed end })
+        local proxy = start_proxy(1, WITH_QUEUE, { client_closed = function() return closed end })
         local admission = proxy.any().admission
         admission:enter()
         proxy.on_wait = function()
@@ -126,7 +130,7 @@ end)
 
 describe("a peer", function()
     it("is not blamed when the host lacks source ports or sockets", function()
-        local proxy = start(1, FOUR, { get = FAILURE, lacks_ports = function() return true end })
+        local proxy = start_proxy(1, FOUR_PEERS, { get = FAILURE, lacks_ports = function() return true end })
         local runtime = proxy.any()
         for _ = 1, 3 do
             runtime.registry:finished("u", 502, FAILURE)
@@ -138,10 +142,10 @@ describe("a peer", function()
     end)
 
     it("costs the log phase nothing once it has recovered", function()
-        local proxy = start(1, FOUR)
+        local proxy = start_proxy(1, FOUR_PEERS)
         local runtime = proxy.any()
         runtime.registry:finished("u", 502, FAILURE)
-        proxy.clock.at = proxy.clock.at + 6
+        proxy.clock.at = proxy.clock.at + 6 -- successes are only tracked for 5 s after a failure
         runtime.registry:finished("u", 200, SUCCESS)
         assert.is_false(runtime.attentive)
     end)

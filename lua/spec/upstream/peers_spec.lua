@@ -1,23 +1,34 @@
+-- Tests the health and load tracking of peers (endpoints), with several fake workers that share memory and a clock.
+--
+--   worker:runtime(id, config)        applies an upstream's configuration, and returns the worker's state for that upstream
+--   worker:finished(id, status, get)  reports the end of a request, whose nginx variables `get` reads
+--   runtime:look()                    applies the changes that other workers and the passing of time have caused
+--   runtime:enter(peer)               counts a request in flight to a peer
+--   runtime:failed(address, status, header_time, mark)  reports a failed try before a retry
+--   unblocked(runtime)                lists the addresses of the peers that may be picked
+--
+-- The mark ($headgate_peer) says where a request is counted: "+" for the upstream's limit, or a peer's address.
+-- "-" means that a retry was refused. peer.until_when is the end of the peer's ejection.
 local peers_fixture = require "spec.support.peers_fixture"
 local slow_start = require "headgate.upstream.slow_start"
 
-local open, reader = peers_fixture.open, peers_fixture.reader
+local unblocked, reader = peers_fixture.open, peers_fixture.reader
 
---- Variables of a request whose last try ended without an answer.
+--- Return a reader for the nginx variables of a request whose last try got no response.
 local function failed_at(address)
     return reader({
         upstream_addr = address, upstream_header_time = "-", upstream_response_time = "0.001",
     })
 end
 
-local function answered_by(address, seconds)
+local function response_from(address, seconds)
     return reader({
         upstream_addr = address, upstream_header_time = seconds or "0.001",
         upstream_response_time = seconds or "0.001",
     })
 end
 
-local function used_by(worker)
+local function used_upstreams(worker)
     local ids = worker:used()
     table.sort(ids)
     return ids
@@ -31,272 +42,272 @@ describe("peers", function()
         clock = proxy.clock
     end)
 
-    local function worker(o)
-        return peers_fixture.worker(proxy, o)
+    local function new_worker(options)
+        return peers_fixture.worker(proxy, options)
     end
 
-    local FOUR = { peers = { "a:1", "b:1", "c:1", "d:1" } }
+    local FOUR_PEERS = { peers = { "a:1", "b:1", "c:1", "d:1" } }
 
-    --- Let a peer fail as often as it takes to eject it.
-    local function eject(w, address, times)
+    --- Report failed requests to a peer of the upstream "u". The default of three failures ejects the peer.
+    local function fail_requests(worker, address, times)
         for _ = 1, times or 3 do
-            w:finished("u", 502, failed_at(address))
+            worker:finished("u", 502, failed_at(address))
         end
     end
 
-    it("are kept over pushes", function()
-        local w = worker()
-        local first = w:runtime("u", { peers = { "a:1", "b:1" }, weights = { 2, 3 } })
+    it("keep their identity when the configuration changes", function()
+        local worker = new_worker()
+        local first = worker:runtime("u", { peers = { "a:1", "b:1" }, weights = { 2, 3 } })
         local a, b = first.ready[1], first.ready[2]
-        local second = w:runtime("u", { peers = { "b:1", "c:1" }, draining = { "a:1" } })
+        local second = worker:runtime("u", { peers = { "b:1", "c:1" }, draining = { "a:1" } })
         assert.equal(first, second)
         assert.equal(b, second.ready[1])
         assert.equal(a, second.draining[1])
         assert.equal(1, b.weight)
         -- Another upstream has tables of its own.
-        assert.not_equal(b, w:runtime("v", { peers = { "b:1" } }).ready[1])
+        assert.not_equal(b, worker:runtime("v", { peers = { "b:1" } }).ready[1])
     end)
 
     it("are ejected after failures in a row, for all workers, at once", function()
-        local one, two = worker(), worker()
-        local runtime, other = one:runtime("u", FOUR), two:runtime("u", FOUR)
-        eject(one, "b:1", 2)
-        assert.same({ "a:1", "b:1", "c:1", "d:1" }, open(runtime))
-        eject(one, "b:1", 1)
-        assert.same({ "a:1", "c:1", "d:1" }, open(runtime))
+        local worker1, worker2 = new_worker(), new_worker()
+        local runtime, other = worker1:runtime("u", FOUR_PEERS), worker2:runtime("u", FOUR_PEERS)
+        fail_requests(worker1, "b:1", 2)
+        assert.same({ "a:1", "b:1", "c:1", "d:1" }, unblocked(runtime))
+        fail_requests(worker1, "b:1", 1)
+        assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
         other:look()
-        assert.same({ "a:1", "c:1", "d:1" }, open(other))
-        -- One that looks at the upstream for the first time knows it, too.
-        assert.same({ "a:1", "c:1", "d:1" }, open(worker():runtime("u", FOUR)))
+        assert.same({ "a:1", "c:1", "d:1" }, unblocked(other))
+        -- A worker that loads the upstream only now also sees the ejection.
+        assert.same({ "a:1", "c:1", "d:1" }, unblocked(new_worker():runtime("u", FOUR_PEERS)))
         assert.equal(1, #proxy.logged)
         assert.matches("endpoint b:1 of u failed 3 times in a row: ejected for 5000 ms",
             proxy.logged[1], 1, true)
     end)
 
-    it("count failures of all workers, and a success ends the row", function()
-        local one, two = worker(), worker()
-        local runtime = one:runtime("u", FOUR)
-        two:runtime("u", FOUR)
-        eject(one, "b:1", 1)
-        eject(two, "b:1", 1)
-        one:finished("u", 200, answered_by("b:1"))
-        eject(two, "b:1", 2)
-        assert.equal(4, #open(runtime))
-        eject(one, "b:1", 1)
-        assert.equal(3, #open(runtime))
+    it("count failures of all workers, and a success resets the count", function()
+        local worker1, worker2 = new_worker(), new_worker()
+        local runtime = worker1:runtime("u", FOUR_PEERS)
+        worker2:runtime("u", FOUR_PEERS)
+        fail_requests(worker1, "b:1", 1)
+        fail_requests(worker2, "b:1", 1)
+        worker1:finished("u", 200, response_from("b:1"))
+        fail_requests(worker2, "b:1", 2)
+        assert.equal(4, #unblocked(runtime))
+        fail_requests(worker1, "b:1", 1)
+        assert.equal(3, #unblocked(runtime))
     end)
 
-    it("return by the clock, and stay away longer each time", function()
-        local w, other = worker(), worker()
-        local runtime = w:runtime("u", FOUR)
-        other:runtime("u", FOUR)
-        local outs = {}
+    it("return after a back-off that doubles with each ejection", function()
+        local worker, other = new_worker(), new_worker()
+        local runtime = worker:runtime("u", FOUR_PEERS)
+        other:runtime("u", FOUR_PEERS)
+        local durations = {}
         for _ = 1, 3 do
-            eject(w, "b:1")
-            outs[#outs + 1] = runtime.ready[2].until_when - clock.at
+            fail_requests(worker, "b:1")
+            durations[#durations + 1] = runtime.ready[2].until_when - clock.at
             clock.at = runtime.ready[2].until_when - 0.01
             runtime:look()
-            assert.same({ "a:1", "c:1", "d:1" }, open(runtime))
+            assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
             clock.at = clock.at + 0.02
             runtime:look()
             other:sweep(nil, function() end)
-            assert.equal(4, #open(runtime))
+            assert.equal(4, #unblocked(runtime))
         end
-        assert.same({ 5, 10, 20 }, outs)
-        -- Each return is told once, though both workers see it.
+        assert.same({ 5, 10, 20 }, durations)
+        -- Each ejection and each return is logged once, although both workers see it.
         assert.equal(6, #proxy.logged)
-        -- It was well for long: the back-off begins again.
+        -- After a long healthy time, the back-off starts from its base value again.
         clock.at = clock.at + 400
-        eject(w, "b:1")
+        fail_requests(worker, "b:1")
         assert.equal(5, runtime.ready[2].until_when - clock.at)
     end)
 
     for _, jump in ipairs({ -7 * 86400, -3600, 3600, 80000 }) do
-        it("are out for as long when the wall clock jumps by " .. jump, function()
-            local w = worker()
-            local runtime = w:runtime("u", FOUR)
-            eject(w, "b:1")
+        it("stay ejected for the same time when the wall clock jumps by " .. jump, function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", FOUR_PEERS)
+            fail_requests(worker, "b:1")
             clock.jumped = clock.jumped + jump
             -- A worker that looks for the first time now sees the same.
-            local later = worker()
-            assert.same({ "a:1", "c:1", "d:1" }, open(later:runtime("u", FOUR)))
+            local later = new_worker()
+            assert.same({ "a:1", "c:1", "d:1" }, unblocked(later:runtime("u", FOUR_PEERS)))
             assert.same({ 1, 0 }, { later.ejections:history("u|b:1") })
             clock.at = clock.at + 4.9
             runtime:look()
-            assert.equal(3, #open(runtime))
+            assert.equal(3, #unblocked(runtime))
             clock.at = clock.at + 0.2
             runtime:look()
-            assert.equal(4, #open(runtime))
-            assert.equal(4, #open(worker():runtime("u", FOUR)))
-            assert.is_nil(w.ejections:ejected("u|b:1"))
-            assert.same({}, used_by(worker()))
-            -- How often it was out is remembered, and for no longer than it should be.
-            eject(w, "b:1")
+            assert.equal(4, #unblocked(runtime))
+            assert.equal(4, #unblocked(new_worker():runtime("u", FOUR_PEERS)))
+            assert.is_nil(worker.ejections:ejected("u|b:1"))
+            assert.same({}, used_upstreams(new_worker()))
+            -- The number of recent ejections survives the jump, and still expires on time.
+            fail_requests(worker, "b:1")
             assert.equal(10, runtime.ready[2].until_when - clock.at)
             clock.jumped = clock.jumped + jump
             clock.at = clock.at + 400
             runtime:look()
-            eject(w, "b:1")
+            fail_requests(worker, "b:1")
             assert.equal(5, runtime.ready[2].until_when - clock.at)
         end)
     end
 
-    it("forget failures of long ago though the wall clock was put back", function()
-        local w = worker()
-        assert.equal(1, w.ejections:failure("u|b:1"))
+    it("forget old failures even if the wall clock was put back", function()
+        local worker = new_worker()
+        assert.equal(1, worker.ejections:failure("u|b:1"))
         clock.jumped = -86400
         clock.at = clock.at + 599
-        assert.equal(2, w.ejections:failure("u|b:1"))
+        assert.equal(2, worker.ejections:failure("u|b:1"))
         clock.at = clock.at + 1
-        assert.same({ 0, 0 }, { w.ejections:history("u|b:1") })
-        assert.equal(1, w.ejections:failure("u|b:1"))
+        assert.same({ 0, 0 }, { worker.ejections:history("u|b:1") })
+        assert.equal(1, worker.ejections:failure("u|b:1"))
     end)
 
-    it("stay away no longer than the policy says, with a jitter", function()
-        local w = worker()
-        w.ejections.random = function() return 1 end
+    it("are ejected for at most the maximum time plus jitter", function()
+        local worker = new_worker()
+        worker.ejections.random = function() return 1 end
         local back_off = function(times)
-            return w.ejections:back_off(times, { base = 5, max = 300 })
+            return worker.ejections:back_off(times, { base = 5, max = 300 })
         end
         assert.equal(6, back_off(1))
         assert.equal(360, back_off(7))
         assert.equal(360, back_off(5000))
     end)
 
-    it("are all used when more than half are out", function()
-        local w = worker()
-        local runtime = w:runtime("u", FOUR)
-        eject(w, "a:1")
-        eject(w, "b:1")
-        assert.same({ "c:1", "d:1" }, open(runtime))
+    it("are all used when more than half are ejected (panic mode)", function()
+        local worker = new_worker()
+        local runtime = worker:runtime("u", FOUR_PEERS)
+        fail_requests(worker, "a:1")
+        fail_requests(worker, "b:1")
+        assert.same({ "c:1", "d:1" }, unblocked(runtime))
         assert.is_false(runtime.panic)
-        eject(w, "c:1")
+        fail_requests(worker, "c:1")
         assert.is_true(runtime.panic)
-        assert.equal(4, #open(runtime))
+        assert.equal(4, #unblocked(runtime))
         assert.is_true(runtime:describe().panic)
-        local single = w:runtime("v", { peers = { "a:1" } })
+        local single = worker:runtime("v", { peers = { "a:1" } })
         for _ = 1, 3 do
-            w:finished("v", 504, failed_at("a:1"))
+            worker:finished("v", 504, failed_at("a:1"))
         end
-        assert.same({ "a:1" }, open(single))
+        assert.same({ "a:1" }, unblocked(single))
     end)
 
-    it("are left alone, too, when others are there in reserve for all of them", function()
-        local w = worker()
+    it("may all be blocked if backup peers exist", function()
+        local worker = new_worker()
         local pushed = { peers = { "a:1" }, draining = { "b:1", "c:1" }, reserve = true }
-        local runtime = w:runtime("u", pushed)
-        assert.same({ "a:1" }, open(runtime))
-        eject(w, "a:1")
-        assert.same({}, open(runtime))
+        local runtime = worker:runtime("u", pushed)
+        assert.same({ "a:1" }, unblocked(runtime))
+        fail_requests(worker, "a:1")
+        assert.same({}, unblocked(runtime))
         assert.is_false(runtime.panic)
         pushed.down = { "a:1" }
-        assert.same({}, open(w:runtime("v", pushed)))
+        assert.same({}, unblocked(worker:runtime("v", pushed)))
         pushed.draining = nil
-        assert.same({ "a:1" }, open(w:runtime("v", pushed)))
+        assert.same({ "a:1" }, unblocked(worker:runtime("v", pushed)))
     end)
 
-    it("that checks found ill are away while another one is up", function()
-        local w = worker()
-        local runtime = w:runtime("u", { peers = { "a:1", "b:1", "c:1" }, down = { "a:1" } })
-        assert.same({ "b:1", "c:1" }, open(runtime))
-        eject(w, "b:1")
-        assert.same({ "c:1" }, open(runtime))
-        eject(w, "c:1")
-        assert.same({ "b:1", "c:1" }, open(runtime))
-        runtime = w:runtime("w", { peers = { "a:1", "b:1" }, down = { "a:1", "b:1" } })
-        assert.equal(2, #open(runtime))
+    it("that failed their health checks are blocked while another one is up", function()
+        local worker = new_worker()
+        local runtime = worker:runtime("u", { peers = { "a:1", "b:1", "c:1" }, down = { "a:1" } })
+        assert.same({ "b:1", "c:1" }, unblocked(runtime))
+        fail_requests(worker, "b:1")
+        assert.same({ "c:1" }, unblocked(runtime))
+        fail_requests(worker, "c:1")
+        assert.same({ "b:1", "c:1" }, unblocked(runtime))
+        runtime = worker:runtime("w", { peers = { "a:1", "b:1" }, down = { "a:1", "b:1" } })
+        assert.equal(2, #unblocked(runtime))
         assert.equal(2, runtime:describe().down)
-        assert.same({ "a:1", "b:1" }, open(w:runtime("v", { peers = { "a:1", "b:1" } })))
+        assert.same({ "a:1", "b:1" }, unblocked(worker:runtime("v", { peers = { "a:1", "b:1" } })))
     end)
 
-    it("are not ejected by answers, unless by chosen statuses", function()
-        local w = worker()
-        local runtime = w:runtime("u", FOUR)
+    it("are not ejected for a response, unless its status is configured as a failure", function()
+        local worker = new_worker()
+        local runtime = worker:runtime("u", FOUR_PEERS)
         for _ = 1, 5 do
-            w:finished("u", 502, answered_by("a:1"))
-            w:finished("u", 499, failed_at("a:1"))
+            worker:finished("u", 502, response_from("a:1"))
+            worker:finished("u", 499, failed_at("a:1"))
         end
-        assert.equal(4, #open(runtime))
-        runtime = w:runtime("u", {
-            peers = FOUR.peers, ejection = { failures = 2, statuses = { 429, 503 } },
+        assert.equal(4, #unblocked(runtime))
+        runtime = worker:runtime("u", {
+            peers = FOUR_PEERS.peers, ejection = { failures = 2, statuses = { 429, 503 } },
         })
         for _ = 1, 2 do
-            w:finished("u", 429, answered_by("a:1"))
-            w:finished("u", 500, answered_by("b:1"))
-            w:finished("u", 499, failed_at("b:1"))
+            worker:finished("u", 429, response_from("a:1"))
+            worker:finished("u", 500, response_from("b:1"))
+            worker:finished("u", 499, failed_at("b:1"))
         end
-        assert.same({ "b:1", "c:1", "d:1" }, open(runtime))
-        runtime = w:runtime("v", { peers = FOUR.peers, ejection = { off = true } })
+        assert.same({ "b:1", "c:1", "d:1" }, unblocked(runtime))
+        runtime = worker:runtime("v", { peers = FOUR_PEERS.peers, ejection = { off = true } })
         for _ = 1, 5 do
-            w:finished("v", 502, failed_at("a:1"))
+            worker:finished("v", 502, failed_at("a:1"))
         end
-        assert.equal(4, #open(runtime))
+        assert.equal(4, #unblocked(runtime))
     end)
 
     it("are ejected by tries that nginx repeats", function()
-        local w = worker()
-        local runtime = w:runtime("u", FOUR)
+        local worker = new_worker()
+        local runtime = worker:runtime("u", FOUR_PEERS)
         for _ = 1, 3 do
             assert.equal("", runtime:failed("a:1", 502, "- : ", ""))
             runtime:failed("b:1", 503, "0.010 : ", "")
         end
-        assert.same({ "b:1", "c:1", "d:1" }, open(runtime))
+        assert.same({ "b:1", "c:1", "d:1" }, unblocked(runtime))
     end)
 
     it("count a refused retry once", function()
-        local w = worker()
-        local runtime = w:runtime("u", FOUR)
+        local worker = new_worker()
+        local runtime = worker:runtime("u", FOUR_PEERS)
         runtime:failed("a:1", 502, "- : ", "")
-        w:finished("u", 502, reader({
+        worker:finished("u", 502, reader({
             upstream_addr = "a:1, a:1", upstream_header_time = "-, -", headgate_peer = "-",
         }))
         runtime:failed("a:1", 502, "- : ", "")
-        assert.equal(4, #open(runtime))
+        assert.equal(4, #unblocked(runtime))
         runtime:failed("a:1", 502, "- : ", "")
-        assert.equal(3, #open(runtime))
+        assert.equal(3, #unblocked(runtime))
     end)
 
-    it("work for one worker alone when the dict is full", function()
-        local w, other = worker(), worker()
-        local runtime, theirs = w:runtime("u", FOUR), other:runtime("u", FOUR)
-        w.ejections:failure("u|a:1")
-        w.ejections:failure("u|a:1")
+    it("are ejected in only one worker when the shared dict is full", function()
+        local worker, other = new_worker(), new_worker()
+        local runtime, other_runtime = worker:runtime("u", FOUR_PEERS), other:runtime("u", FOUR_PEERS)
+        worker.ejections:failure("u|a:1")
+        worker.ejections:failure("u|a:1")
         proxy.dict.full = true
-        eject(w, "a:1", 1)
-        other:runtime("u", FOUR)
-        theirs:look()
-        assert.equal(3, #open(runtime))
-        assert.equal(4, #open(theirs))
+        fail_requests(worker, "a:1", 1)
+        other:runtime("u", FOUR_PEERS)
+        other_runtime:look()
+        assert.equal(3, #unblocked(runtime))
+        assert.equal(4, #unblocked(other_runtime))
     end)
 
-    it("catch up when they missed many events", function()
-        local one, two = worker(), worker()
-        one:runtime("u", FOUR)
-        local theirs = two:runtime("u", FOUR)
+    it("are refreshed when a worker has missed many events", function()
+        local worker1, worker2 = new_worker(), new_worker()
+        worker1:runtime("u", FOUR_PEERS)
+        local other_runtime = worker2:runtime("u", FOUR_PEERS)
         for i = 1, 300 do
-            one:runtime("x" .. i, { peers = { "a:1" } })
+            worker1:runtime("x" .. i, { peers = { "a:1" } })
             for _ = 1, 3 do
-                one:finished("x" .. i, 502, failed_at("a:1"))
+                worker1:finished("x" .. i, 502, failed_at("a:1"))
             end
         end
-        eject(one, "d:1")
+        fail_requests(worker1, "d:1")
         for i = 1, 300 do
-            one:finished("x" .. i, 502, failed_at("a:1"))
+            worker1:finished("x" .. i, 502, failed_at("a:1"))
         end
-        theirs:look()
-        assert.same({ "a:1", "b:1", "c:1" }, open(theirs))
+        other_runtime:look()
+        assert.same({ "a:1", "b:1", "c:1" }, unblocked(other_runtime))
     end)
 
     describe("in slow start", function()
-        local SLOW = { peers = { "a:1", "b:1" }, slowStartMs = 10000 }
-        local MORE = { peers = { "a:1", "b:1", "c:1" }, slowStartMs = 10000 }
+        local BEFORE_SCALE_UP = { peers = { "a:1", "b:1" }, slowStartMs = 10000 }
+        local AFTER_SCALE_UP = { peers = { "a:1", "b:1", "c:1" }, slowStartMs = 10000 }
 
-        it("are new ones, not those of a new upstream", function()
-            local w = worker()
-            local runtime = w:runtime("u", SLOW)
+        it("include added peers, but not the first peers of an upstream", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", BEFORE_SCALE_UP)
             assert.is_nil(runtime.ready[1].share)
-            slow_start.record(proxy.dict, "u", SLOW, MORE, clock.at)
-            runtime = w:runtime("u", MORE)
+            slow_start.record(proxy.dict, "u", BEFORE_SCALE_UP, AFTER_SCALE_UP, clock.at)
+            runtime = worker:runtime("u", AFTER_SCALE_UP)
             runtime:look()
             local c = runtime.ready[3]
             assert.equal(0.1, c.share)
@@ -305,7 +316,7 @@ describe("peers", function()
             assert.equal(0.5, c.share)
             assert.equal(0.5, runtime:describe_peer(c, false).share)
             -- Another worker sees the same start, whenever it looks.
-            local other = worker():runtime("u", MORE)
+            local other = new_worker():runtime("u", AFTER_SCALE_UP)
             other:look()
             assert.equal(0.5, other.ready[3].share)
             clock.at = clock.at + 5
@@ -315,131 +326,132 @@ describe("peers", function()
             assert.is_false(runtime.busy)
         end)
 
-        it("are returned ones", function()
-            local w = worker()
-            local runtime = w:runtime("u", { peers = FOUR.peers, slowStartMs = 10000 })
-            eject(w, "b:1")
+        it("include peers that return from an ejection", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", { peers = FOUR_PEERS.peers, slowStartMs = 10000 })
+            fail_requests(worker, "b:1")
             clock.at = clock.at + 6
             runtime:look()
             assert.equal(0.1, runtime.ready[2].share)
         end)
 
-        it("are those that left and came again", function()
-            local w = worker()
-            w:runtime("u", MORE)
-            w:runtime("u", SLOW)
-            slow_start.record(proxy.dict, "u", SLOW, MORE, clock.at)
-            local runtime = w:runtime("u", MORE)
+        it("include peers that were removed and added again", function()
+            local worker = new_worker()
+            worker:runtime("u", AFTER_SCALE_UP)
+            worker:runtime("u", BEFORE_SCALE_UP)
+            slow_start.record(proxy.dict, "u", BEFORE_SCALE_UP, AFTER_SCALE_UP, clock.at)
+            local runtime = worker:runtime("u", AFTER_SCALE_UP)
             runtime:look()
             assert.equal(0.1, runtime.ready[3].share)
         end)
     end)
 
-    describe("in flight", function()
-        local LEAST = { peers = { "a:1", "b:1" }, algorithm = "least_conn" }
+    describe("requests in flight", function()
+        local LEAST_CONN = { peers = { "a:1", "b:1" }, algorithm = "least_conn" }
 
         it("are counted over all workers, and a dead worker's are not", function()
-            local one, two = worker(), worker()
-            local runtime, theirs = one:runtime("u", LEAST), two:runtime("u", LEAST)
+            local worker1, worker2 = new_worker(), new_worker()
+            local runtime, other_runtime = worker1:runtime("u", LEAST_CONN), worker2:runtime("u", LEAST_CONN)
             assert.is_true(runtime:enter(runtime.ready[1]))
-            assert.is_true(theirs:enter(theirs.ready[1]))
-            assert.is_true(theirs:enter(theirs.ready[2]))
-            assert.equal(2, one.load(runtime.ready[1]))
+            assert.is_true(other_runtime:enter(other_runtime.ready[1]))
+            assert.is_true(other_runtime:enter(other_runtime.ready[2]))
+            assert.equal(2, worker1.load(runtime.ready[1]))
             assert.equal(3, runtime:describe().inFlight)
-            local three = worker({ alive = function(pid) return pid ~= two.pid end })
-            assert.equal(1, one.load(runtime.ready[1]))
-            assert.equal(0, three.load(three:runtime("u", LEAST).ready[2]))
+            local worker3 = new_worker({ alive = function(pid) return pid ~= worker2.pid end })
+            assert.equal(1, worker1.load(runtime.ready[1]))
+            assert.equal(0, worker3.load(worker3:runtime("u", LEAST_CONN).ready[2]))
         end)
 
         it("end in the log phase, or when nginx takes another peer", function()
-            local w = worker()
-            local runtime = w:runtime("u", LEAST)
+            local worker = new_worker()
+            local runtime = worker:runtime("u", LEAST_CONN)
             local a, b = runtime.ready[1], runtime.ready[2]
             runtime:enter(a)
             assert.equal("a:1", runtime:mark(a, ""))
             assert.equal("", runtime:failed("a:1", 502, "- : ", "a:1"))
-            assert.equal(0, w.load(a))
+            assert.equal(0, worker.load(a))
             runtime:enter(b)
-            w:finished("u", 200, reader({
+            worker:finished("u", 200, reader({
                 upstream_addr = "a:1, b:1", upstream_header_time = "-, 0.001",
                 headgate_peer = "b:1",
             }))
-            assert.equal(0, w.load(b))
-            -- One that came before requests were counted.
-            w:finished("u", 200, answered_by("a:1"))
-            assert.equal(0, w.load(a))
+            assert.equal(0, worker.load(b))
+            -- A request that began before counting was enabled must not decrement the count.
+            worker:finished("u", 200, response_from("a:1"))
+            assert.equal(0, worker.load(a))
         end)
 
-        it("are kept for a peer that left until they end", function()
-            local w = worker()
-            local runtime = w:runtime("u", LEAST)
+        it("are still counted for a removed peer until they end", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", LEAST_CONN)
             local a = runtime.ready[1]
             runtime:enter(a)
-            w:runtime("u", { peers = { "b:1" }, algorithm = "least_conn" })
-            assert.equal(1, w.load(a))
-            assert.equal(a, w:runtime("u", LEAST).ready[1])
-            assert.equal(1, w.load(a))
-            runtime = w:runtime("u", { peers = { "b:1" } })
-            w:finished("u", 200, reader({ headgate_peer = "a:1" }))
+            worker:runtime("u", { peers = { "b:1" }, algorithm = "least_conn" })
+            assert.equal(1, worker.load(a))
+            assert.equal(a, worker:runtime("u", LEAST_CONN).ready[1])
+            assert.equal(1, worker.load(a))
+            runtime = worker:runtime("u", { peers = { "b:1" } })
+            worker:finished("u", 200, reader({ headgate_peer = "a:1" }))
             assert.equal(0, a.mine)
             assert.is_nil(runtime.known["a:1"])
             assert.is_false(runtime.attentive)
         end)
 
-        it("count alone without a counter", function()
-            local w = worker()
-            w.counters.slot = nil
-            local runtime = w:runtime("u", { peers = { "a:1" }, limits = { peer = 1 } })
+        it("are counted locally if the worker has no shared counter", function()
+            local worker = new_worker()
+            worker.counters.slot = nil
+            local runtime = worker:runtime("u", { peers = { "a:1" }, limits = { peer = 1 } })
             assert.is_true(runtime:enter(runtime.ready[1]))
             assert.is_false(runtime:enter(runtime.ready[1]))
-            assert.equal(1, w.load(runtime.ready[1]))
+            assert.equal(1, worker.load(runtime.ready[1]))
         end)
 
         it("are bounded for each peer, over all workers", function()
             local limited = { peers = { "a:1", "b:1" }, limits = { peer = 2 } }
-            local one, two = worker(), worker()
-            local runtime, theirs = one:runtime("u", limited), two:runtime("u", limited)
+            local worker1, worker2 = new_worker(), new_worker()
+            local runtime, other_runtime = worker1:runtime("u", limited), worker2:runtime("u", limited)
             assert.is_true(runtime:enter(runtime.ready[1]))
-            assert.is_true(theirs:enter(theirs.ready[1]))
+            assert.is_true(other_runtime:enter(other_runtime.ready[1]))
             assert.is_false(runtime:enter(runtime.ready[1]))
-            assert.same({ "b:1" }, open(runtime))
-            assert.equal(2, one.load(runtime.ready[1]))
+            assert.same({ "b:1" }, unblocked(runtime))
+            assert.equal(2, worker1.load(runtime.ready[1]))
             -- It ends in the other worker.
-            theirs:leave(theirs.ready[1])
+            other_runtime:leave(other_runtime.ready[1])
             runtime:look()
-            assert.same({ "a:1", "b:1" }, open(runtime))
+            assert.same({ "a:1", "b:1" }, unblocked(runtime))
         end)
     end)
 
     describe("with limits", function()
+        -- Returns true, or false and the seconds for Retry-After.
         local function admit(runtime) return runtime.admission:enter() end
 
-        it("let no more in than the circuit breaker says", function()
-            local one, two = worker(), worker()
-            local runtime = one:runtime("u", { peers = { "a:1" }, limits = { requests = 2 } })
-            local theirs = two:runtime("u", { peers = { "a:1" }, limits = { requests = 2 } })
+        it("admit no more than limits.requests, over all workers", function()
+            local worker1, worker2 = new_worker(), new_worker()
+            local runtime = worker1:runtime("u", { peers = { "a:1" }, limits = { requests = 2 } })
+            local other_runtime = worker2:runtime("u", { peers = { "a:1" }, limits = { requests = 2 } })
             assert.is_true(admit(runtime))
-            assert.is_true(admit(theirs))
+            assert.is_true(admit(other_runtime))
             assert.same({ false, 1 }, { admit(runtime) })
             assert.equal(1, runtime.counts.broken)
-            two:finished("u", 200, reader({ headgate_peer = "+" }))
+            worker2:finished("u", 200, reader({ headgate_peer = "+" }))
             assert.is_true(admit(runtime))
         end)
 
-        local QUEUED = { peers = { "a:1", "b:1" }, limits = { peer = 1, queue = 1, queueMs = 200 } }
+        local WITH_QUEUE = { peers = { "a:1", "b:1" }, limits = { peer = 1, queue = 1, queueMs = 200 } }
 
         it("let requests wait for room", function()
-            local w = worker()
-            local runtime = w:runtime("u", QUEUED)
+            local worker = new_worker()
+            local runtime = worker:runtime("u", WITH_QUEUE)
             assert.is_true(admit(runtime))
             assert.is_true(admit(runtime))
-            local other = worker()
+            local other = new_worker()
             proxy.on_wait = function()
                 assert.equal(1, runtime:describe().queued)
-                assert.equal(1, other:runtime("u", QUEUED):describe().queued)
+                assert.equal(1, other:runtime("u", WITH_QUEUE):describe().queued)
                 -- The queue is full: nobody else waits.
                 assert.same({ false, 1 }, { admit(runtime) })
-                w:finished("u", 200, reader({ headgate_peer = "+" }))
+                worker:finished("u", 200, reader({ headgate_peer = "+" }))
             end
             local before = clock.at
             assert.is_true(admit(runtime))
@@ -448,23 +460,23 @@ describe("peers", function()
             assert.equal(2, runtime.admission.running)
         end)
 
-        it("see room that another worker made", function()
-            local one, two = worker(), worker()
-            local runtime = one:runtime("u", QUEUED)
+        it("notice capacity that another worker has freed", function()
+            local worker1, worker2 = new_worker(), new_worker()
+            local runtime = worker1:runtime("u", WITH_QUEUE)
             admit(runtime)
-            admit(two:runtime("u", QUEUED))
+            admit(worker2:runtime("u", WITH_QUEUE))
             proxy.on_wait = function()
                 proxy.on_wait = nil
-                two:finished("u", 200, reader({ headgate_peer = "+" }))
+                worker2:finished("u", 200, reader({ headgate_peer = "+" }))
             end
             local before = clock.at
             assert.is_true(admit(runtime))
             assert.is_true(clock.at - before <= 0.011)
         end)
 
-        it("refuse after a while", function()
-            local w = worker()
-            local runtime = w:runtime("u", {
+        it("reject a request after the queue timeout", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", {
                 peers = { "a:1" }, limits = { peer = 1, queue = 5, queueMs = 2500 },
             })
             admit(runtime)
@@ -475,60 +487,60 @@ describe("peers", function()
             assert.equal(0, runtime.admission:waiting())
         end)
 
-        it("have room only at peers that may be picked", function()
-            local w = worker()
-            local runtime = w:runtime("u", {
-                peers = FOUR.peers, limits = { peer = 1 }, ejection = { failures = 1 },
+        it("do not count the capacity of ejected peers", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", {
+                peers = FOUR_PEERS.peers, limits = { peer = 1 }, ejection = { failures = 1 },
             })
-            w:finished("u", 502, failed_at("a:1"))
+            worker:finished("u", 502, failed_at("a:1"))
             for _ = 1, 3 do
                 assert.is_true(admit(runtime))
             end
             assert.same({ false, 1 }, { admit(runtime) })
         end)
 
-        it("come and go by pushes without a leak", function()
-            local w = worker()
-            local runtime = w:runtime("u", QUEUED)
+        it("keep correct counts when the limits are removed and added", function()
+            local worker = new_worker()
+            local runtime = worker:runtime("u", WITH_QUEUE)
             admit(runtime)
-            w:runtime("u", { peers = { "a:1" } })
+            worker:runtime("u", { peers = { "a:1" } })
             assert.is_true(runtime.attentive)
-            w:finished("u", 200, reader({ headgate_peer = "+" }))
+            worker:finished("u", 200, reader({ headgate_peer = "+" }))
             assert.equal(0, runtime.admission.running)
             assert.is_false(runtime.attentive)
-            -- One that was not counted ends when there are limits.
-            w:runtime("u", QUEUED)
-            w:finished("u", 200, answered_by("a:1"))
+            -- A request that began without limits must not decrement the count.
+            worker:runtime("u", WITH_QUEUE)
+            worker:finished("u", 200, response_from("a:1"))
             assert.equal(0, runtime.admission.running)
         end)
     end)
 
-    it("need nothing from the log phase when all is well", function()
-        local w = worker()
-        w:runtime("u", FOUR)
+    it("read no variables in the log phase while all are healthy", function()
+        local worker = new_worker()
+        worker:runtime("u", FOUR_PEERS)
         local function get(name)
             error("read $" .. name)
         end
-        w:finished("u", 200, get)
-        w:finished("u", 404, get)
-        w:finished("other", 502, get)
+        worker:finished("u", 200, get)
+        worker:finished("u", 404, get)
+        worker:finished("other", 502, get)
     end)
 
-    it("tell the algorithm how fast they are", function()
-        local w, seen = worker(), {}
-        local runtime = w:runtime("u", FOUR)
+    it("report their response times to the algorithm", function()
+        local worker, seen = new_worker(), {}
+        local runtime = worker:runtime("u", FOUR_PEERS)
         runtime:observe_by({
-            observe = function(_, p, seconds, ill)
-                seen[#seen + 1] = { p.address, seconds, ill }
+            observe = function(_, peer, seconds, failed)
+                seen[#seen + 1] = { peer.address, seconds, failed }
             end,
         })
-        w:finished("u", 200, answered_by("a:1", "0.250"))
-        w:finished("u", 200, reader({
+        worker:finished("u", 200, response_from("a:1", "0.250"))
+        worker:finished("u", 200, reader({
             upstream_addr = "a:1, b:1", upstream_header_time = "-, 0.030",
             upstream_response_time = "0.010, 0.040",
         }))
-        w:finished("u", 504, failed_at("c:1"))
-        w:finished("u", 503, answered_by("d:1"))
+        worker:finished("u", 504, failed_at("c:1"))
+        worker:finished("u", 503, response_from("d:1"))
         runtime:failed("b:1", 502, "- : ", "")
         assert.same({
             { "a:1", 0.25, false }, { "b:1", 0.04, false }, { "c:1", 0.001, true },
@@ -537,32 +549,32 @@ describe("peers", function()
     end)
 
     it("are forgotten with their upstream when nothing is in flight", function()
-        local w = worker()
-        local runtime = w:runtime("u", { peers = { "a:1" }, algorithm = "least_conn" })
+        local worker = new_worker()
+        local runtime = worker:runtime("u", { peers = { "a:1" }, algorithm = "least_conn" })
         runtime:enter(runtime.ready[1])
         local function gone() return false end
-        w:sweep(gone, function() end)
-        assert.equal(runtime, w.runtimes.u)
-        w:finished("u", 200, reader({ headgate_peer = "a:1" }))
-        w:sweep(gone, function() end)
-        assert.is_nil(w.runtimes.u)
+        worker:sweep(gone, function() end)
+        assert.equal(runtime, worker.runtimes.u)
+        worker:finished("u", 200, reader({ headgate_peer = "a:1" }))
+        worker:sweep(gone, function() end)
+        assert.is_nil(worker.runtimes.u)
     end)
 
     it("keep their counters for as long as the upstream is there", function()
-        local w = worker()
-        local runtime = w:runtime("u", { peers = { "a:1" }, algorithm = "p2c" })
+        local worker = new_worker()
+        local runtime = worker:runtime("u", { peers = { "a:1" }, algorithm = "p2c" })
         local counter = runtime.ready[1].counter
         runtime:enter(runtime.ready[1])
         for _ = 1, 30 do
             clock.at = clock.at + 61
-            w:sweep(nil, function() end)
+            worker:sweep(nil, function() end)
         end
         assert.equal(counter, runtime.ready[1].counter)
-        assert.equal(1, w.load(runtime.ready[1]))
+        assert.equal(1, worker.load(runtime.ready[1]))
     end)
 
-    it("give retries what the requests before the first one are worth", function()
-        local runtime = worker():runtime("u", FOUR)
+    it("earn retry budget from the requests before the first retry", function()
+        local runtime = new_worker():runtime("u", FOUR_PEERS)
         for _ = 1, 1000 do
             clock.at = clock.at + 0.001
             assert.is_true(runtime:began())
@@ -571,78 +583,78 @@ describe("peers", function()
         for _ = 1, 300 do
             granted = granted + (runtime:retry() and 1 or 0)
         end
-        -- 20 % of a second's requests, and three.
+        -- 20 % of one second's requests, plus the minimum of three.
         assert.is_true(granted >= 200 and granted <= 204, granted)
         assert.same({ retries = granted, refused = 300 - granted }, runtime.counts)
     end)
 
-    it("keep the retry budget over a push, with its new share", function()
-        local w = worker()
-        local runtime = w:runtime("u", { peers = FOUR.peers, budget = { percent = 0, min = 1 } })
+    it("apply new settings to an existing retry budget", function()
+        local worker = new_worker()
+        local runtime = worker:runtime("u", { peers = FOUR_PEERS.peers, budget = { percent = 0, min = 1 } })
         assert.same({ true, false }, { runtime:retry(), runtime:retry() })
-        assert.equal(runtime, w:runtime("u", FOUR))
+        assert.equal(runtime, worker:runtime("u", FOUR_PEERS))
         clock.at = clock.at + 1
         local now = { runtime:retry(), runtime:retry(), runtime:retry(), runtime:retry() }
         assert.same({ true, true, true, false }, now)
     end)
 
-    it("tell an upstream as used only while it is", function()
-        local one = worker()
-        local runtime = one:runtime("u", FOUR)
+    it("report an upstream as used only after recent requests", function()
+        local worker1 = new_worker()
+        local runtime = worker1:runtime("u", FOUR_PEERS)
         runtime:began()
         clock.at = clock.at + 61
-        one:sweep()
-        assert.same({ "u" }, used_by(worker()))
+        worker1:sweep()
+        assert.same({ "u" }, used_upstreams(new_worker()))
         clock.at = clock.at + 61
-        one:sweep()
-        assert.same({ "u" }, used_by(one)) -- told at the sweep before
+        worker1:sweep()
+        assert.same({ "u" }, used_upstreams(worker1)) -- the previous sweep's report has not expired yet
         clock.at = clock.at + 61
-        one:sweep()
-        assert.same({}, used_by(one))
+        worker1:sweep()
+        assert.same({}, used_upstreams(worker1))
     end)
 
-    it("let others run while many upstreams are renewed", function()
-        local one, yields = worker(), 0
+    it("yield while many upstreams are renewed", function()
+        local worker1, yields = new_worker(), 0
         for i = 1, 2000 do
-            one:runtime("u" .. i, FOUR):began()
+            worker1:runtime("u" .. i, FOUR_PEERS):began()
         end
         clock.at = clock.at + 61
-        one:sweep(nil, function() yields = yields + 1 end)
+        worker1:sweep(nil, function() yields = yields + 1 end)
         assert.equal(20, yields)
-        assert.equal(2000, #worker():used())
+        assert.equal(2000, #new_worker():used())
     end)
 
-    it("tell which upstreams were used, by any worker, or have somebody ejected", function()
-        local one, two = worker(), worker()
-        one:runtime("u", FOUR)
-        two:runtime("v", FOUR):began()
-        one:runtime("w", FOUR):began()
+    it("list upstreams that any worker used or that have an ejection", function()
+        local worker1, worker2 = new_worker(), new_worker()
+        worker1:runtime("u", FOUR_PEERS)
+        worker2:runtime("v", FOUR_PEERS):began()
+        worker1:runtime("w", FOUR_PEERS):began()
         for _ = 1, 3 do
-            one:finished("u", 502, failed_at("a:1"))
+            worker1:finished("u", 502, failed_at("a:1"))
         end
         clock.at = clock.at + 61
-        two:sweep(nil, function() end)
-        one:runtime("u", FOUR)
+        worker2:sweep(nil, function() end)
+        worker1:runtime("u", FOUR_PEERS)
         for _ = 1, 3 do
-            one:finished("u", 502, failed_at("b:1"))
+            worker1:finished("u", 502, failed_at("b:1"))
         end
-        assert.same({ "u", "v", "w" }, used_by(one))
-        assert.same({ "u", "v" }, used_by(worker()))
+        assert.same({ "u", "v", "w" }, used_upstreams(worker1))
+        assert.same({ "u", "v" }, used_upstreams(new_worker()))
     end)
 
     for name, case in pairs({
         ["a healthy upstream"] = { pushed = { peers = { "a:1" }, draining = { "b:1" } } },
         ["one without peers"] = { pushed = {} },
-        ["one with a peer that is down"] = { pushed = { peers = FOUR.peers, down = { "a:1" } } },
-        ["one that counts requests"] = { pushed = { peers = FOUR.peers, algorithm = "ewma" } },
-        ["one with limits"] = { pushed = { peers = FOUR.peers, limits = { peer = 5 } } },
-        ["one in panic mode"] = { pushed = FOUR, ejected = { "a:1", "b:1", "c:1" } },
+        ["one with a peer that is down"] = { pushed = { peers = FOUR_PEERS.peers, down = { "a:1" } } },
+        ["one that counts requests"] = { pushed = { peers = FOUR_PEERS.peers, algorithm = "ewma" } },
+        ["one with limits"] = { pushed = { peers = FOUR_PEERS.peers, limits = { peer = 5 } } },
+        ["one in panic mode"] = { pushed = FOUR_PEERS, ejected = { "a:1", "b:1", "c:1" } },
     }) do
         it("describe " .. name .. " without loading it", function()
-            local serving, scraped = worker(), worker()
+            local serving, scraped = new_worker(), new_worker()
             local runtime = serving:runtime("u", case.pushed)
             for _, address in ipairs(case.ejected or {}) do
-                eject(serving, address)
+                fail_requests(serving, address)
             end
             local _, with_ejection = scraped:used()
             local description = scraped:describe_unloaded("u", case.pushed, with_ejection.u)
@@ -651,15 +663,15 @@ describe("peers", function()
         end)
     end
 
-    it("tell what they counted once", function()
-        local w, seen = worker(), {}
-        w:runtime("u", FOUR)
-        w:runtime("v", FOUR)
-        eject(w, "a:1")
+    it("report their statistics only once", function()
+        local worker, seen = new_worker(), {}
+        worker:runtime("u", FOUR_PEERS)
+        worker:runtime("v", FOUR_PEERS)
+        fail_requests(worker, "a:1")
         local function note(id, counts) seen[id] = counts.ejections end
-        w:take_counts(note)
+        worker:take_counts(note)
         assert.same({ u = 1 }, seen)
-        w:take_counts(note)
+        worker:take_counts(note)
         assert.same({ u = 1 }, seen)
     end)
 end)

@@ -1,17 +1,20 @@
+-- Tests how nginx's 32 keepalive pools for TLS backends are assigned. An "owner" is one set of TLS settings. Two owners must never use
+-- the same backend address in the same pool, or one could reuse a connection that was verified with the other's settings.
 local pools = require "headgate.upstream.policy.pools"
 
 describe("pools for pushed TLS", function()
-    local UNKEPT = "headgate_https_unkept"
-    local now, kept
+    -- The fallback when no pool is free. It keeps no connections alive.
+    local NO_KEEPALIVE_POOL = "headgate_https_unkept"
+    local now, allocator
 
-    local function runtime(address)
+    local function upstream_with(address)
         return { id = address, ready = { { address = address } }, draining = {} }
     end
 
-    local function fill(pod)
-        local leases, names = {}, { [UNKEPT] = true }
+    local function occupy_all_pools(upstream)
+        local leases, names = {}, { [NO_KEEPALIVE_POOL] = true }
         for i = 1, 32 do
-            leases[i] = kept:take("owner " .. i, pod)
+            leases[i] = allocator:take("owner " .. i, upstream)
             assert.is_nil(names[leases[i].name])
             names[leases[i].name] = true
         end
@@ -20,30 +23,31 @@ describe("pools for pushed TLS", function()
 
     before_each(function()
         now = 0
-        kept = pools.new(function() return now end)
+        allocator = pools.new(function() return now end)
     end)
 
     it("gives an address one owner in each pool", function()
-        local leases = fill(runtime("a"))
-        assert.equal(UNKEPT, kept:take("late", runtime("a")).name)
-        assert.equal(leases[7].name, kept:take("owner 7", runtime("a")).name)
-        local other = kept:take("late", runtime("b"))
-        assert.not_equal(UNKEPT, other.name)
+        local leases = occupy_all_pools(upstream_with("a"))
+        assert.equal(NO_KEEPALIVE_POOL, allocator:take("late", upstream_with("a")).name)
+        assert.equal(leases[7].name, allocator:take("owner 7", upstream_with("a")).name)
+        local other = allocator:take("late", upstream_with("b"))
+        assert.not_equal(NO_KEEPALIVE_POOL, other.name)
         assert.is_false(pools.claim(other, "a"))
     end)
 
-    it("passes it on only after the last connection has timed out", function()
-        local pod = runtime("a")
-        local leases = fill(pod)
-        local function at(time)
+    it("gives an address to another owner only after the last connection has timed out", function()
+        local upstream = upstream_with("a")
+        local leases = occupy_all_pools(upstream)
+        local function pool_at_time(time)
             now = time
-            return kept:take("late", pod).name
+            return allocator:take("late", upstream).name
         end
-        assert.equal(UNKEPT, at(1000))
-        assert.equal(UNKEPT, at(2000))
-        kept:release(leases[3])
-        assert.equal(UNKEPT, at(2060))
-        assert.equal(UNKEPT, at(2080))
-        assert.equal(leases[3].name, at(2100))
+        assert.equal(NO_KEEPALIVE_POOL, pool_at_time(1000))
+        assert.equal(NO_KEEPALIVE_POOL, pool_at_time(2000))
+        allocator:release(leases[3])
+        -- The lease is free after 65 idle seconds. That is measured at the previous sweep, so it takes one more call.
+        assert.equal(NO_KEEPALIVE_POOL, pool_at_time(2060))
+        assert.equal(NO_KEEPALIVE_POOL, pool_at_time(2080))
+        assert.equal(leases[3].name, pool_at_time(2100))
     end)
 end)
