@@ -1,19 +1,21 @@
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
+-- run_filter(filters, request) sends a request for a.test through a fake nginx. In its result, `sent` has the headers for the backend,
+-- `header` has the response headers, and `var` has the nginx variables.
 describe("headers", function()
-    it("fills and edits those of the request", function()
-        local seen = run({ request_headers = {
+    it("expands variables in request headers, and applies edits", function()
+        local result = run_filter({ request_headers = {
             set = { { "X-A", "${host}" } },
             edits = { { "add", "X-B", "2" }, { "set", "Host", "inner" } },
         } }, { sent = { ["x-b"] = "1" } })
-        assert.same({ ["x-a"] = "a.test", ["x-b"] = "1,2" }, seen.sent)
-        assert.equal("inner", seen.var.headgate_peer_host)
+        assert.same({ ["x-a"] = "a.test", ["x-b"] = "1,2" }, result.sent)
+        assert.equal("inner", result.var.headgate_peer_host) -- the Host header for the backend
     end)
 
     it("replaces nginx's own Strict-Transport-Security", function()
-        local seen = run({ response_headers = { set = { { "Strict-Transport-Security", "x" } } } },
+        local result = run_filter({ response_headers = { set = { { "Strict-Transport-Security", "x" } } } },
             { var = { headgate_secure = "1" } })
-        assert.same({ ["Strict-Transport-Security"] = "x" }, seen.header)
-        assert.equal("", seen.var.headgate_secure)
+        assert.same({ ["Strict-Transport-Security"] = "x" }, result.header)
+        assert.equal("", result.var.headgate_secure) -- nginx adds its own header only if this is set
     end)
 end)

@@ -1,4 +1,8 @@
---- Sets headers of the request to the peer (headers.Request).
+--- Changes the headers of the request `r` before it is sent to the backend (headers.Request in Go). The settings are:
+--   set         pairs of a header name and a value template, such as { "X-Site", "${host}" }
+--   edits       a list of { "set", "add" or "remove", name, value }
+--   summary     describes the edits for `headgate explain`
+--   connection  the value for the Connection header
 local headers = require "headgate.pdk.headers"
 local url = require "headgate.pdk.url"
 
@@ -28,6 +32,7 @@ function _M.new(pdk)
                 r:note("request headers: " .. conf.summary)
             end
         end
+        -- Keep the Connection header of an upgrade request, such as a WebSocket handshake.
         if conf.connection and get("headgate_upgrade") == "" then
             ngx.var.headgate_connection, r.connection = conf.connection, true
         end

@@ -1,4 +1,7 @@
---- Sets headers of every response (headers.Response).
+--- Changes the headers of every response of a route (headers.Response in Go). The settings are:
+--   set      pairs of a header name and a value; an empty value removes the header
+--   edits    a list of { "set", "add" or "remove", name, value }
+--   summary  describes the edits for `headgate explain`
 local _M = {}
 
 function _M.new()
@@ -16,7 +19,7 @@ function _M.new()
     end
 
     function hooks.first(conf, r)
-        r:note(conf.note)
+        r:note(conf.note) -- adds a line to the output of `headgate explain`
     end
 
     function hooks.header(conf, r)
@@ -27,7 +30,7 @@ function _M.new()
             ngx.header[conf.set[i][1]] = conf.set[i].value
         end
         if conf.hsts then
-            r:replace_hsts()
+            r:replace_hsts() -- keeps nginx from adding its own HSTS header too
         end
     end
 

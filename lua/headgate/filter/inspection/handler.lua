@@ -1,5 +1,6 @@
---- Marks a route that must not be served without ModSecurity (inspection.Filter). The location of
--- its profile does the work.
+--- Marks a route as protected by the ModSecurity web application firewall (inspection.Filter in Go). ModSecurity itself runs in the
+-- nginx location that serves the route. This filter only records that the route must not be served without it, and adds a line to the
+-- output of `headgate explain`.
 local _M = {}
 
 function _M.new()

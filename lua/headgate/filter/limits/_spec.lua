@@ -1,19 +1,22 @@
-local clocked = require "spec.support.clocked"
+local new_fake_pdk = require "spec.support.clocked"
 local end_of = require("headgate.filter.limits.quota").end_of
 local handler = require "headgate.filter.limits.handler"
 local quota_files = require "headgate.shared.quota_files"
 
 describe("limits", function()
+    -- `pdk` fakes the proxy's services for filters. Tests advance its clock, pdk.time, which starts at a full hour.
     local pdk, folder
     before_each(function()
-        pdk, folder = clocked(), os.tmpname()
+        pdk, folder = new_fake_pdk(), os.tmpname()
         os.remove(folder)
         pdk.builtin.quota_files = quota_files.new(folder)
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
-    --- @treturn function function(address, claims) gives "STATUS REMAINING RESET RETRY-AFTER"
-    local function route(...)
+    --- Build a route with the given limits.
+    -- @treturn function send(binary client IP, claims), which returns "STATUS REMAINING RESET RETRY-AFTER". The last three are the
+    -- values of RateLimit-Remaining, RateLimit-Reset and Retry-After, or "-" if a header is missing.
+    local function new_route(...)
         local hooks, conf = handler.new(pdk), { list = { ... } }
         for i, limit in ipairs(conf.list) do
             limit.policy, limit.counters = "shop/p", tostring(i)
@@ -26,8 +29,8 @@ describe("limits", function()
             local r = {
                 get = pdk.get, claims_of = function() return claims end,
                 exempt = function(_, limit) return limit.except end,
-                answer = function(_, with, _, seconds)
-                    status, wait = with, seconds
+                answer = function(_, code, _, seconds)
+                    status, wait = code, seconds
                     return true
                 end,
             }
@@ -38,67 +41,68 @@ describe("limits", function()
         end
     end
 
-    it("admits the requests of a minute at once, and then refills evenly", function()
-        local ask = route({ requests = 3, per = "minute" })
+    it("allows a burst of one minute's requests, and then refills evenly", function()
+        local send = new_route({ requests = 3, per = "minute" })
         assert.same({ "200 2 20 -", "200 1 40 -", "200 0 60 -", "429 0 20 20" },
-            { ask(), ask(), ask(), ask() })
+            { send(), send(), send(), send() })
         pdk.time = pdk.time + 20
-        assert.same({ "200 0 60 -", "429 0 20 20" }, { ask(), ask() })
+        assert.same({ "200 0 60 -", "429 0 20 20" }, { send(), send() })
         assert.equal(2, pdk.counts.limited_total)
     end)
 
-    it("begins a quota again with the calendar", function()
-        local ask = route({ requests = 1, per = "hour" })
-        assert.same({ "200 0 3600 -", "429 0 3600 3600" }, { ask(), ask() })
+    it("resets a quota at the end of the calendar period", function()
+        local send = new_route({ requests = 1, per = "hour" })
+        assert.same({ "200 0 3600 -", "429 0 3600 3600" }, { send(), send() })
         pdk.time = pdk.time + 3600
-        assert.equal("200 0 3600 -", ask())
+        assert.equal("200 0 3600 -", send())
         -- 2028-02-01 and 2028-03-01; 2027-12-31 23:59:59 and the next second.
         assert.equal(1835481600, end_of("month", 1832976000))
         assert.equal(1830297600, end_of("month", 1830297599))
     end)
 
     it("counts a refused request in none of the limits, and names the tightest", function()
-        local ask = route({ requests = 3, per = "day" }, { requests = 1, per = "hour" },
+        local send = new_route({ requests = 3, per = "day" }, { requests = 1, per = "hour" },
             { requests = 2, per = "second" }, { requests = 1, per = "month", except = true })
         assert.same({ "200 0 3600 -", "429 0 3600 3600", "429 0 3600 3600", "429 0 3600 3600" },
-            { ask(), ask(), ask(), ask() })
+            { send(), send(), send(), send() })
         pdk.time = pdk.time + 3600
-        assert.equal("200 0 3600 -", ask())
+        assert.equal("200 0 3600 -", send())
     end)
 
-    it("counts IPv6 by prefix, but not IPv4 within IPv6", function()
-        local ask, mapped = route({ requests = 1, per = "minute", ipv6Prefix = 60 }),
+    it("counts IPv6 by prefix, and an IPv4-mapped address as IPv4", function()
+        local send, mapped = new_route({ requests = 1, per = "minute", ipv6Prefix = 60 }),
             ("\0"):rep(10) .. "\255\255"
-        local seen = {}
+        local statuses = {}
+        -- The addresses are raw bytes. The first two share a /60, and the last is the plain form of the fourth.
         for i, address in ipairs({ "1234567\16abcdefgh", "1234567\31ABCDEFGH", "1234567\32abcdefgh",
             mapped .. "abcd", mapped .. "abce", "abcd" }) do
-            seen[i] = ask(address):sub(1, 3)
+            statuses[i] = send(address):sub(1, 3)
         end
-        assert.same({ "200", "429", "200", "200", "200", "429" }, seen)
+        assert.same({ "200", "429", "200", "200", "200", "429" }, statuses)
     end)
 
-    it("counts by a claim, else by the consumer of an issuer, else by address", function()
-        local ask = route({ requests = 1, per = "day", by = "org" })
-        local seen = {}
+    it("counts by a claim, else by issuer and subject, else by address", function()
+        local send = new_route({ requests = 1, per = "day", by = "org" })
+        local statuses = {}
         for i, claims in ipairs({ { sub = "a", org = "x" }, { sub = "b", org = "x" },
             { sub = "x", iss = "1" }, { sub = "x", iss = "2" }, { sub = "x", iss = "1" },
             false, {} }) do
-            seen[i] = ask(nil, claims or nil):sub(1, 3)
+            statuses[i] = send(nil, claims or nil):sub(1, 3)
         end
-        assert.same({ "200", "429", "200", "200", "429", "200", "429" }, seen)
+        assert.same({ "200", "429", "200", "200", "429", "200", "429" }, statuses)
     end)
 
-    it("leaves alone who lacks the claims", function()
-        local ask = route({ requests = 1, per = "day", claims = { { "plan", "free" } } })
-        assert.same({ "200 - - -", "200 - - -" }, { ask(), ask(nil, { plan = "pro" }) })
-        assert.matches("^200 0", ask(nil, { plan = "free" }))
-        assert.matches("^429", ask(nil, { plan = "free" }))
+    it("does not limit a client whose claims do not match the condition", function()
+        local send = new_route({ requests = 1, per = "day", claims = { { "plan", "free" } } })
+        assert.same({ "200 - - -", "200 - - -" }, { send(), send(nil, { plan = "pro" }) })
+        assert.matches("^200 0", send(nil, { plan = "free" }))
+        assert.matches("^429", send(nil, { plan = "free" }))
     end)
 
-    it("holds a quota in memory while its file cannot be used", function()
+    it("enforces a quota in memory while its file cannot be used", function()
         pdk.builtin.quota_files = quota_files.new(folder .. "/a/b")
-        local ask = route({ requests = 2, per = "hour" })
-        assert.same({ "200 1 3600 -", "200 0 3600 -", "429 0 3600 3600" }, { ask(), ask(), ask() })
+        local send = new_route({ requests = 2, per = "hour" })
+        assert.same({ "200 1 3600 -", "200 0 3600 -", "429 0 3600 3600" }, { send(), send(), send() })
         assert.equal(3, pdk.counts.quota_errors_total)
         assert.matches("/a/b/shop.addresses: No such file", pdk.logged)
     end)

@@ -1,5 +1,8 @@
---- Applies the limits of policies (limits.Filter): those by address before the other checks, and
--- those that need claims after them.
+--- Enforces the `limits` block of EdgePolicies (limits.Filter in Go). Limits per second or minute are "rates", which are counted in
+-- memory. Limits per hour, day or month are "quotas", which are counted in files.
+--
+-- Limits by client IP run before authentication, in the hook `limit`. Limits that need the client's identity claims run after it, in
+-- the hook `access`. `r` is the request.
 local claims = require "headgate.pdk.claims"
 local quota = require "headgate.filter.limits.quota"
 local rate = require "headgate.filter.limits.rate"
@@ -11,30 +14,30 @@ local _M = {}
 local TOO_MANY_REQUESTS = 429
 local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255"
 
---- The part of an address that counts as one client.
-local function network(address, bits)
+--- Return the part of a binary IP address that identifies a client: all of an IPv4 address, or the first `bits` bits of an IPv6 address.
+local function client_network(address, bits)
     if #address == 4 or sub(address, 1, 12) == IPV4_IN_IPV6 then
         return sub(address, -4)
     end
-    local whole, rest = math.floor(bits / 8), 2 ^ (8 - bits % 8)
-    local last = byte(address, whole + 1) or 0
-    return "6" .. sub(address, 1, whole) .. char(last - last % rest)
+    local whole_bytes, block_size = math.floor(bits / 8), 2 ^ (8 - bits % 8)
+    local last = byte(address, whole_bytes + 1) or 0
+    return "6" .. sub(address, 1, whole_bytes) .. char(last - last % block_size)
 end
 
---- Say whose counter a request goes to. One without the claim goes to its consumer, and one without
--- a consumer to its address, so leaving something out never avoids a limit.
--- @treturn string
--- @treturn string "addresses" or "identities"
-local function client_of(limit, r, known)
-    if known and limit.by ~= "address" then
-        local value = limit.read and limit.read(known)
+--- Choose the counter for a request: by the configured claim ("c"), else by the authenticated subject ("s"), else by the client IP
+-- ("a"). Because of this fallback, a client cannot avoid a limit by omitting a claim.
+-- @treturn string identifies the client
+-- @treturn string the kind of counter: "addresses" or "identities"
+local function client_key(limit, r, client_claims)
+    if client_claims and limit.by ~= "address" then
+        local value = limit.read and limit.read(client_claims)
         if value then
             return "c" .. value, "identities"
-        elseif known.sub then
-            return "s" .. tostring(known.iss) .. "\n" .. tostring(known.sub), "identities"
+        elseif client_claims.sub then
+            return "s" .. tostring(client_claims.iss) .. "\n" .. tostring(client_claims.sub), "identities"
         end
     end
-    return "a" .. network(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
+    return "a" .. client_network(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
 end
 
 local function explain(limit, r)
@@ -44,51 +47,51 @@ local function explain(limit, r)
         .. (limit.group and ", on all hosts together" or ""))
 end
 
---- Keep what the RateLimit headers will say: the limit with the fewest requests left.
-local function remember(r, limit, left, seconds)
+--- Save the values for the RateLimit response headers, which describe the limit with the fewest remaining requests.
+local function save_header_values(r, limit, remaining, seconds)
     local least = r.limits_left
-    if not least or left < least or left == least and seconds > r.limits_reset then
-        r.limits_most, r.limits_left, r.limits_reset = limit.requests, left, seconds
+    if not least or remaining < least or remaining == least and seconds > r.limits_reset then
+        r.limits_most, r.limits_left, r.limits_reset = limit.requests, remaining, seconds
     end
 end
 
 function _M.new(pdk)
     local ngx, rates, quotas = ngx, rate.new(pdk), quota.new(pdk)
 
-    --- Count a request in the limits from the nth on, or, if one refuses it, in none of them.
-    -- @treturn number|nil the seconds to wait, if it is refused
-    local function count(limits, n, r)
+    --- Count a request against limits[n] and all later limits. If any of them rejects it, all counts are undone.
+    -- @treturn number|nil the seconds for Retry-After if the request is rejected
+    local function count_request(limits, n, r)
         local limit = limits[n]
         if not limit then
             return nil
         end
-        local known = limit.identified and r:claims_of(limit)
-        if r:exempt(limit) or limit.holds and not r.explaining and not limit.holds(known) then
-            return count(limits, n + 1, r)
+        local client_claims = limit.identified and r:claims_of(limit)
+        if r:exempt(limit) or limit.holds and not r.explaining and not limit.holds(client_claims) then
+            return count_request(limits, n + 1, r)
         elseif r.explaining then
             explain(limit, r)
-            return count(limits, n + 1, r)
+            return count_request(limits, n + 1, r)
         end
-        local client, of = client_of(limit, r, known)
+        local client, kind = client_key(limit, r, client_claims)
         local key = ngx.md5_bin(limit.counters .. client)
-        local left, seconds = limit.counter.take(limit, key, of)
-        if not left then
+        local remaining, seconds = limit.counter.take(limit, key, kind)
+        if not remaining then
             limit.refused()
             r.limits_most, r.limits_left, r.limits_reset = limit.requests, 0, max(1, seconds)
             return r.limits_reset
         end
-        local wait = count(limits, n + 1, r)
-        if wait then
-            limit.counter.give_back(limit, key, of)
+        local retry_after = count_request(limits, n + 1, r)
+        if retry_after then
+            limit.counter.give_back(limit, key, kind)
         else
-            remember(r, limit, left, seconds)
+            save_header_values(r, limit, remaining, seconds)
         end
-        return wait
+        return retry_after
     end
 
-    local function apply(limits, r)
-        local wait = count(limits, 1, r)
-        return wait and r:answer(TOO_MANY_REQUESTS, "rate-limited", wait)
+    local function enforce(limits, r)
+        local retry_after = count_request(limits, 1, r)
+        return retry_after and r:answer(TOO_MANY_REQUESTS, "rate-limited", retry_after)
     end
 
     local hooks = {}
@@ -100,23 +103,24 @@ function _M.new(pdk)
             limit.namespace = limit.policy:match("^[^/]*")
             limit.store = pdk.store("rates", limit.namespace)
             limit.refused = pdk.counter("limited_total", limit.by, limit.per, limit.policy)
+            -- A limit with claim conditions applies only to clients for which limit.holds returns true.
             limit.holds = limit.claims and claims.matcher(limit.claims, route)
             if limit.by ~= "address" and limit.by ~= "sub" then
                 limit.read = claims.reader(limit.by, route)
             end
             limit.identified = limit.holds or limit.by ~= "address"
-            -- Rates first: a flood then does not reach the files.
+            -- Check rates before quotas, so that a flood is rejected before it reaches the quota files.
             local list = limit.identified and conf.by_identity or conf.by_address
             table.insert(list, limit.counter == rates and 1 or #list + 1, limit)
         end
     end
 
     function hooks.limit(conf, r)
-        return apply(conf.by_address, r)
+        return enforce(conf.by_address, r)
     end
 
     function hooks.access(conf, r)
-        return apply(conf.by_identity, r)
+        return enforce(conf.by_identity, r)
     end
 
     function hooks.header(_, r)

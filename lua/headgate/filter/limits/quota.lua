@@ -1,4 +1,5 @@
---- Counts requests in the hours, days and months of the calendar, in UTC.
+--- Counts requests against quotas, which are limits per calendar hour, day or month in UTC. The counts are stored in files, so they
+-- survive a restart. With limit.group, the gateway hosts of a group exchange their counts and enforce the quota together.
 local ceil, floor = math.ceil, math.floor
 
 local _M = {}
@@ -6,7 +7,7 @@ local _M = {}
 local HOUR, DAY = 3600, 86400
 local LOG_SECONDS = 60
 
---- When the period ends that a time is in. Both are Unix seconds.
+--- Return the end of the "hour", "day" or "month" that contains `now`. Both times are Unix seconds.
 function _M.end_of(per, now)
     local length = per == "hour" and HOUR or DAY
     local ends = (floor(now / length) + 1) * length
@@ -16,30 +17,31 @@ function _M.end_of(per, now)
     return ends
 end
 
---- Make the counter. It has the same functions as rate.lua.
+--- Create the counter. `pdk` provides the proxy's services to filters.
 function _M.new(pdk)
     local ngx, files = ngx, pdk.builtin.quota_files
-    local self, quiet_until, group = {}, 0, files and pdk.group
+    local self, next_log_time, group = {}, 0, files and pdk.group
 
-    --- The quota as the files want it.
-    -- @tparam string of "addresses" or "identities": anybody can make up addresses, so they must
-    --   not crowd identities out
-    local function current(limit, of, now)
-        local quota = limit[of]
+    --- Return the file name and the current period of a limit.
+    -- @tparam string kind "addresses" or "identities". They use separate files, because an attacker with many IP addresses must not
+    -- evict the counts of authenticated clients.
+    local function current_period(limit, kind, now)
+        local quota = limit[kind]
         if not quota or now >= quota.ends or now < quota.since then
             local name = assert(limit.namespace:match("^[%w-]+$"), "not a namespace")
             quota = {
-                file = name .. "." .. of, since = now, ends = _M.end_of(limit.per, now),
+                file = name .. "." .. kind, since = now, ends = _M.end_of(limit.per, now),
                 evicted = pdk.counter("quota_evictions_total", name),
             }
-            limit[of] = quota
+            limit[kind] = quota
         end
         return quota
     end
 
-    local failed = pdk.counter("quota_errors_total")
+    local count_error = pdk.counter("quota_errors_total")
 
-    --- While the file fails, the quota holds by a count in memory on top of the stored one.
+    --- While the file cannot be used, count in shared memory, on top of the `stored` count. Return the total before the change. If the
+    -- memory is full too, report the quota as used up.
     local function add_in_memory(store, quota, key, change, stored, now)
         key = key .. quota.ends
         local count = store:incr(key, change, 0, quota.ends - now + 1)
@@ -49,13 +51,14 @@ function _M.new(pdk)
         return count and stored + count - change or quota.requests
     end
 
-    local function add(limit, key, of, change)
+    -- Add `change` (1 or -1) to a client's count. Return the count of all hosts before the change, and the seconds until the period ends.
+    local function change_count(limit, key, kind, change)
         local now = ngx.now()
-        local quota = current(limit, of, now)
+        local quota = current_period(limit, kind, now)
         local count, err, evicted = 0, "the proxy has no state directory", false
-        local shared = limit.group and group and group.quotas:key(key, quota.ends)
-        local others = shared and group.quotas:others(quota.file, shared, quota.ends, now) or 0
-        quota.requests = limit.requests - others
+        local group_key = limit.group and group and group.quotas:key(key, quota.ends)
+        local on_other_hosts = group_key and group.quotas:others(quota.file, group_key, quota.ends, now) or 0
+        quota.requests = limit.requests - on_other_hosts
         if files then
             count, err, evicted = files:add(quota, key, change, now)
         end
@@ -63,26 +66,28 @@ function _M.new(pdk)
             quota.evicted()
         end
         if err then
-            failed()
-            if pdk.now() >= quiet_until then
-                quiet_until = pdk.now() + LOG_SECONDS
+            count_error()
+            if pdk.now() >= next_log_time then
+                next_log_time = pdk.now() + LOG_SECONDS
                 ngx.log(ngx.ERR, "quotas are counted in memory, and a restart forgets that: ", err)
             end
             count = add_in_memory(limit.store, quota, key, change, count, now)
         end
-        if shared and (change < 0 or count < quota.requests) then
-            group:quota(quota.file, shared, count + change, quota.ends)
+        if group_key and (change < 0 or count < quota.requests) then
+            group:quota(quota.file, group_key, count + change, quota.ends)
         end
-        return count + others, ceil(quota.ends - now)
+        return count + on_other_hosts, ceil(quota.ends - now)
     end
 
-    function self.take(limit, key, of)
-        local before, seconds = add(limit, key, of, 1)
-        return before < limit.requests and limit.requests - before - 1, seconds
+    -- Count a request. Return the remaining requests, or false if the quota is used up; and the seconds until the quota resets.
+    function self.take(limit, key, kind)
+        local used, seconds = change_count(limit, key, kind, 1)
+        return used < limit.requests and limit.requests - used - 1, seconds
     end
 
-    function self.give_back(limit, key, of)
-        add(limit, key, of, -1)
+    -- Undo take, because another limit has rejected the request.
+    function self.give_back(limit, key, kind)
+        change_count(limit, key, kind, -1)
     end
 
     return self

@@ -1,33 +1,35 @@
---- Counts requests per second or minute in a bucket that holds those of one period, and refills
--- evenly.
+--- Enforces limits per second or minute with a token bucket. For example, a limit of 60 per minute allows a burst of 60 requests, and
+-- then one request per second.
 local rate = require "headgate.pdk.rate"
 
 local ceil, floor = math.ceil, math.floor
 
 local _M = { SECONDS = { second = 1, minute = 60 } }
 
--- Steps are rounded, so a request that fits exactly may seem a little ahead.
-local ROUNDING = 1e-6
+-- The bucket's arithmetic has rounding errors. This tolerance keeps floor and ceil from being off by one.
+local EPSILON = 1e-6
 
 function _M.new(pdk)
     local self = {}
 
-    --- Count a request.
-    -- @treturn number|false how many more may follow at once; false if this one is over the limit
-    -- @treturn number seconds until all may be sent again; after a refusal, until the next one may
+    --- Count a request of the client that `key` identifies.
+    -- @treturn number|false how many more requests are allowed right now; false if this request exceeds the limit
+    -- @treturn number the seconds until the bucket is full again; after a rejection, until the next request is allowed
     function self.take(limit, key)
         local requests, seconds = limit.requests, _M.SECONDS[limit.per]
         limit.bucket = limit.bucket
             or rate.bucket(requests, seconds, requests - 1, limit.group and pdk.group)
-        local fits, ahead = rate.take(limit.store, key, limit.bucket, pdk.now())
-        if not fits then
-            local over = (ahead or requests) + 1 - requests
-            return false, ceil(over * seconds / requests - ROUNDING)
+        -- `used` is the number of tokens that were missing from the bucket before this request. It can be fractional.
+        local allowed, used = rate.take(limit.store, key, limit.bucket, pdk.now())
+        if not allowed then
+            local excess = (used or requests) + 1 - requests
+            return false, ceil(excess * seconds / requests - EPSILON)
         end
-        return floor(requests - 1 - ahead + ROUNDING),
-            ceil((ahead + 1) * seconds / requests - ROUNDING)
+        return floor(requests - 1 - used + EPSILON),
+            ceil((used + 1) * seconds / requests - EPSILON)
     end
 
+    -- Undo take, because another limit has rejected the request.
     function self.give_back(limit, key)
         rate.give_back(limit.store, key, limit.bucket)
     end

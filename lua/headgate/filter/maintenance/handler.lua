@@ -1,4 +1,5 @@
---- Answers 503 to all clients but those that may bypass it (maintenance.Filter).
+--- Maintenance mode (maintenance.Filter in Go). It responds with 503, unless the client is on the policy's bypass list or the request
+-- is exempt. conf.list has one entry for each EdgePolicy. `r` is the request, and r:note adds a line to `headgate explain`.
 local _M = {}
 
 local function access(conf, r)
@@ -13,7 +14,8 @@ local function access(conf, r)
     end
 end
 
---- A request of auth-url may use a route whose maintenance the client may bypass.
+--- An auth-url subrequest to a route of this gateway runs no filters. It may skip this filter if the original client may bypass the
+-- maintenance.
 function _M.skippable(conf, _, _, r)
     for _, entry in ipairs(conf.list) do
         if not (entry.bypass and r:client_among(entry.bypass)) then
@@ -24,6 +26,7 @@ function _M.skippable(conf, _, _, r)
 end
 
 function _M.new()
+    -- `early` lets the router run this filter on its fast path.
     return { access = access, early = function() return true end }
 end
 

@@ -1,12 +1,13 @@
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 local senders = require "headgate.filter.mirror.senders"
 
 describe("mirror", function()
-    local function ask(endpoints)
+    -- Send a request for /a/b to a route whose mirror has that many endpoints. In the result, `calls` lists the mirrored requests.
+    local function send_request(endpoints)
         local mirror = {
             upstream = "copy", namespace = "n", host = "copy.test", target = "/m${request_uri}",
         }
-        return run({ mirror = mirror }, {
+        return run_filter({ mirror = mirror }, {
             objects = { copy = { count = endpoints } }, answer = {},
             sent = { ["x-real-ip"] = "forged", cookie = "a=1" },
         })
@@ -14,16 +15,18 @@ describe("mirror", function()
 
     it("sends a copy", function()
         assert.matches("^GET /m/a/b HTTP/1.1\r\nHost: copy.test\r\ncookie: a=1\r\nX%-Real%-IP: 192",
-            table.concat(ask(1).calls[1].head))
+            table.concat(send_request(1).calls[1].head))
     end)
 
     it("does not affect the request when the copy is lost", function()
-        local seen = ask(0)
-        assert.same({ "main", {} }, { seen.backend, seen.calls })
+        local result = send_request(0)
+        assert.same({ "main", {} }, { result.backend, result.calls })
     end)
 end)
 
 describe("the senders of copies", function()
+    -- A sender is an nginx timer that sends mirrored requests. Coroutines stand in for the timers. `done` lists the finished jobs, and
+    -- `posted` counts the wake-ups.
     local pool, timers, done, posted
     before_each(function()
         timers, done, posted = {}, {}, 0
@@ -38,13 +41,14 @@ describe("the senders of copies", function()
         })
     end)
 
-    --- @treturn boolean the timer has ended
+    --- Run the i-th timer until it waits for a job. `woken` is true for a wake-up, and nil for an idle timeout.
+    -- @treturn boolean whether the timer has ended
     local function resume(i, woken)
         assert(coroutine.resume(timers[i], woken))
         return coroutine.status(timers[i]) == "dead"
     end
 
-    it("get a new timer unless one waits, and end when they are idle", function()
+    it("are reused while they wait, and end after the idle timeout", function()
         pool:start({ "a" })
         pool:start({ "b" })
         resume(1)
@@ -52,6 +56,7 @@ describe("the senders of copies", function()
         for _, name in ipairs({ "c", "d", "e" }) do
             pool:start({ name })
         end
+        -- Jobs c and d wake the two idle senders, and job e needs a third one.
         assert.same({ 3, 2 }, { #timers, posted })
         assert.same({ false, false, false }, { resume(2, true), resume(1, true), resume(3) })
         assert.same({ true, true, true }, { resume(1), resume(2), resume(3) })

@@ -1,5 +1,8 @@
---- Sends a copy of each request to another server (mirror.Filter). A timer sends it, not a
--- subrequest, so neither the request nor the next one on its connection waits for the mirror.
+--- Request mirroring: sends a copy of each request `r` to another server (mirror.Filter in Go). A timer sends the copy instead of an
+-- nginx subrequest, so neither this request nor the next one on its connection waits for the mirror.
+--
+-- The settings describe either one mirror from the mirror-target annotation, or a list (conf.copies) of Gateway API mirrors, which
+-- have the field `to`.
 local buffer = require "string.buffer"
 local headers = require "headgate.pdk.headers"
 local http = require "headgate.pdk.http"
@@ -11,26 +14,26 @@ local head = http.head
 
 local _M = {}
 
-local SECONDS = 10
--- The limits of a worker for copies in flight. A namespace gets half of what the others leave. Each
--- copy takes one of the worker's 256 timers, and keeps its body in memory or on disk.
+local TIMEOUT = 10
+-- Each worker limits the copies in flight, because a copy uses one of the worker's 256 timers and keeps its body in memory or on disk.
+-- A Kubernetes namespace may use half of the capacity that other namespaces leave free.
 local MAX_COPIES, MAX_BYTES = 128, 64 * 1024 * 1024
 local CHUNK = 64 * 1024
 local KEEPALIVE = { size = MAX_COPIES, requests = 1000, seconds = 4 }
--- A streamed body of known length is read ahead up to this size.
+-- Even on a route that streams request bodies, a body with a known length up to this size is buffered for the mirror.
 local READ_AHEAD = 1024 * 1024
--- How long the message of a gRPC call may take to follow its headers.
+-- How long to wait for a streamed body, such as the message of a gRPC call, before the request goes to the backend.
 local GRACE_SECONDS = 0.002
-local WANTED = http.wanted()
+local RESPONSE_HEADERS = http.wanted()
 local LOG_SECONDS = 10
--- The gateway writes these itself.
+-- The client's values of these headers are dropped, because only the gateway may set them.
 local DROPPED = head.names(head.NOT_PASSED, {
     ["cdn-loop"] = true, ["x-forwarded-for"] = true, ["x-forwarded-host"] = true,
     ["x-forwarded-port"] = true, ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
     ["x-real-ip"] = true, ["x-request-id"] = true, ["x-scheme"] = true,
 })
 
---- Count the copies that are under way.
+--- Track the copies in flight against MAX_COPIES and MAX_BYTES.
 -- @treturn function take(namespace, bytes) reports whether there is room for one more
 -- @treturn function release(namespace, bytes)
 local function new_budget()
@@ -54,10 +57,10 @@ end
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local take, release = new_budget()
-    local asked = buffer.new()
+    local target_buffer = buffer.new()
 
-    --- End a copy. err says why it was lost.
-    local function finish(conf, copy, err)
+    --- Close a copy's body file. If `err` is given, count the copy as lost, and log the losses at most every LOG_SECONDS.
+    local function finish_copy(conf, copy, err)
         if copy.file then
             copy.file:close()
         end
@@ -73,34 +76,34 @@ function _M.new(pdk)
 
     local function deliver(copy)
         local conf = copy.conf
-        local ok, answer, err = pcall(pdk.call, copy.upstream, copy)
+        local ok, response, err = pcall(pdk.call, copy.upstream, copy)
         release(conf.namespace, copy.length or 0)
-        finish(conf, copy, ok and err or not ok and answer
-            or copy.through and answer.status == 502 and "nginx cannot pass them on")
+        finish_copy(conf, copy, ok and err or not ok and response
+            or copy.through and response.status == 502 and "nginx cannot pass them on")
     end
 
     local pool = senders.new({
         run = deliver, timer = pdk.later, semaphore = require "ngx.semaphore",
     })
 
-    local function start(conf, r, copy)
+    local function start_copy(conf, r, copy)
         local upstream = r:upstream(conf.upstream)
         if not upstream then
-            return finish(conf, copy, "it has no endpoints")
+            return finish_copy(conf, copy, "it has no endpoints")
         end
         if not take(conf.namespace, copy.length or 0) then
-            return finish(conf, copy, "too many copies or bytes are under way")
+            return finish_copy(conf, copy, "too many copies or bytes are under way")
         end
         copy.conf, copy.upstream = conf, upstream
         local ok, err = pool:start(copy)
         if not ok then
             release(conf.namespace, copy.length or 0)
-            finish(conf, copy, err)
+            finish_copy(conf, copy, err)
         end
     end
 
-    --- nginx would read the whole body anyway before it asks the peer. Its file stays readable
-    -- through our descriptor when the request ends.
+    --- Read the request body for a copy. This adds no delay, because nginx would buffer the body before it contacts the backend anyway.
+    -- The open descriptor keeps nginx's temporary file readable after the request has ended.
     local function attach_body(copy)
         ngx.req.read_body()
         local path = ngx.req.get_body_file()
@@ -115,9 +118,9 @@ function _M.new(pdk)
         copy.body = function() return file:read(CHUNK) end
     end
 
-    local function head_of(conf, r, method)
-        conf.write_target(asked:reset(), r)
-        head.begin(method, asked, conf.host)
+    local function build_head(conf, r, method)
+        conf.write_target(target_buffer:reset(), r)
+        head.begin(method, target_buffer, conf.host)
         head.pass_on(DROPPED, r.header_list(true))
         local client = get("remote_addr")
         local host = get(r.listener == "forwarded" and "headgate_best_host" or "headgate_host")
@@ -130,15 +133,15 @@ function _M.new(pdk)
         return head.finish()
     end
 
-    --- @return the call, and its target as a string or a string.buffer
-    local function copy_for(conf, r)
+    --- @return the request for pdk.call, and its path and query as a string or a string.buffer
+    local function build_copy(conf, r)
         local method = ngx.req.get_method()
         if not conf.to then
             return {
-                method = method, host = conf.host, head = head_of(conf, r, method), tls = conf.tls,
-                timeout = SECONDS, keepalive = KEEPALIVE, wanted = WANTED,
+                method = method, host = conf.host, head = build_head(conf, r, method), tls = conf.tls,
+                timeout = TIMEOUT, keepalive = KEEPALIVE, wanted = RESPONSE_HEADERS,
                 streamed = false, conf = false, upstream = false, -- so that the table need not grow
-            }, asked
+            }, target_buffer
         end
         headers.apply(r, conf.after)
         local all = headers.all(r)
@@ -147,23 +150,24 @@ function _M.new(pdk)
         return http.request(conf.to, method, path, all), path
     end
 
-    --- @treturn boolean|nil true if the copy waits for a body that is streamed
+    --- Send a copy to one mirror, or save it in r.mirror until the body is available.
+    -- @treturn boolean|nil true if the copy waits for a streamed body
     local function send_to(conf, r)
         if get("hg_loop") == "" then
-            return finish(conf, {}, "it leads back to the gateway")
+            return finish_copy(conf, {}, "it leads back to the gateway")
         end
-        local copy, path = copy_for(conf, r)
+        local copy, path = build_copy(conf, r)
         if not r:permit(copy, "copy", { id = conf.upstream, target = path }) then
-            return finish(conf, copy, "their target needs a check that they were exempt from")
+            return finish_copy(conf, copy, "their target needs a check that they were exempt from")
         end
         local length = conf.body and r.body_length() or 0
-        -- The client of a stream may wait for an answer before it ends its body.
+        -- Do not wait for the end of a stream, because its client may expect a response before it finishes the body.
         copy.streamed = r:streams() and (length < 0 or length > READ_AHEAD)
         if length ~= 0 and not copy.streamed then
             local ok, err = pcall(attach_body, copy)
-            -- The balancer refuses a body that has turned out too large.
+            -- Do not mirror a body above the route's limit, because the original request will be rejected too.
             if not ok or copy.length > (r.route.maxBody or copy.length) then
-                return finish(conf, copy, err)
+                return finish_copy(conf, copy, err)
             end
         end
         if copy.streamed or r.route.steps.inspection then -- ModSecurity has not seen the body yet
@@ -171,18 +175,18 @@ function _M.new(pdk)
             r.mirror[conf] = copy
             return copy.streamed
         end
-        start(conf, r, copy)
+        start_copy(conf, r, copy)
     end
 
     local function send(conf, r)
         local waits = false
-        for _, each in ipairs(conf.copies) do
-            local share = each.share
+        for _, mirror in ipairs(conf.copies) do
+            local share = mirror.share -- { numerator, denominator }, or nil to mirror all requests
             if r.explaining then
-                r:note("a copy of the request goes to " .. each.upstream .. " ("
+                r:note("a copy of the request goes to " .. mirror.upstream .. " ("
                     .. (share and share[1] .. " in " .. share[2] or "mirror-target") .. ")")
             elseif not share or pdk.random() * share[2] < share[1] then
-                waits = send_to(each, r) or waits
+                waits = send_to(mirror, r) or waits
             end
         end
         if waits then
@@ -190,9 +194,9 @@ function _M.new(pdk)
         end
     end
 
-    --- Start the copies that have waited. nginx keeps a streamed body only if it was complete
-    -- when the request went to the peer.
-    local function catch_up(_, r)
+    --- Start the copies that were saved in r.mirror, if the original request has reached a backend. nginx keeps a streamed body only if
+    -- the body was complete when it was forwarded.
+    local function start_deferred_copies(_, r)
         local waiting = r.mirror
         if not waiting then
             return
@@ -203,25 +207,25 @@ function _M.new(pdk)
                 copy.body, copy.length = get("request_body") or "", r.body_length()
             end
             if not get("upstream_addr") then
-                finish(conf, copy)
+                finish_copy(conf, copy)
             elseif copy.streamed and #copy.body ~= copy.length then
-                finish(conf, copy, "their bodies were streamed")
+                finish_copy(conf, copy, "their bodies were streamed")
             else
-                start(conf, r, copy)
+                start_copy(conf, r, copy)
             end
         end
     end
 
     local function build(conf)
         conf.write_target, conf.copies = template.writer(conf.target), conf.copies or { conf }
-        for _, each in ipairs(conf.copies) do
-            each.upstream = each.upstream or each.to.upstream
-            each.namespace, each.body, each.lost, each.next_log = conf.namespace, conf.body, 0, 0
+        for _, mirror in ipairs(conf.copies) do
+            mirror.upstream = mirror.upstream or mirror.to.upstream
+            mirror.namespace, mirror.body, mirror.lost, mirror.next_log = conf.namespace, conf.body, 0, 0
         end
     end
 
     return {
-        build = build, send = send, header = catch_up, log = catch_up,
+        build = build, send = send, header = start_deferred_copies, log = start_deferred_copies,
         early = function() return true end,
     }
 end

@@ -1,24 +1,26 @@
---- Runs jobs in timers, each at once. A timer that has finished one waits a moment for the next,
--- because starting a timer costs more than sending a copy.
+--- A pool of nginx timers ("senders") that send mirrored requests. Every job starts at once, in an idle sender or in a new one. A
+-- sender waits briefly for another job before it ends, because starting a timer costs more than sending a request.
 local _M = {}
 local mt = { __index = _M }
 
--- How long a sender waits for a job. After that nothing runs, and a worker can exit.
+-- How long an idle sender waits. This is short because a worker cannot exit while a timer runs.
 local IDLE_SECONDS = 0.1
--- nginx frees what the sockets of a timer have allocated only when the timer ends.
-local JOBS_EACH = 200
+-- A sender ends after this many jobs, because nginx frees the memory of a timer's sockets only when the timer ends.
+local MAX_JOBS_PER_SENDER = 200
 
---- @tparam table o run: function(job), which must not raise an error; timer: pdk.later;
---   semaphore: ngx.semaphore
-function _M.new(o)
-    -- The queue, from first to last, never has more jobs than there are senders waiting.
+--- @tparam table deps
+--   run(job): runs a job, and must not raise an error
+--   timer(delay, f, ...): starts a timer, like ngx.timer.at
+--   semaphore: the module ngx.semaphore
+function _M.new(deps)
+    -- The queue is a linked list from self.first to self.last. It never holds more jobs (queued) than there are idle senders (waiting).
     return setmetatable({
-        run = o.run, timer = o.timer, semaphore = o.semaphore, waiting = 0, queued = 0,
+        run = deps.run, timer = deps.timer, semaphore = deps.semaphore, waiting = 0, queued = 0,
     }, mt)
 end
 
---- A wait can time out although a job has just come. Its sender takes the job, and the next one
--- wakes in vain.
+--- Wait for a job, and return nil after the idle timeout. If a job arrives just as the wait times out, this sender still takes it. The
+-- semaphore then causes a spurious wake-up later, which the loop handles.
 local function next_job(self)
     self.wake = self.wake or self.semaphore.new()
     repeat
@@ -34,10 +36,10 @@ local function next_job(self)
     return job
 end
 
-local function work(_, self, job)
-    for done = 1, JOBS_EACH do
+local function run_sender(_, self, job)
+    for done = 1, MAX_JOBS_PER_SENDER do
         self.run(job)
-        job = done < JOBS_EACH and next_job(self)
+        job = done < MAX_JOBS_PER_SENDER and next_job(self)
         if not job then
             return
         end
@@ -49,7 +51,7 @@ end
 -- @return true, or nil and an error
 function _M:start(job)
     if self.queued >= self.waiting then
-        return self.timer(0, work, self, job)
+        return self.timer(0, run_sender, self, job)
     end
     if self.last then
         self.last.next = job

@@ -1,26 +1,28 @@
---- Runs the code of plugins, and ends it if it does not end by itself. It counts instructions with
--- a debug hook, which compiled loops never call: such code must be loaded with the compiler off.
--- The hook sees neither memory nor the time within one function of C.
+--- Runs the code of Lua plugins with a CPU budget, so that an endless loop cannot hang an nginx worker.
+--
+-- A debug hook counts the instructions. JIT-compiled loops never call debug hooks, so a plugin that can loop must be loaded with the
+-- JIT off. The budget does not limit memory, and cannot interrupt a C function.
 local clock, gethook, getinfo, sethook = os.clock, debug.gethook, debug.getinfo, debug.sethook
 
 local _M = {}
 
--- A million instructions. Time counts too, because an instruction may copy a long string.
-local TICK, MOST_TICKS, MOST_SECONDS = 1000, 1000, 0.1
+-- The budget is a million instructions. CPU time is limited too, because a single instruction may copy a long string.
+local TICK_INSTRUCTIONS, MAX_TICKS, MAX_SECONDS = 1000, 1000, 0.1
 
---- The first byte of the chunk name of a plugin. That of our own files is "@".
+--- The chunk name of a plugin begins with this character, and the names of headgate's own files begin with "@". This identifies a
+-- plugin's stack frames.
 _M.MARK = "="
 
-local Stop = {}
+local Stop = {} -- the metatable of errors that plugins cannot catch
 local ticks, began = 0, nil
 
---- End the running hook of a plugin. Its pcall does not catch this.
--- @tparam string|nil why nil if that is no failure
+--- Abort the running plugin function. The plugin's pcall cannot catch this.
+-- @tparam string|nil why the error message, or nil for a normal stop
 function _M.stop(why)
     error(setmetatable({ why = why }, Stop))
 end
 
---- Raise an error at the line of the plugin that has led here.
+--- Raise an error that points to the calling line of the plugin.
 function _M.blame(why)
     local level = 2
     while getinfo(level, "S") and getinfo(level, "S").source:sub(1, 1) ~= _M.MARK do
@@ -29,53 +31,59 @@ function _M.blame(why)
     error(why, level)
 end
 
+-- The debug hook.
 local function tick()
     ticks, began = ticks + 1, began or clock()
-    if ticks <= MOST_TICKS and clock() - began <= MOST_SECONDS then
+    if ticks <= MAX_TICKS and clock() - began <= MAX_SECONDS then
         return
     end
-    local at = getinfo(2, "Sl")
-    if at.source:sub(1, 1) == _M.MARK then
-        _M.stop(("%s:%d: it runs too long; is this an endless loop?"):format(at.short_src,
-            at.currentline))
+    local frame = getinfo(2, "Sl")
+    if frame.source:sub(1, 1) == _M.MARK then
+        _M.stop(("%s:%d: it runs too long; is this an endless loop?"):format(frame.short_src,
+            frame.currentline))
     end
-    sethook(tick, "", 1) -- our own code is not left half done
+    -- Do not abort headgate's own code halfway. Check after every instruction until the plugin's code runs again.
+    sethook(tick, "", 1)
 end
 
---- On a full stack, tick() fails before it has counted. So that error cannot be caught either.
-local function is_final(err)
+--- Report whether a plugin must not catch an error. This includes stack overflows: on a full stack, tick() fails before it counts, so a
+-- plugin that caught them could run forever.
+local function is_uncatchable(err)
     return getmetatable(err) == Stop
         or type(err) == "string" and err:find("stack overflow", 1, true)
 end
 
-local function pass_on(ok, ...)
-    if not ok and is_final((...)) then
+local function rethrow_uncatchable(ok, ...)
+    if not ok and is_uncatchable((...)) then
         error((...), 0)
     end
     return ok, ...
 end
 
---- The pcall of plugins.
+--- The pcall that plugins get. It rethrows the errors that they must not catch.
 function _M.pcall(f, ...)
-    return pass_on(pcall(f, ...))
+    return rethrow_uncatchable(pcall(f, ...))
 end
 
---- A function of C, such as string.gsub, cannot be resumed, but nginx would try.
+--- Report whether the plugin can yield. It cannot if a C function such as string.gsub is on the stack, but nginx would still try to
+-- resume it.
 local function may_yield()
-    local level, at = 2, getinfo(2, "fS")
-    while at and at.func ~= _M.run do
-        if at.what == "C" and at.func ~= pcall then
+    local level, frame = 2, getinfo(2, "fS")
+    while frame and frame.func ~= _M.run do
+        if frame.what == "C" and frame.func ~= pcall then
             return false
         end
         level = level + 1
-        at = getinfo(level, "fS")
+        frame = getinfo(level, "fS")
     end
     return true
 end
 
---- Call a function that may yield. The hook belongs to the worker, and would end other requests.
--- @tparam table state of view.lua; its hook does not run meanwhile, so no other request can use it
--- @return two results of f
+--- Call a function that may yield. The debug hook is removed meanwhile, because it applies to the whole worker and would abort other
+-- requests.
+-- @tparam table state the plugin's state for this request. state.hook, the name of the running plugin function, is cleared during the
+-- wait, so that no other request can use this request's API object.
+-- @return the first two results of f
 function _M.wait(state, f, ...)
     if not may_yield() then
         _M.blame("it cannot wait within a function of the library, such as string.gsub")
@@ -90,7 +98,7 @@ function _M.wait(state, f, ...)
     state.hook = hook
     if counting then
         ticks, began = spent, nil
-        sethook(tick, "", TICK)
+        sethook(tick, "", TICK_INSTRUCTIONS)
     end
     if not ok then
         error(result, 0)
@@ -98,9 +106,9 @@ function _M.wait(state, f, ...)
     return result, err
 end
 
---- Call a library function that is written in Lua. As for one in C, only its time counts.
--- It must raise no error, and call no code of the plugin.
--- @return two results of f
+--- Call a library function that is written in Lua, and count only its time, not its instructions. The function must not raise an error
+-- or call the plugin's code.
+-- @return the first two results of f
 function _M.uncounted(f, argument)
     if gethook() ~= tick then
         return f(argument)
@@ -108,23 +116,23 @@ function _M.uncounted(f, argument)
     sethook()
     began = began or clock()
     local result, err = f(argument)
-    sethook(tick, "", TICK)
-    if clock() - began > MOST_SECONDS then
+    sethook(tick, "", TICK_INSTRUCTIONS)
+    if clock() - began > MAX_SECONDS then
         _M.stop("it runs too long; is the JSON too large, or is this an endless loop?")
     end
     return result, err
 end
 
-local function counted(f, a, b, c, d)
+local function call_with_budget(f, a, b, c, d)
     ticks, began = 0, nil
-    sethook(tick, "", TICK)
+    sethook(tick, "", TICK_INSTRUCTIONS)
     local ok, result = pcall(f, a, b, c, d)
     sethook()
     return ok, result
 end
 
 --- Call a function of a plugin with up to four arguments.
--- @tparam boolean finite it cannot loop, so nothing is counted
+-- @tparam boolean finite true if the plugin cannot loop, so it needs no budget
 -- @return[1] true and its result
 -- @return[2] false and the error as a string
 function _M.run(finite, f, a, b, c, d)
@@ -132,7 +140,7 @@ function _M.run(finite, f, a, b, c, d)
     if finite then
         ok, result = pcall(f, a, b, c, d)
     else
-        ok, result = counted(f, a, b, c, d)
+        ok, result = call_with_budget(f, a, b, c, d)
     end
     if ok or type(result) == "string" then
         return ok, result

@@ -1,5 +1,8 @@
---- Sends the HTTP requests of plugins. They go only to the URLs of a plugin's configuration, which
--- the daemon has resolved and checked (plugins.Endpoint).
+--- The HTTP client of Lua plugins. A plugin may call only the URLs in its configuration, which the daemon has resolved and validated
+-- (plugins.Endpoint in Go).
+--
+-- `state` is the plugin's state for one request, or for one run of its periodic background task. budget.blame raises an error at the
+-- plugin's line, and budget.stop aborts the plugin.
 local budget = require "headgate.filter.plugins.budget"
 local decode_json = require("headgate.filter.plugins.library").decode_json
 local headers = require "headgate.pdk.headers"
@@ -8,28 +11,28 @@ local splitters = require "headgate.filter.plugins.splitters"
 
 local _M = {}
 
--- For one plugin and one request, or one run of its task.
-local MOST_CALLS = 16
-local SECONDS, MOST_SECONDS = 5, 60
--- Requests of r:send that one worker has under way. nginx runs 256 timers at a time, which others
--- need too. A namespace may have as many as are free, so one with slow servers leaves room.
-local MOST_SENT = 64
--- A task that reads a long response lets the worker serve requests after this many seconds.
-local TURN_SECONDS, PAUSE_SECONDS = 0.002, 0.001
+-- The most calls that a plugin may make during one request, or one run of its task.
+local MAX_CALLS = 16
+local DEFAULT_TIMEOUT, MAX_TIMEOUT = 5, 60
+-- The most background requests (r:send) in flight per worker. Each uses one of nginx's 256 timers, which other features need too. A
+-- namespace may hold at most as many slots as are still free, so its slow servers cannot use them all.
+local MAX_IN_FLIGHT = 64
+-- While a task reads a long response, it pauses after each time slice, so that the worker can serve requests.
+local SLICE_SECONDS, PAUSE_SECONDS = 0.002, 0.001
 
-local FIELDS = {
+local OPTION_TYPES = {
     method = "string", path = "string", query = "string", headers = "table", body = "string",
     timeout = "number",
 }
 
---- @treturn string|nil what is wrong with the options of a request
-local function mistake_in(options)
+--- @treturn string|nil an error message if the options of a request are invalid
+local function validate_options(options)
     if type(options) ~= "table" then
         return "the request is not a table"
     end
     for name, value in pairs(options) do
-        if type(value) ~= FIELDS[name] then
-            return ("%s is not a %s"):format(tostring(name), FIELDS[name] or "field of a request")
+        if type(value) ~= OPTION_TYPES[name] then
+            return ("%s is not a %s"):format(tostring(name), OPTION_TYPES[name] or "field of a request")
         end
     end
     for name, value in pairs(options.headers or {}) do
@@ -37,8 +40,8 @@ local function mistake_in(options)
             return "headers must have valid names, and strings as values"
         end
     end
-    if options.timeout and not (options.timeout > 0 and options.timeout <= MOST_SECONDS) then
-        return "timeout is not between 0 and " .. MOST_SECONDS .. " seconds"
+    if options.timeout and not (options.timeout > 0 and options.timeout <= MAX_TIMEOUT) then
+        return "timeout is not between 0 and " .. MAX_TIMEOUT .. " seconds"
     end
     local path = options.path or ""
     if path:find("^[^/]") or path:find("?", 1, true)
@@ -56,25 +59,26 @@ local function target_of(endpoint, options)
     return query == "" and path or path .. "?" .. query
 end
 
-local function has_no_body(request, answer)
-    return request.method == "HEAD" or answer.status == 204 or answer.status == 304
+local function has_no_body(request, response)
+    return request.method == "HEAD" or response.status == 204 or response.status == 304
 end
 
---- After a reload, the new worker runs the task. The old one must not write beside it.
-local function is_retired(state)
+--- Report whether a task must stop because its worker is exiting. After a reload, a new worker runs the task, and the two must not
+-- write at the same time.
+local function task_must_stop(state)
     return state.hook == "task" and ngx.worker.exiting()
 end
 
---- Make the function that passes the items of a response to the plugin's function. Each item gets
--- a budget of its own.
--- @treturn function emit of splitters.lua. It notes an error of the plugin in state.item_error
+--- Wrap the plugin's callback `f` for the items of a streamed response. Each item gets a fresh CPU budget.
+-- @treturn function the callback for a splitter (splitters.lua). It returns an error message to stop reading, and saves an error of
+-- the plugin in state.item_error.
 local function item_runner(pdk, state, f)
-    local turn_began = pdk.now()
+    local slice_began = pdk.now()
     return function(item, name)
         ngx.update_time()
-        if pdk.now() - turn_began >= TURN_SECONDS then
+        if pdk.now() - slice_began >= SLICE_SECONDS then
             ngx.sleep(PAUSE_SECONDS)
-            turn_began = pdk.now()
+            slice_began = pdk.now()
         end
         if ngx.worker.exiting() then
             return "the worker is shutting down"
@@ -87,95 +91,98 @@ local function item_runner(pdk, state, f)
     end
 end
 
---- @treturn table call and send, each function(state, url, options); each_item and each_line, which
---   also take a function. state is that of view.lua
+--- @treturn table
+--   call(state, url, options): sends a request, and returns the response
+--   send(state, url, options): sends a request in the background
+--   each_item, each_line(state, url, options, f): call f for each JSON item or line of the response
 function _M.new(pdk)
-    local ngx, sent, sent_by = ngx, 0, {}
+    local ngx, in_flight, by_namespace = ngx, 0, {}
     local self = {}
 
     --- @return the upstream and the request, or nil and an error
-    local function prepare(state, url, options)
+    local function build_request(state, url, options)
         local r, endpoint = state.r, state.use.endpoints[url]
         options = options or {}
-        local mistake = not endpoint and "the URL is not a value of type url in the configuration"
-            or mistake_in(options)
-        if mistake then
-            budget.blame(mistake)
+        local problem = not endpoint and "the URL is not a value of type url in the configuration"
+            or validate_options(options)
+        if problem then
+            budget.blame(problem)
         end
         state.calls = (state.calls or 0) + 1
-        if state.calls > MOST_CALLS then
-            budget.stop("it makes more than " .. MOST_CALLS .. " calls for one request")
+        if state.calls > MAX_CALLS then
+            budget.stop("it makes more than " .. MAX_CALLS .. " calls for one request")
         end
         r:refresh()
         local upstream = r:upstream(endpoint.to.upstream)
-        local rounds = state.hook == "task" and "headgate" or r.get("hg_loop")
-        if not upstream or rounds == "" then
+        -- The value for the CDN-Loop header. It is empty if the request is already in a loop.
+        local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
+        if not upstream or cdn_loop == "" then
             return nil, upstream and "it leads back to the gateway" or "it has no endpoints"
         end
         local fields = {}
         for name, value in pairs(options.headers or {}) do
             fields[name:lower()] = value
         end
-        fields.host, fields["cdn-loop"] = endpoint.host, upstream.outside and rounds or nil
+        fields.host, fields["cdn-loop"] = endpoint.host, upstream.outside and cdn_loop or nil
         local method = options.method or options.body and "POST" or "GET"
         local request = http.request(endpoint.to, method, target_of(endpoint, options), fields)
-        request.body, request.timeout = options.body, options.timeout or SECONDS
+        request.body, request.timeout = options.body, options.timeout or DEFAULT_TIMEOUT
         r:permit(request, "own_request")
         return upstream, request
     end
 
-    local function wait_for(state, upstream, request)
-        local answer, err = budget.wait(state, pdk.call, upstream, request)
-        if is_retired(state) then
+    local function send_and_wait(state, upstream, request)
+        local response, err = budget.wait(state, pdk.call, upstream, request)
+        if task_must_stop(state) then
             budget.stop()
         end
-        return answer, err
+        return response, err
     end
 
     function self.call(state, url, options)
-        local upstream, request = prepare(state, url, options)
+        local upstream, request = build_request(state, url, options)
         if not upstream then
             return nil, request
         end
-        local answer, err = wait_for(state, upstream, request)
-        if not answer then
+        local response, err = send_and_wait(state, upstream, request)
+        if not response then
             return nil, err
         end
-        if not answer.body and not has_no_body(request, answer) then
+        if not response.body and not has_no_body(request, response) then
             return nil, "the body of the answer is incomplete, or larger than 256 KiB"
         end
         local fields = {}
-        for name, values in pairs(answer.headers) do
+        for name, values in pairs(response.headers) do
             fields[name] = headers.joined(name, values)
         end
-        return { status = answer.status, headers = fields, body = answer.body or "" }
+        return { status = response.status, headers = fields, body = response.body or "" }
     end
 
     --- Make a method that reads a response of any length, and calls a function for each item.
-    -- @tparam function new_splitter of splitters.lua
-    local function reader(new_splitter)
+    -- @tparam function new_splitter creates the parser that splits the body into items
+    local function streaming_method(new_splitter)
         return function(state, url, options, f)
             if type(f) ~= "function" then
                 budget.blame("the third argument is not a function")
             end
-            local upstream, request = prepare(state, url, options)
+            local upstream, request = build_request(state, url, options)
             if not upstream then
                 return nil, request
             end
             local splitter, failure = new_splitter(item_runner(pdk, state, f), decode_json), nil
             request.max_answer = math.huge -- the timeout ends an endless response
-            function request.sink(piece, answer)
-                failure = answer.status < 300 and splitter.feed(piece)
-                return answer.status < 300 and not failure
+            function request.sink(chunk, response)
+                failure = response.status < 300 and splitter.feed(chunk)
+                return response.status < 300 and not failure
             end
-            local answer, err = wait_for(state, upstream, request)
-            if not answer or failure then
+            local response, err = send_and_wait(state, upstream, request)
+            if not response or failure then
                 failure = failure or err
-            elseif answer.status >= 300 then
-                failure = "the response has the status " .. answer.status
-            elseif answer.body then
+            elseif response.status >= 300 then
+                failure = "the response has the status " .. response.status
+            elseif response.body then
                 failure = budget.wait(state, splitter.finish)
-            elseif not has_no_body(request, answer) then
+            elseif not has_no_body(request, response) then
                 failure = "the response has broken off, or has taken longer than the timeout"
             end
             if state.item_error then
@@ -185,31 +192,31 @@ function _M.new(pdk)
         end
     end
 
-    self.each_item, self.each_line = reader(splitters.json_items), reader(splitters.lines)
+    self.each_item, self.each_line = streaming_method(splitters.json_items), streaming_method(splitters.lines)
 
     local function deliver(_, namespace, title, upstream, request)
-        local ok, answer, err = pcall(pdk.call, upstream, request)
-        local own = sent_by[namespace] - 1
-        sent, sent_by[namespace] = sent - 1, own > 0 and own or nil
-        if not ok or not answer or answer.status >= 400 then
+        local ok, response, err = pcall(pdk.call, upstream, request)
+        local held = by_namespace[namespace] - 1
+        in_flight, by_namespace[namespace] = in_flight - 1, held > 0 and held or nil
+        if not ok or not response or response.status >= 400 then
             ngx.log(ngx.WARN, title, ": r:send has failed: ",
-                not ok and answer or err or "the answer is " .. answer.status)
+                not ok and response or err or "the answer is " .. response.status)
         end
     end
 
     function self.send(state, url, options)
         local namespace = state.entry.policy:match("^[^/]*")
-        local own, upstream, request = sent_by[namespace] or 0, prepare(state, url, options)
+        local held, upstream, request = by_namespace[namespace] or 0, build_request(state, url, options)
         if not upstream then
             return nil, request
-        elseif own >= MOST_SENT - sent then
+        elseif held >= MAX_IN_FLIGHT - in_flight then
             return nil, "too many requests are under way"
         end
         local ok, err = pdk.later(0, deliver, namespace, state.entry.title, upstream, request)
         if not ok then
             return nil, err
         end
-        sent, sent_by[namespace] = sent + 1, own + 1
+        in_flight, by_namespace[namespace] = in_flight + 1, held + 1
         return true
     end
 

@@ -1,4 +1,7 @@
---- Runs the plugins of a route (plugins.Filter), the outermost policy's first.
+--- Runs the user-written Lua plugins of a route (plugins.Filter in Go), starting with the least specific policy.
+--
+-- An `entry` is one plugin in one policy. A "use" is the configuration that the policy gives to the plugin. `r` is the request;
+-- plugins get only a restricted view of it (view.lua). If a plugin fails, the request fails too, unless the plugin is optional.
 local budget = require "headgate.filter.plugins.budget"
 local cjson = require "cjson.safe"
 local code = require "headgate.filter.plugins.code"
@@ -8,7 +11,7 @@ local view = require "headgate.filter.plugins.view"
 local _M = {}
 
 local NO_BODY = { [101] = true, [204] = true, [304] = true }
--- nginx has no page for these: it would close the connection, or send 400.
+-- nginx has no error page for these statuses. It would close the connection, or send 400.
 local NO_PAGE = {
     [408] = true, [444] = true, [494] = true, [495] = true, [496] = true, [497] = true,
     [499] = true,
@@ -26,18 +29,20 @@ local function build_use(pushed)
     }
 end
 
-local function send_answer(r, answer)
-    r.response.edit(answer)
-    if not answer.body and answer.status >= 400 and not NO_PAGE[answer.status] then
-        return r:answer(answer.status, "plugin-denied")
+-- Send the response that a plugin has asked for. Its array part lists the header edits.
+local function send_response(r, response)
+    r.response.edit(response)
+    if not response.body and response.status >= 400 and not NO_PAGE[response.status] then
+        return r:answer(response.status, "plugin-denied")
     end
-    return r:respond(answer.status, "plugin-denied",
-        not NO_BODY[answer.status] and answer.body or "",
-        not answer.typed and "text/plain; charset=utf-8" or nil)
+    return r:respond(response.status, "plugin-denied",
+        not NO_BODY[response.status] and response.body or "",
+        not response.typed and "text/plain; charset=utf-8" or nil)
 end
 
---- Chain a step for each entry. Closures instead of a list: LuaJIT compiles short loops badly.
-local function each(entries, step)
+--- Return a function that calls step(entry, r) for each entry until one returns true. Chained closures replace a loop, because LuaJIT
+-- compiles short loops badly.
+local function chain_steps(entries, step)
     local all = function() return false end
     for i = #entries, 1, -1 do
         local entry, rest = entries[i], i < #entries and all
@@ -51,73 +56,75 @@ function _M.new(pdk)
     local codes, uses = pdk.setting(code.load), pdk.setting(build_use)
     local hooks = {}
 
-    --- The entry keeps what it has loaded, so a request ends with the version that it began with.
-    local function load(entry, r)
+    --- Load a plugin's code and configuration. The entry keeps both, so an update does not affect requests in progress.
+    local function load_entry(entry, r)
         entry.loaded = codes:get(entry.code, r.stamp)
         entry.used = entry.loaded and uses:get(entry.use, r.stamp)
         return entry.used
     end
 
-    local function prepare(entry)
+    local function prepare_entry(entry)
         entry.title = "plugin " .. entry.name .. " of policy " .. entry.policy
         entry.store = pdk.store("plugins", entry.policy)
     end
 
-    hooks.tick = tasks.new(pdk, { load = load, prepare = prepare, view_mt = view_mt })
+    hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
-    --- The state of a plugin in this request (view.lua); off if none of its hooks is to run.
+    --- Return a plugin's state for this request. state.off disables its hooks. The state is saved only for a "late" plugin, which has
+    -- hooks for the response or the log phase.
     local function state_of(entry, r)
-        local s = r.plugins and r.plugins[entry]
-        if not s then
-            s = {
-                r = r, entry = entry, use = entry.used or load(entry, r), hook = false,
+        local state = r.plugins and r.plugins[entry]
+        if not state then
+            state = {
+                r = r, entry = entry, use = entry.used or load_entry(entry, r), hook = false,
                 off = r.explaining or r:exempt(entry) or false,
             }
             if entry.late then
                 r.plugins = r.plugins or {}
-                r.plugins[entry] = s
+                r.plugins[entry] = state
             end
         end
-        return s
+        return state
     end
 
-    --- @treturn boolean the request must fail too
-    local function failed(s, why)
-        s.off = true
-        ngx.log(ngx.ERR, s.entry.title, " has failed: ", (why:gsub("%c", " ")))
-        return not s.entry.optional
+    --- Log a plugin's failure, and disable the plugin for this request.
+    -- @treturn boolean whether the request must fail too
+    local function handle_failure(state, why)
+        state.off = true
+        ngx.log(ngx.ERR, state.entry.title, " has failed: ", (why:gsub("%c", " ")))
+        return not state.entry.optional
     end
 
     --- @return whether the request must fail, and the result of the hook
-    local function run(s, name, chunk, last)
-        local loaded = s.entry.loaded
-        if s.off then
+    local function run_hook(state, name, chunk, last)
+        local loaded = state.entry.loaded
+        if state.off then
             return false
-        elseif not s.use then
-            return failed(s, "this worker cannot load it; see headgate status")
+        elseif not state.use then
+            return handle_failure(state, "this worker cannot load it; see headgate status")
         elseif not loaded[name] then
             return false
         end
-        s.hook = name
-        local ok, result = budget.run(loaded.finite, loaded[name], setmetatable({ s }, view_mt),
-            s.use.config, chunk, last)
-        s.hook = false
+        state.hook = name
+        local ok, result = budget.run(loaded.finite, loaded[name], setmetatable({ state }, view_mt),
+            state.use.config, chunk, last)
+        state.hook = false
         if not ok then
-            return failed(s, result)
+            return handle_failure(state, result)
         end
         return false, result
     end
 
     local function access(entry, r)
-        local s = state_of(entry, r)
+        local state = state_of(entry, r)
         if r.explaining and not r:exempt(entry) then
             r:note(entry.title .. " sees the request, and may refuse it; explain does not run it")
         end
-        if run(s, "access") then
+        if run_hook(state, "access") then
             return r:answer(500, "plugin-failed")
-        elseif s.answer then
-            return send_answer(r, s.answer)
-        elseif entry.has.body and not s.off then -- the hook is to see the whole, plain body
+        elseif state.answer then
+            return send_response(r, state.answer)
+        elseif entry.has.body and not state.off then -- its body hook needs the whole, uncompressed response
             r.plugin_codings = r.plugin_codings or r:header("accept-encoding")
             ngx.req.clear_header("Accept-Encoding")
             ngx.req.clear_header("Range")
@@ -125,43 +132,43 @@ function _M.new(pdk)
     end
 
     local function header(entry, r)
-        local s = state_of(entry, r)
-        if run(s, "header") then
+        local state = state_of(entry, r)
+        if run_hook(state, "header") then
             r:set_reason("plugin-failed")
             ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR) -- nginx runs this phase again for its page
             return true
         end
-        s.edits_body = entry.has.body and r.forwarded and not s.off and not s.skips_body
+        state.edits_body = entry.has.body and r.forwarded and not state.off and not state.skips_body
             and not NO_BODY[ngx.status]
-        if s.edits_body then
-            local tag = ngx.header["ETag"]
+        if state.edits_body then
+            local etag = ngx.header["ETag"]
             ngx.header["Content-Length"], ngx.header["Accept-Ranges"] = nil, nil
-            if type(tag) == "string" and tag:sub(1, 2) ~= "W/" then
-                ngx.header["ETag"] = "W/" .. tag
+            if type(etag) == "string" and etag:sub(1, 2) ~= "W/" then
+                ngx.header["ETag"] = "W/" .. etag
             end
         end
     end
 
     local function body(entry, r)
-        local s = state_of(entry, r)
-        if s.cut_off or not s.edits_body then
-            return s.cut_off
+        local state = state_of(entry, r)
+        if state.cut_off or not state.edits_body then
+            return state.cut_off
         end
-        local fails, piece = run(s, "body", ngx.arg[1], ngx.arg[2])
-        if type(piece) == "string" then
-            ngx.arg[1] = piece
-        elseif piece ~= nil then
-            fails = failed(s, "the hook body has returned a " .. type(piece) .. ", not a string")
+        local fails, new_chunk = run_hook(state, "body", ngx.arg[1], ngx.arg[2])
+        if type(new_chunk) == "string" then
+            ngx.arg[1] = new_chunk
+        elseif new_chunk ~= nil then
+            fails = handle_failure(state, "the hook body has returned a " .. type(new_chunk) .. ", not a string")
         end
         if fails then
             r:set_reason("plugin-failed")
         end
-        s.cut_off = fails
+        state.cut_off = fails
         return fails
     end
 
     local function log(entry, r)
-        run(state_of(entry, r), "log")
+        run_hook(state_of(entry, r), "log")
     end
 
     function hooks.build(conf)
@@ -172,12 +179,12 @@ function _M.new(pdk)
                 has[name] = true
             end
             entry.has, entry.late = has, has.header or has.body or has.log
-            prepare(entry)
+            prepare_entry(entry)
             late[#late + 1] = entry.late and entry or nil
         end
         return {
-            early = #late == 0, access = each(conf.list, access), header = each(late, header),
-            body = each(late, body), log = each(late, log),
+            early = #late == 0, access = chain_steps(conf.list, access), header = chain_steps(late, header),
+            body = chain_steps(late, body), log = chain_steps(late, log),
         }
     end
 
@@ -187,7 +194,8 @@ function _M.new(pdk)
     function hooks.log(conf, r) return conf.log(r) end
 
     function hooks.header(conf, r)
-        -- The gateway may compress. A cache would file its answer under the header, or send that.
+        -- Restore Accept-Encoding, so that the gateway can compress the response. A route with a cache skips this, because the cache
+        -- would store the response as that header's variant, or send the header to the backend.
         if r.plugin_codings and not r.cache then
             ngx.req.set_header("Accept-Encoding", r.plugin_codings)
         end

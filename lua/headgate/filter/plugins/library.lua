@@ -1,4 +1,4 @@
---- The globals of a plugin. They are a stable interface: see docs/reference/plugins.md.
+--- Builds the sandboxed global environment of a Lua plugin. These globals are a stable interface: see docs/reference/plugins.md.
 local budget = require "headgate.filter.plugins.budget"
 local cjson = require "cjson.safe"
 local crypto = require "headgate.pdk.crypto"
@@ -8,20 +8,20 @@ local networks = require "headgate.filter.plugins.networks"
 
 local _M = {}
 
-local function copy(library, names)
-    local own = {}
+local function copy_fields(library, names)
+    local selected = {}
     for name in names:gmatch("%S+") do
-        own[name] = library[name]
+        selected[name] = library[name]
     end
-    return own
+    return selected
 end
 
 local function hex(bytes)
     return (bytes:gsub(".", function(c) return ("%02x"):format(c:byte()) end))
 end
 
---- Let only strings reach functions that hand them to C.
-local function of_strings(name, count, f)
+--- Wrap a function so that its `count` (1 or 2) arguments must be strings. Other types would be unsafe to pass to C.
+local function strings_only(name, count, f)
     return function(a, b)
         if type(a) ~= "string" or count == 2 and type(b) ~= "string" then
             error(name .. " takes " .. (count == 2 and "two strings" or "a string"), 2)
@@ -33,12 +33,13 @@ end
 local json = cjson.new()
 json.decode_invalid_numbers(false)
 
---- Decode strict JSON. cjson refuses a second argument, such as the error of r:body().
+--- Decode strict JSON. Extra arguments, as in json.decode(r:body()), are dropped, because cjson would reject them.
 -- @return the value, or nil and an error
 function _M.decode_json(text)
     return json.decode(text)
 end
 
+-- Wrap a function so that only its time, not its instructions, counts against the plugin's CPU budget.
 local function uncounted(f)
     return function(argument)
         local result, err = budget.uncounted(f, argument)
@@ -49,7 +50,7 @@ local function uncounted(f)
     end
 end
 
-local STRICT = {
+local STRICT_GLOBALS = {
     __index = function(_, name)
         error(("there is no global %s; see docs/reference/plugins.md"):format(tostring(name)), 2)
     end,
@@ -58,16 +59,16 @@ local STRICT = {
     end,
 }
 
---- Make the globals of one plugin. The libraries are copies, so a change harms nobody else.
+--- Create the globals for one plugin. The libraries are copies, so a plugin that changes them affects no other code.
 function _M.new()
-    local globals = copy(_G, [[assert error ipairs next pairs select setmetatable tonumber tostring
+    local globals = copy_fields(_G, [[assert error ipairs next pairs select setmetatable tonumber tostring
         type unpack]])
     globals.pcall = budget.pcall
-    globals.string = copy(string, [[byte char find format gmatch gsub len lower match rep reverse
+    globals.string = copy_fields(string, [[byte char find format gmatch gsub len lower match rep reverse
         sub upper]])
-    globals.table = copy(table, "concat insert remove sort")
-    globals.math = copy(math, "abs ceil exp floor fmod huge log max min modf pi pow random sqrt")
-    globals.os = copy(os, "date time")
+    globals.table = copy_fields(table, "concat insert remove sort")
+    globals.math = copy_fields(math, "abs ceil exp floor fmod huge log max min modf pi pow random sqrt")
+    globals.os = copy_fields(os, "date time")
     globals.json = {
         decode = _M.decode_json, encode = function(value) return json.encode(value) end,
         null = json.null,
@@ -78,23 +79,23 @@ function _M.new()
     }
     globals.net = { contains = networks.contains }
     globals.base64 = {
-        encode = of_strings("base64.encode", 1, function(s) return ngx.encode_base64(s) end),
-        decode = of_strings("base64.decode", 1, function(s) return ngx.decode_base64(s) end),
+        encode = strings_only("base64.encode", 1, function(s) return ngx.encode_base64(s) end),
+        decode = strings_only("base64.decode", 1, function(s) return ngx.decode_base64(s) end),
     }
     globals.url = {
-        encode = of_strings("url.encode", 1, function(s) return encode(s, "[^%w._~-]") end),
-        decode = of_strings("url.decode", 1, function(s) return ngx.unescape_uri(s) end),
+        encode = strings_only("url.encode", 1, function(s) return encode(s, "[^%w._~-]") end),
+        decode = strings_only("url.decode", 1, function(s) return ngx.unescape_uri(s) end),
     }
     globals.crypto = {
-        sha256 = of_strings("crypto.sha256", 1, function(s)
+        sha256 = strings_only("crypto.sha256", 1, function(s)
             return hex(crypto.digest("sha256", s))
         end),
-        hmac_sha256 = of_strings("crypto.hmac_sha256", 2, function(key, s)
+        hmac_sha256 = strings_only("crypto.hmac_sha256", 2, function(key, s)
             return hex(crypto.hmac("sha256", key, s))
         end),
-        equal = of_strings("crypto.equal", 2, crypto.equal),
+        equal = strings_only("crypto.equal", 2, crypto.equal),
     }
-    return setmetatable(globals, STRICT)
+    return setmetatable(globals, STRICT_GLOBALS)
 end
 
 return _M

@@ -1,7 +1,7 @@
---- JSON that survives decoding and encoding: json.lossless of plugins. cjson turns [] into {},
--- rounds numbers to 14 digits and reorders keys, which breaks a document that a plugin only edits.
+--- A JSON codec that preserves a document across decoding and encoding. Plugins use it as json.lossless. In contrast, cjson turns []
+-- into {}, rounds numbers to 14 digits and reorders keys.
 --
--- Objects and arrays are plain tables. What a table cannot express is kept beside it, in "shapes".
+-- Objects and arrays decode to plain tables. The details that a table cannot hold are stored separately, in its "shape".
 local buffer = require "string.buffer"
 local cjson = require "cjson.safe"
 
@@ -9,18 +9,20 @@ local byte, find, format, sub = string.byte, string.find, string.format, string.
 
 local _M = {}
 
-local MOST_DEPTH = 1000
--- A double holds every decimal number with this many digits, and every integer below this one.
+local MAX_DEPTH = 1000
+-- A double can represent every decimal number with SAFE_DIGITS digits, and every integer below SAFE_INTEGER.
 local SAFE_DIGITS, SAFE_INTEGER = 15, 2 ^ 53
 local QUOTE, BACKSLASH, COMMA, COLON, SPACE = ('"\\,: '):byte(1, 5)
 local OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT = ("[]{}"):byte(1, 4)
-local WORDS = { ["true"] = true, ["false"] = false, null = cjson.null }
+local LITERALS = { ["true"] = true, ["false"] = false, null = cjson.null }
 local NO_SHAPE = {}
 
--- By table. A shape may have: array, true for an array; keys, those of an object in their order;
--- spellings, by key the text of a number that would be written differently, such as "1.50".
+-- Maps each decoded table to its shape, which may have:
+--   array      true for an array
+--   keys       the keys of an object in their original order
+--   spellings  by key, the original text of numbers that would be formatted differently, such as "1.50"
 local shapes = setmetatable({}, { __mode = "k" })
--- The texts of the numbers that no double can hold, by the tables that stand for them.
+-- A number that does not fit a double decodes to a placeholder table. This maps each placeholder to the number's text.
 local big_numbers = setmetatable({}, { __mode = "k" })
 
 local big_number_mt = {
@@ -62,119 +64,119 @@ local function to_number(text)
     return big
 end
 
--- The functions that read take the text and a position. They return a value and the next position.
+-- The decoder. Each read_ function takes the text and a position, and returns a value and the next position.
 
-local function expected(what, at)
-    error(format("expected %s at character %d", what, at), 0)
+local function fail_expecting(what, pos)
+    error(format("expected %s at character %d", what, pos), 0)
 end
 
 --- @return the first byte that is not white space, and its position
-local function next_token(text, at)
-    local c = byte(text, at)
+local function next_token(text, pos)
+    local c = byte(text, pos)
     if c and c <= SPACE then
-        at = find(text, "[^ \t\r\n]", at) or #text + 1
-        c = byte(text, at)
+        pos = find(text, "[^ \t\r\n]", pos) or #text + 1
+        c = byte(text, pos)
     end
-    return c, at
+    return c, pos
 end
 
-local function read_string(text, at)
-    local stop, escaped = at + 1, false
+local function read_string(text, pos)
+    local stop, escaped = pos + 1, false
     while byte(text, stop) ~= QUOTE do
-        local c = byte(text, stop) or expected("the end of the string", stop)
+        local c = byte(text, stop) or fail_expecting("the end of the string", stop)
         if c == BACKSLASH then
             escaped, stop = true, stop + 1
         end
         stop = stop + 1
     end
     if not escaped then
-        return sub(text, at + 1, stop - 1), stop + 1
+        return sub(text, pos + 1, stop - 1), stop + 1
     end
-    local decoded = cjson.decode(sub(text, at, stop))
-    return decoded or expected("a string with valid escapes", at), stop + 1
+    local decoded = cjson.decode(sub(text, pos, stop))
+    return decoded or fail_expecting("a string with valid escapes", pos), stop + 1
 end
 
---- @return also the spelling of a number, see to_number()
-local function read_word(text, at)
-    local word = text:match("^[%w.+-]*", at)
-    local value, spelling = WORDS[word], nil
+--- Read true, false, null or a number. The third result is the number's spelling, as in to_number().
+local function read_literal(text, pos)
+    local word = text:match("^[%w.+-]*", pos)
+    local value, spelling = LITERALS[word], nil
     if value == nil then
         value, spelling = to_number(word)
     end
     if value == nil then
-        expected("a value", at)
+        fail_expecting("a value", pos)
     end
-    return value, at + #word, spelling
+    return value, pos + #word, spelling
 end
 
 local read_value
 
-local function read_key(text, at)
-    local c, start = next_token(text, at)
+local function read_key(text, pos)
+    local c, start = next_token(text, pos)
     if c ~= QUOTE then
-        expected("a key", start)
+        fail_expecting("a key", start)
     end
     local key, after = read_string(text, start)
     c, after = next_token(text, after)
     if c ~= COLON then
-        expected("a colon", after)
+        fail_expecting("a colon", after)
     end
     return key, after + 1
 end
 
---- Read an array or an object. The position is that of its opening bracket.
-local function read_members(text, at, depth, shape, closing)
+--- Read an array or an object, starting at its opening bracket.
+local function read_members(text, pos, depth, shape, closing)
     local members, count, c = {}, 0, nil
     shapes[members] = shape
-    if depth > MOST_DEPTH then
-        expected("less nesting", at)
+    if depth > MAX_DEPTH then
+        fail_expecting("less nesting", pos)
     end
-    local first, first_at = next_token(text, at + 1)
+    local first, first_pos = next_token(text, pos + 1)
     if first == closing then
-        return members, first_at + 1
+        return members, first_pos + 1
     end
     while c ~= closing do
-        count, at = count + 1, at + 1
+        count, pos = count + 1, pos + 1
         local key, spelling = count
         if shape.keys then
-            key, at = read_key(text, at)
+            key, pos = read_key(text, pos)
             shape.keys[count] = key
         end
-        members[key], at, spelling = read_value(text, at, depth + 1)
+        members[key], pos, spelling = read_value(text, pos, depth + 1)
         if spelling then
             shape.spellings = shape.spellings or {}
             shape.spellings[key] = spelling
         end
-        c, at = next_token(text, at)
+        c, pos = next_token(text, pos)
         if c ~= COMMA and c ~= closing then
-            expected("a comma or " .. string.char(closing), at)
+            fail_expecting("a comma or " .. string.char(closing), pos)
         end
     end
-    return members, at + 1
+    return members, pos + 1
 end
 
 function read_value(text, from, depth)
-    local c, at = next_token(text, from)
+    local c, pos = next_token(text, from)
     if c == QUOTE then
-        return read_string(text, at)
+        return read_string(text, pos)
     elseif c == OPEN_OBJECT then
-        return read_members(text, at, depth, { keys = {} }, CLOSE_OBJECT)
+        return read_members(text, pos, depth, { keys = {} }, CLOSE_OBJECT)
     elseif c == OPEN_ARRAY then
-        return read_members(text, at, depth, { array = true }, CLOSE_ARRAY)
+        return read_members(text, pos, depth, { array = true }, CLOSE_ARRAY)
     end
-    return read_word(text, at)
+    return read_literal(text, pos)
 end
 
 local function read_document(text)
-    local value, at = read_value(text, 1, 1)
-    local more, more_at = next_token(text, at)
+    local value, pos = read_value(text, 1, 1)
+    local more, more_pos = next_token(text, pos)
     if more then
-        expected("the end", more_at)
+        fail_expecting("the end", more_pos)
     end
     return value
 end
 
--- The functions that write use next and rawget, so that no metamethod of a plugin runs here.
+-- The encoder. It uses next and rawget, so that it never runs a plugin's metamethods.
 
 local ESCAPES = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
 for code = 0, 31 do
@@ -185,7 +187,7 @@ local function quoted(text)
     return '"' .. text:gsub('[%c"\\]', ESCAPES) .. '"'
 end
 
---- The keys of an object: those of the decoded document in their order, then new ones, sorted.
+--- Return the keys of an object: first the decoded keys in their original order, and then new keys in sorted order.
 local function keys_of(object, shape)
     local keys, listed, added = {}, {}, {}
     for _, key in ipairs(shape.keys or NO_SHAPE) do
@@ -221,7 +223,7 @@ end
 local write_value
 
 local function write_members(out, members, depth)
-    if depth > MOST_DEPTH then
+    if depth > MAX_DEPTH then
         error("the table is nested too deeply, or contains itself", 0)
     end
     local shape = shapes[members] or NO_SHAPE
@@ -240,7 +242,7 @@ function write_value(out, value, depth, spelling)
     local kind = type(value)
     if kind == "string" then
         out:put(quoted(value))
-    elseif kind == "number" and value - value == 0 then
+    elseif kind == "number" and value - value == 0 then -- excludes NaN and infinity
         out:put(spelling and tonumber(spelling) == value and spelling or number_text(value))
     elseif kind == "boolean" then
         out:put(tostring(value))
@@ -292,8 +294,8 @@ function _M.array(list)
     return list
 end
 
---- Make a number of its digits, such as "9007199254740993".
--- @return what decode() gives for that number, or nil and an error
+--- Create a JSON number from a string, such as "9007199254740993".
+-- @return the same value as decode() would return, or nil and an error
 function _M.number(text)
     local number = type(text) == "string" and to_number(text)
     if not number then

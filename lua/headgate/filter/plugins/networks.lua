@@ -1,4 +1,4 @@
---- Parses IP addresses and networks for plugins, and matches them: the global "net".
+--- Parses and matches IP addresses and CIDR networks. Lua plugins use it through their global `net`.
 local bit = require "bit"
 local budget = require "headgate.filter.plugins.budget"
 local ffi = require "ffi"
@@ -13,16 +13,16 @@ int headgate_plugin_parse_ip(int family, const char *text, void *address) __asm_
 ]])
 
 local AF_INET, AF_INET6 = 2, 10
-local LONGEST_TEXT = #"ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255/128"
--- The bits before an IPv4 address that is written as IPv6, such as ::ffff:192.0.2.1.
+local MAX_TEXT_LENGTH = #"ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255/128"
+-- The prefix length of IPv4-mapped IPv6 addresses, such as ::ffff:192.0.2.1.
 local MAPPING_BITS = 96
-local MOST_REMEMBERED = 10000
+local MAX_CACHED = 10000
 
 local parsed = ffi.new("char[16]")
 
 --- @treturn string|nil the 4 or 16 bytes of an address
 local function parse_ip(text)
-    if type(text) ~= "string" or #text > LONGEST_TEXT or text:find("\0", 1, true) then
+    if type(text) ~= "string" or #text > MAX_TEXT_LENGTH or text:find("\0", 1, true) then
         return nil
     elseif ffi.C.headgate_plugin_parse_ip(AF_INET, text, parsed) == 1 then
         return ffi.string(parsed, 4)
@@ -55,38 +55,38 @@ function _M.parse_network(text)
     return address, bits
 end
 
---- The first bits of an address, filled up to whole bytes with zeros.
+--- Return the first `bits` bits of a binary address, padded with zeros to a whole byte.
 function _M.prefix(address, bits)
-    local whole, rest = floor(bits / 8), bits % 8
-    if rest == 0 then
-        return (sub(address, 1, whole))
+    local whole_bytes, extra_bits = floor(bits / 8), bits % 8
+    if extra_bits == 0 then
+        return (sub(address, 1, whole_bytes))
     end
-    return sub(address, 1, whole) .. char(bit.band(byte(address, whole + 1), 256 - 2 ^ (8 - rest)))
+    return sub(address, 1, whole_bytes) .. char(bit.band(byte(address, whole_bytes + 1), 256 - 2 ^ (8 - extra_bits)))
 end
 
--- The networks of configurations are parsed once.
-local remembered, count = {}, 0
+-- Parsed networks are cached by their text, because plugins pass the same configured networks for every request.
+local cache, count = {}, 0
 
-local function remember(text)
+local function parse_and_cache(text)
     local address, bits = _M.parse_network(text)
     if not address then
         budget.blame("net.contains takes networks such as 192.0.2.0/24; one is not valid")
     end
-    if count == MOST_REMEMBERED then
-        remembered, count = {}, 0
+    if count == MAX_CACHED then
+        cache, count = {}, 0
     end
     count = count + 1
-    remembered[text] = { size = #address, bits = bits, prefix = _M.prefix(address, bits) }
-    return remembered[text]
+    cache[text] = { size = #address, bits = bits, prefix = _M.prefix(address, bits) }
+    return cache[text]
 end
 
 local function is_within(text, address)
-    local network = remembered[text] or remember(text)
+    local network = cache[text] or parse_and_cache(text)
     return address ~= nil and #address == network.size
         and _M.prefix(address, network.bits) == network.prefix
 end
 
---- Is an address in a network, or in one of a list? An invalid address is in none.
+--- Report whether the address in `text` is in a network, or in any network of a list. An invalid address matches nothing.
 function _M.contains(networks, text)
     local address = _M.parse_address(text)
     if type(networks) ~= "table" then
