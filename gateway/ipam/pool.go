@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"go4.org/netipx"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"headgate/gateway/model"
@@ -126,13 +127,15 @@ func ParseRange(text string) (Range, error) {
 
 // String gives a form that ParseRange reads.
 func (r Range) String() string {
-	if prefixes := model.AddressRange(r).Prefixes(); len(prefixes) == 1 {
-		return prefixes[0].String()
+	if prefix, ok := r.ipRange().Prefix(); ok {
+		return prefix.String()
 	}
 	return r.First.String() + "-" + r.Last.String()
 }
 
-func (r Range) overlaps(o Range) bool { return !r.Last.Less(o.First) && !o.Last.Less(r.First) }
+func (r Range) overlaps(o Range) bool { return r.ipRange().Overlaps(o.ipRange()) }
+
+func (r Range) ipRange() netipx.IPRange { return model.AddressRange(r).IPRange() }
 
 func (r Range) size() uint64 {
 	firstHigh, firstLow := halves(r.First)

@@ -1,11 +1,12 @@
 package model
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"net/netip"
 	"slices"
+
+	"go4.org/netipx"
 )
 
 // ClientsID is a hash of what Clients hold: 32 hex digits, the first 128 bits of a SHA-256. Routes that are open to the same
@@ -36,12 +37,17 @@ type AddressRange struct {
 // NewClients lets in the addresses of allow but those of deny. A nil allow means every address; an empty one none.
 // It gives nil when nobody is kept out.
 func NewClients(allow, deny []netip.Prefix) *Clients {
-	c := &Clients{IPv4: rangesOf(deny, true), IPv6: rangesOf(deny, false)}
-	c.IPv4, c.IPv6 = outside(c.IPv4, wholeIPv4()), outside(c.IPv6, wholeIPv6())
-	if allow != nil {
-		c.IPv4, c.IPv6 = overlap(c.IPv4, rangesOf(allow, true)), overlap(c.IPv6, rangesOf(allow, false))
+	var allowed netipx.IPSetBuilder
+	if allow == nil {
+		allowed.Complement() // the complement of the empty set contains every address
 	}
-	return c.named()
+	for _, prefix := range allow {
+		allowed.AddPrefix(unmapPrefix(prefix))
+	}
+	for _, prefix := range deny {
+		allowed.RemovePrefix(unmapPrefix(prefix))
+	}
+	return clientsFromSet(buildSet(&allowed))
 }
 
 // Within gives the addresses that both let in; nil lets everybody in.
@@ -52,8 +58,9 @@ func (c *Clients) Within(o *Clients) *Clients {
 	case o == nil:
 		return c
 	}
-	both := &Clients{IPv4: overlap(c.IPv4, o.IPv4), IPv6: overlap(c.IPv6, o.IPv6)}
-	return both.named()
+	both := c.setBuilder()
+	both.Intersect(buildSet(o.setBuilder()))
+	return clientsFromSet(buildSet(both))
 }
 
 // Holds reports whether an address is let in. One that is not valid is not.
@@ -66,7 +73,7 @@ func (c *Clients) Holds(a netip.Addr) bool {
 	if a.Is4() {
 		ranges = c.IPv4
 	}
-	return slices.ContainsFunc(ranges, func(r AddressRange) bool { return r.First.Compare(a) <= 0 && a.Compare(r.Last) <= 0 })
+	return slices.ContainsFunc(ranges, func(r AddressRange) bool { return r.IPRange().Contains(a) })
 }
 
 func (c *Clients) named() *Clients {
@@ -93,80 +100,44 @@ func wholeIPv6() AddressRange { return RangeOf(netip.PrefixFrom(netip.IPv6Unspec
 // mappedBits is the length of ::ffff:0:0/96, whose addresses are those of IPv4.
 const mappedBits = 96
 
-// rangesOf gives the networks of one family as ranges.
-func rangesOf(prefixes []netip.Prefix, v4 bool) []AddressRange { //nolint:revive // flag-parameter: a family
-	var all []AddressRange
-	for _, p := range prefixes {
-		if p.Addr().Is4In6() && p.Bits() >= mappedBits {
-			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-mappedBits)
-		}
-		if p.IsValid() && p.Addr().Is4() == v4 {
-			all = append(all, RangeOf(p.Masked()))
-		}
+// unmapPrefix converts an IPv4-mapped prefix to plain IPv4. For example, ::ffff:10.0.0.0/104 becomes 10.0.0.0/8.
+func unmapPrefix(p netip.Prefix) netip.Prefix {
+	if p.Addr().Is4In6() && p.Bits() >= mappedBits {
+		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-mappedBits)
 	}
-	slices.SortFunc(all, func(a, b AddressRange) int { return cmp.Or(a.First.Compare(b.First), a.Last.Compare(b.Last)) })
-	joined := all[:0]
-	for _, r := range all {
-		if n := len(joined); n > 0 && (r.First.Compare(joined[n-1].Last) <= 0 || r.First == joined[n-1].Last.Next()) {
-			if r.Last.Compare(joined[n-1].Last) > 0 {
-				joined[n-1].Last = r.Last
-			}
-			continue
-		}
-		joined = append(joined, r)
-	}
-	return joined
+	return p
 }
 
 // RangeOf gives the first and the last address of a masked prefix.
-func RangeOf(p netip.Prefix) AddressRange {
-	last := p.Addr().AsSlice()
-	for i := range last {
-		if ones := p.Bits() - 8*i; ones <= 0 {
-			last[i] = 0xff
-		} else if ones < 8 {
-			last[i] |= 0xff >> ones
-		}
+func RangeOf(p netip.Prefix) AddressRange { return AddressRange{p.Addr(), netipx.PrefixLastIP(p)} }
+
+// IPRange converts the range for use with netipx. AddressRange is a type of its own because its JSON form is stored in files.
+func (r AddressRange) IPRange() netipx.IPRange { return netipx.IPRangeFrom(r.First, r.Last) }
+
+// setBuilder returns a builder that starts with the addresses of the list.
+func (c *Clients) setBuilder() *netipx.IPSetBuilder {
+	builder := new(netipx.IPSetBuilder)
+	for _, r := range slices.Concat(c.IPv4, c.IPv6) {
+		builder.AddRange(r.IPRange())
 	}
-	end, _ := netip.AddrFromSlice(last) // of the length of an address, as it was one
-	return AddressRange{p.Addr(), end}
+	return builder
 }
 
-// outside gives what of the whole is in none of the ranges.
-func outside(ranges []AddressRange, whole AddressRange) []AddressRange {
-	var rest []AddressRange
-	next := whole.First
-	for _, r := range ranges {
-		if next.Less(r.First) {
-			rest = append(rest, AddressRange{next, r.First.Prev()})
-		}
-		if next = r.Last.Next(); !next.IsValid() {
-			return rest
-		}
-	}
-	return append(rest, AddressRange{next, whole.Last})
+// buildSet returns the builder's set. The builder's error only reports invalid prefixes, which contain no address and are ignored.
+func buildSet(builder *netipx.IPSetBuilder) *netipx.IPSet {
+	set, _ := builder.IPSet()
+	return set
 }
 
-// overlap gives what is in both lists.
-func overlap(a, b []AddressRange) []AddressRange {
-	var both []AddressRange
-	for len(a) > 0 && len(b) > 0 {
-		first := a[0].First
-		last := a[0].Last
-		if first.Less(b[0].First) {
-			first = b[0].First
-		}
-		if b[0].Last.Less(last) {
-			last = b[0].Last
-		}
-		if first.Compare(last) <= 0 {
-			both = append(both, AddressRange{first, last})
-		}
-		if a[0].Last.Less(b[0].Last) {
-			a = a[1:]
+// clientsFromSet converts a set to a list with an ID. It returns nil if the set contains every address.
+func clientsFromSet(set *netipx.IPSet) *Clients {
+	list := new(Clients)
+	for _, r := range set.Ranges() {
+		if r.From().Is4() {
+			list.IPv4 = append(list.IPv4, AddressRange{r.From(), r.To()})
 		} else {
-			b = b[1:]
+			list.IPv6 = append(list.IPv6, AddressRange{r.From(), r.To()})
 		}
 	}
-	return both
+	return list.named()
 }

@@ -18,18 +18,4 @@ func (c *Clients) Prefixes() []netip.Prefix {
 }
 
 // Prefixes returns the fewest networks that hold the same addresses, sorted.
-func (r AddressRange) Prefixes() []netip.Prefix {
-	var prefixes []netip.Prefix
-	for next := r.First; next.IsValid() && !r.Last.Less(next); {
-		p := netip.PrefixFrom(next, next.BitLen())
-		for p.Bits() > 0 {
-			wider := netip.PrefixFrom(next, p.Bits()-1)
-			if wider != wider.Masked() || r.Last.Less(RangeOf(wider).Last) {
-				break
-			}
-			p = wider
-		}
-		prefixes, next = append(prefixes, p), RangeOf(p).Last.Next()
-	}
-	return prefixes
-}
+func (r AddressRange) Prefixes() []netip.Prefix { return r.IPRange().Prefixes() }

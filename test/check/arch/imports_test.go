@@ -63,6 +63,7 @@ var libraries = map[string]string{
 	"gopkg.in/evanphx":      "migrate/gitops",
 	"go.yaml.in/yaml":       "cmd migrate ops/backup ops/setup sync/source/manifests config",
 
+	"go4.org/netipx":                "gateway/ipam gateway/model",
 	"golang.org/x/net/publicsuffix": "gateway/filter/authenticate/oidc",
 
 	"github.com/coreos/go-systemd":        "cmd daemon sync/nginx/nginxproc internal/fdstore",
