@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/group/gossip"
+	"headgate/internal/retry"
 )
 
 // MaxBodyBytes leaves room for the line of JSON.
@@ -91,5 +92,5 @@ func Backoff(last time.Duration, err error) time.Duration {
 	if errors.Is(err, gossip.ErrOlderRelease) {
 		return 5 * time.Minute // it speaks first once it is upgraded
 	}
-	return min(max(least, 2*last), most)
+	return retry.Backoff{Initial: least, Max: most}.Next(last)
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"headgate/internal/retry"
 )
 
 const (
@@ -203,14 +205,8 @@ func (p *Process) end() error {
 
 // Wait waits, and gives the error of ctx when it ends first.
 func Wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err() //nolint:wrapcheck // Ctrl-C
-	case <-timer.C:
-		return nil
-	}
+	retry.Sleep(ctx, d)
+	return ctx.Err()
 }
 
 // Listens is a condition for Await: somebody accepts connections at a TCP address.

@@ -21,6 +21,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/internal/retry"
 	"headgate/internal/sorted"
 	"headgate/internal/wakeup"
 	"headgate/sync/source/layers"
@@ -177,22 +178,10 @@ func (m *Manager) schedule(ctx context.Context) error {
 	s := &scheduler{Manager: m, orders: &parts, locks: map[string]seenLock{}, advice: map[string]advised{}}
 	for {
 		s.round(ctx)
-		if !sleep(ctx, leastPeriod, nil) || !sleep(ctx, idlePeriod-leastPeriod, m.wake) {
+		if !retry.Sleep(ctx, leastPeriod) || !retry.SleepOrWake(ctx, idlePeriod-leastPeriod, m.wake) {
 			return nil
 		}
 	}
-}
-
-// sleep reports whether ctx goes on.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-wake:
-	case <-timer.C:
-	}
-	return ctx.Err() == nil
 }
 
 // edit changes a record here and on all hosts that answer, and returns it with what they knew of it. The error names a member of the group

@@ -17,6 +17,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
+	"headgate/internal/retry"
 	"headgate/internal/textfile"
 	"headgate/internal/wakeup"
 )
@@ -121,7 +122,8 @@ func (a *authority) doubt() {
 
 func (a *authority) followClock(ctx context.Context, changed func()) {
 	defer a.HTTPClient.CloseIdleConnections()
-	for wait := time.Second; ; {
+	backoff := retry.Backoff{Initial: time.Second, Max: longestProbeWait}
+	for wait := backoff.Initial; ; {
 		asking, asked := withRefusals(ctx)
 		date, err := a.probe(asking)
 		a.mu.Lock()
@@ -132,11 +134,11 @@ func (a *authority) followClock(ctx context.Context, changed func()) {
 		a.mu.Unlock()
 		changed()
 		if err == nil {
-			wait = time.Second
-			sleep(ctx, probePeriod, a.doubts)
+			wait = backoff.Initial
+			retry.SleepOrWake(ctx, probePeriod, a.doubts)
 		} else {
-			sleep(ctx, max(wait, asked.wait()), nil)
-			wait = min(2*wait, longestProbeWait)
+			retry.Sleep(ctx, max(wait, asked.wait()))
+			wait = backoff.Next(wait)
 		}
 		if ctx.Err() != nil {
 			return

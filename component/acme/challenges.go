@@ -22,6 +22,7 @@ import (
 
 	"headgate/component"
 	"headgate/component/acme/replica"
+	"headgate/internal/retry"
 	"headgate/internal/statefile"
 )
 
@@ -87,7 +88,7 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 		return err
 	}
 	if s.unreached = err; s.cfg.Cluster != nil && s.cfg.Group == nil {
-		sleep(ctx, time.Second, nil) // hosts that form no group learn of it by their watches
+		retry.Sleep(ctx, time.Second) // hosts that form no group learn of it by their watches
 	}
 	if err = s.challenges.present(ctx); err != nil && (s.cfg.Group != nil || s.cfg.Cluster != nil) {
 		s.unreached = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err) // the CA may ask another one
@@ -145,7 +146,7 @@ func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixList
 	for ctx.Err() == nil {
 		link, err := listener.AcceptUnix()
 		if err != nil {
-			sleep(ctx, leastPeriod, nil)
+			retry.Sleep(ctx, leastPeriod)
 			continue
 		}
 		serving.Go(func() error {

@@ -16,6 +16,7 @@ import (
 	"headgate/component/acme/dns01"
 	"headgate/component/acme/replica"
 	"headgate/config"
+	"headgate/internal/retry"
 )
 
 // failure is why an order brought no certificate.
@@ -81,7 +82,7 @@ func (f failure) pause(failures int, leaf *x509.Certificate, now time.Time) time
 	if leaf != nil && leaf.NotAfter.After(now) { // try several times before it ends
 		longest = min(longest, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))
 	}
-	return max(f.asked, min(first<<(2*min(failures-1, 8)), longest))
+	return max(f.asked, retry.Backoff{Initial: first, Max: longest, Factor: 4}.Delay(failures-1))
 }
 
 var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)

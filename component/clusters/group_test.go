@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/snapshot"
 	"headgate/group/gossip"
+	"headgate/internal/retry"
 )
 
 // shopWith returns a cluster with an Ingress for shop/web, and the given endpoints.
@@ -139,7 +140,7 @@ func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
 		b := newEdgeHost(t, "b", greenPod)
 		b.shiftToGreen(t, 10)
 		b.shiftToGreen(t, 50)
-		pause(t.Context(), time.Second) // on the fake clock
+		retry.Sleep(t.Context(), time.Second) // on the fake clock
 		a.shiftToGreen(t, 5)
 		b.partner = a
 		b.exchange(t.Context())

@@ -8,6 +8,7 @@ import (
 
 	"headgate/component"
 	"headgate/gateway/snapshot"
+	"headgate/internal/retry"
 )
 
 const (
@@ -104,7 +105,7 @@ func (m *Manager) afterSync(run component.Sync) {
 // await reports whether a condition came true before ctx ended.
 func await(ctx context.Context, condition func() bool) bool {
 	for !condition() {
-		if !pause(ctx, pollInterval) {
+		if !retry.Sleep(ctx, pollInterval) {
 			return false
 		}
 	}

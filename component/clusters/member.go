@@ -17,6 +17,7 @@ import (
 	"headgate/api/admin"
 	"headgate/config"
 	"headgate/gateway/snapshot"
+	"headgate/internal/retry"
 	"headgate/internal/statefile"
 	"headgate/internal/wakeup"
 	"headgate/sync/assemble"
@@ -175,7 +176,7 @@ func (m *member) keepCopy(ctx context.Context) {
 		case <-m.unsaved:
 			m.save()
 		}
-		pause(ctx, saveInterval)
+		retry.Sleep(ctx, saveInterval)
 	}
 	if len(m.unsaved) > 0 {
 		m.save()
@@ -228,14 +229,4 @@ func saveFile(path string, value any) error {
 		return err
 	}
 	return statefile.Save(path, value, fileMode)
-}
-
-// pause waits for the duration, and returns false if ctx has ended first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"time"
+
+	"headgate/internal/retry"
 )
 
 const (
@@ -69,7 +71,7 @@ func (w *watcher) attempt(ctx context.Context, found comparison) {
 	defer w.turns.release()
 	w.report(found, reasonSwitching, "the new nginx is being started")
 	err := w.upgrade(ctx)
-	w.retryPause = min(max(firstRetry, 2*w.retryPause), lastRetry)
+	w.retryPause = retry.Backoff{Initial: firstRetry, Max: lastRetry}.Next(w.retryPause)
 	w.nextAttempt = time.Now().Add(w.retryPause)
 	switch {
 	case err == nil:

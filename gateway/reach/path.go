@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"headgate/internal/retry"
 )
 
 const (
@@ -257,7 +259,9 @@ func (p *Planner) fail(n *node, pa *path) {
 		for _, r := range routes {
 			delete(p.leftovers, r.To)
 		}
-		pa.nextTrial = p.in.Now.Add(trialIntervals * p.in.Options.ProbeInterval << min(pa.trials, maxDoublings))
+		firstDelay := trialIntervals * p.in.Options.ProbeInterval
+		backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
+		pa.nextTrial = p.in.Now.Add(backoff.Delay(pa.trials))
 		pa.own = false
 		p.unsettled = true
 		pa.trials++

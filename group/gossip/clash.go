@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -111,7 +112,7 @@ func (g *Gossip) watchClash(ctx context.Context) {
 			}
 		}
 		g.askRival(ctx, at)
-		if !pause(ctx, g.cfg.JoinInterval) {
+		if !retry.Sleep(ctx, g.cfg.JoinInterval) {
 			return
 		}
 	}

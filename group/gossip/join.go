@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/internal/tick"
 )
 
@@ -26,7 +27,7 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 		if first {
 			close(g.joined)
 		}
-		if !pause(ctx, tick.Until(g.cfg.JoinInterval)) {
+		if !retry.Sleep(ctx, tick.Until(g.cfg.JoinInterval)) {
 			return
 		}
 	}
@@ -163,15 +164,4 @@ func (g *Gossip) handleVerdict(peer string, who greeting, a answer) bool {
 		g.conditions.note(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", who.Host))
 	}
 	return false
-}
-
-func pause(ctx context.Context, wait time.Duration) bool {
-	t := time.NewTimer(wait)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
 }

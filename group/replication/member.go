@@ -10,6 +10,7 @@ import (
 
 	"headgate/group"
 	"headgate/group/gossip"
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -63,7 +64,7 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 			case <-m.missed:
 				q.Head.Missed = true
 			}
-		} else if q.Head.Missed = true; !wait(ctx, pause, m.back) {
+		} else if q.Head.Missed = true; !retry.SleepOrWake(ctx, pause, m.back) {
 			return
 		}
 		for pause > 0 && len(m.messages) > 0 {
@@ -93,7 +94,7 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 		} else if errors.Is(err, gossip.ErrOlderRelease) {
 			cursor, early = "", m.behind // it says so when it is upgraded
 		}
-		if !wait(ctx, cmp.Or(pause, r.round()), early) {
+		if !retry.SleepOrWake(ctx, cmp.Or(pause, r.round()), early) {
 			return
 		}
 	}
@@ -140,15 +141,4 @@ func (r *Replicator) note(m *member, last *error, err error, pause time.Duration
 	*last = err
 	r.counts.FailedMessages++
 	return group.Backoff(pause, err)
-}
-
-// wait reports false if ctx has ended. A signal ends it early.
-func wait(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-early:
-	case <-time.After(d):
-	}
-	return true
 }

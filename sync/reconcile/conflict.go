@@ -1,6 +1,10 @@
 package reconcile
 
-import "time"
+import (
+	"time"
+
+	"headgate/internal/retry"
+)
 
 // The back-off from another daemon that pushes to the same proxy.
 const (
@@ -28,7 +32,7 @@ func (r *daemonConflict) notePush(name string, now time.Time) {
 		// It pushed again during our back-off. That is the same conflict, so the delay does not grow.
 		r.resumeAt = now.Add(r.wait)
 	} else {
-		r.wait = min(max(2*r.wait, firstConflictWait), lastConflictWait)
+		r.wait = retry.Backoff{Initial: firstConflictWait, Max: lastConflictWait}.Next(r.wait)
 		r.resumeAt = now.Add(r.wait)
 	}
 	r.name = name

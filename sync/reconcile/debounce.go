@@ -1,6 +1,10 @@
 package reconcile
 
-import "time"
+import (
+	"time"
+
+	"headgate/internal/retry"
+)
 
 // debouncer decides when changes cause a pass. The first change after a quiet time does so at once. Changes within window of a pass, or of
 // each other, are collected for at most maxDelay.
@@ -57,7 +61,7 @@ type backOff struct {
 
 // fail notes a failure and returns how long to wait.
 func (b *backOff) fail(now time.Time) time.Duration {
-	b.wait = min(max(2*b.wait, firstRetry), lastRetry)
+	b.wait = retry.Backoff{Initial: firstRetry, Max: lastRetry}.Next(b.wait)
 	b.at = now.Add(b.wait)
 	return b.wait
 }

@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
+	"headgate/internal/retry"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 )
@@ -35,7 +36,7 @@ func (f *failedLoad) note(generation string, err error, now time.Time) {
 		*f = failedLoad{generation: generation}
 	}
 	f.err = err
-	f.wait = min(max(2*f.wait, firstReloadWait), lastReloadWait)
+	f.wait = retry.Backoff{Initial: firstReloadWait, Max: lastReloadWait}.Next(f.wait)
 	var taken *takenError
 	if errors.As(err, &taken) {
 		f.wait = min(f.wait, takenWait)

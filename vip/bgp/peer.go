@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/bgpconfig"
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/vip/bfd"
 )
@@ -68,7 +69,8 @@ func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 
 func (p *peer) run(ctx context.Context) {
 	defer func() { p.stopBFD() }()
-	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
+	backoff := retry.Backoff{Initial: firstRetry, Max: lastRetry}
+	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
 		err := p.attempt(ctx)
 		if ctx.Err() != nil {
 			p.down(ctx, failf(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
@@ -80,10 +82,8 @@ func (p *peer) run(ctx context.Context) {
 		if !p.adaptOffer(err) {
 			p.down(ctx, err, slog.LevelWarn)
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/vip/conntrack"
 )
 
@@ -25,7 +26,7 @@ type sentBinding struct {
 func (c *Copier) copyBindings(ctx context.Context) {
 	var sent map[conntrack.Key]sentBinding
 	var took [2]time.Duration // one slow round may have waited for the CPU
-	for pause(ctx, max(bindInterval, bindShare*min(took[0], took[1]))) {
+	for retry.Sleep(ctx, max(bindInterval, bindShare*min(took[0], took[1]))) {
 		if c.resend.Swap(false) {
 			sent = nil
 		}

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
@@ -140,7 +141,7 @@ func (c *Copier) Run(ctx context.Context) error {
 	running.Go(func() { c.connect(network) })
 	running.Go(func() { c.copyBindings(ctx) })
 	newSender(c, table, events).run(ctx)
-	pause(network, retryInterval) // the last flows are on their way
+	retry.Sleep(network, retryInterval) // the last flows are on their way
 	hangUp()
 	running.Wait()
 	c.sent.Store(0)
@@ -151,7 +152,7 @@ func (c *Copier) Run(ctx context.Context) error {
 func (c *Copier) connect(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for more := true; more; more = pause(ctx, retryInterval) {
+	for more := true; more; more = retry.Sleep(ctx, retryInterval) {
 		members := c.Edge.Members()
 		c.mu.Lock()
 		for host, l := range c.links {
@@ -176,14 +177,4 @@ func (c *Copier) connect(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.links)
-}
-
-// pause returns false if ctx has ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

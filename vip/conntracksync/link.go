@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
@@ -89,7 +90,7 @@ func (l *link) run(ctx context.Context) {
 		if l.status().Error != "" {
 			wait = time.Second
 		}
-		more = pause(ctx, wait)
+		more = retry.Sleep(ctx, wait)
 	}
 }
 

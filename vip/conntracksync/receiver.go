@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/retry"
 	"headgate/vip/conntrack"
 )
 
@@ -26,7 +27,7 @@ func (c *Copier) accept(ctx context.Context, listener net.Listener) {
 	for {
 		c.Rest()
 		conn, err := listener.Accept()
-		if err != nil && pause(ctx, retryInterval) {
+		if err != nil && retry.Sleep(ctx, retryInterval) {
 			continue
 		} else if err != nil {
 			break

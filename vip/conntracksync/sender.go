@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
@@ -97,7 +98,7 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, arrived 
 		case <-idle:
 		}
 		if s.events.Wait(ctx) != nil { // as without a free descriptor: look again soon
-			pause(ctx, drainInterval)
+			retry.Sleep(ctx, drainInterval)
 		}
 		wakeup.Send(arrived)
 	}

@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
+	"headgate/internal/retry"
 	"headgate/vip/pathprobe"
 )
 
@@ -88,7 +89,7 @@ func (c *check) count(o outcome, now time.Time) {
 		if quiet > 2*maxHold {
 			c.hold = 0 // an old fault is no reason to call this one a relapse
 		}
-		c.hold = min(max(2*c.hold, minHold), maxHold)
+		c.hold = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.hold)
 		c.failing = true
 		c.failed = now
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -145,15 +146,17 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 		}
 		a.record(current, err)
 		if err != nil {
-			sleep(ctx, retryAfter, nil)
-			retryAfter = min(2*retryAfter, longestRetry)
+			retry.Sleep(ctx, retryAfter)
+			retryAfter = retry.Backoff{Initial: firstRetry, Max: longestRetry}.Next(retryAfter)
 			continue
 		}
 		retryAfter = firstRetry
-		if interrupted := sleep(ctx, repeatAfter, v.recheck); interrupted {
-			sleep(ctx, electionTime, nil)
+		select {
+		case <-ctx.Done():
+		case <-v.recheck:
+			retry.Sleep(ctx, electionTime)
 			repeatAfter = secondRunAfter
-		} else {
+		case <-time.After(repeatAfter):
 			repeatAfter = refreshEvery
 		}
 	}
@@ -179,17 +182,4 @@ func (a *Assigner) record(t *tenure, err error) {
 	case err == nil && before.State != Assigned:
 		a.log.Info("vip.hook has assigned the VIP to this host", "vip", after.VIP, "failures", before.Failures)
 	}
-}
-
-// sleep waits for the duration or the end of ctx. It returns true if it was interrupted through the channel, which may be nil.
-func sleep(ctx context.Context, d time.Duration, interrupt <-chan struct{}) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-interrupt:
-		return true
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return false
 }

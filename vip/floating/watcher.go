@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/internal/tick"
 )
 
@@ -66,7 +67,7 @@ func (w *Watcher) Await(ctx context.Context) []Assignment {
 		if ctx.Err() != nil || !slices.ContainsFunc(list, Assignment.Pending) {
 			return list
 		}
-		sleep(ctx, awaitEvery, nil)
+		retry.Sleep(ctx, awaitEvery)
 	}
 }
 

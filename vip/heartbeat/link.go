@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/internal/rawio"
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -68,17 +69,7 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 			told = err.Error()
 			d.cfg.Log.Warn("no heartbeat on the link: relying on the other detectors", "iface", l.name, "err", err)
 		}
-		wait(ctx, changes)
-	}
-}
-
-func wait(ctx context.Context, changes <-chan struct{}) {
-	t := time.NewTimer(reopen)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-changes:
-	case <-t.C:
+		retry.SleepOrWake(ctx, reopen, changes)
 	}
 }
 
@@ -160,7 +151,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		n, err := conn.Read(buffer)
 		if err != nil {
 			// The link is down (packet(7): ENETDOWN): the socket works again when it is up. Closed: ctx has ended.
-			if !pause(ctx, d.cfg.Interval/challengesPerInterval) {
+			if !retry.Sleep(ctx, d.cfg.Interval/challengesPerInterval) {
 				return
 			}
 			continue
@@ -177,7 +168,7 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})
 	if err != nil {
 		d.cfg.Log.Warn("changes of interfaces are seen late", "err", err)
-		for pause(ctx, reopen) {
+		for retry.Sleep(ctx, reopen) {
 			wakeup.Send(changes)
 		}
 		return
@@ -186,7 +177,7 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {
-		if _, err := conn.Receive(); err != nil && ctx.Err() == nil && !pause(ctx, reopen) {
+		if _, err := conn.Receive(); err != nil && ctx.Err() == nil && !retry.Sleep(ctx, reopen) {
 			break
 		}
 		wakeup.Send(changes)

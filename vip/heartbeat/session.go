@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"headgate/internal/rawio"
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -111,7 +112,7 @@ func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struc
 		case <-ctx.Done():
 		case <-ended:
 		case <-time.After(wait):
-			wait = min(2*wait, redialMost)
+			wait = retry.Backoff{Initial: d.cfg.Interval, Max: redialMost}.Next(wait)
 		}
 	}
 }
@@ -202,7 +203,7 @@ func (d *Detector) accept(ctx context.Context, running *sync.WaitGroup) error {
 			return nil //nolint:nilerr // the end that was asked for
 		case err != nil:
 			d.cfg.Log.Error("accept a session", "err", err) // out of file descriptors, which is temporary
-			if !pause(ctx, d.cfg.Interval) {
+			if !retry.Sleep(ctx, d.cfg.Interval) {
 				return nil
 			}
 			continue
@@ -365,15 +366,4 @@ func closedByMember(err error) bool {
 		return false
 	}
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-}
-
-func pause(ctx context.Context, wait time.Duration) bool {
-	t := time.NewTimer(wait)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/retry"
 )
 
 // handshake is the client's side of one TCP handshake. It uses a packet socket, because the host's own stack would translate a packet
@@ -188,8 +190,8 @@ func resolve(ctx context.Context, linkIndex int, node netip.Addr) (net.HardwareA
 		if entry.State&usable != 0 {
 			return entry.HardwareAddr, nil
 		}
-		if err := pause(ctx, attemptTimeout); err != nil {
-			return nil, err
+		if !retry.Sleep(ctx, attemptTimeout) {
+			return nil, ctx.Err()
 		}
 	}
 	return nil, fmt.Errorf("the node %s does not respond on the link", node)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/retry"
 )
 
 const (
@@ -75,7 +77,9 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 		return s.isSynAck() && s.sequence != first.sequence
 	}
 	for range attempts {
-		if err := errors.Join(h.send(unreachablePacket(source, first)), pause(ctx, settleTime)); err != nil {
+		sendErr := h.send(unreachablePacket(source, first))
+		retry.Sleep(ctx, settleTime)
+		if err := errors.Join(sendErr, ctx.Err()); err != nil {
 			return false, err
 		}
 		if _, renewed, err := h.ask(ctx, isNew); err != nil || renewed {
@@ -107,15 +111,4 @@ func (Prober) Connects(ctx context.Context, source netip.Addr, peer netip.AddrPo
 	}
 	_ = conn.Close() // nothing was written
 	return true
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }

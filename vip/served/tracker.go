@@ -4,6 +4,8 @@ import (
 	"hash/crc32"
 	"maps"
 	"time"
+
+	"headgate/internal/retry"
 )
 
 const (
@@ -332,7 +334,7 @@ func (t *Tracker) StartListing(now time.Time) bool {
 		t.listingPause = 0
 	}
 	if !t.observed.Local {
-		t.listingPause = min(max(firstListingPause, 2*t.listingPause), maxListingPause)
+		t.listingPause = retry.Backoff{Initial: firstListingPause, Max: maxListingPause}.Next(t.listingPause)
 	}
 	t.nextListing = now.Add(t.listingPause)
 	return true

@@ -5,6 +5,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"headgate/internal/retry"
 )
 
 // reconcile applies the decisions to the kernel. An address is added before it is announced, and removed before its loss is published.
@@ -134,7 +136,7 @@ func (m *machine) refused(now time.Time, err error) {
 			continue
 		}
 		u.refusals++
-		pause := min(refusalPause<<min(u.refusals-1, 8), maxRefusalPause)
+		pause := retry.Backoff{Initial: refusalPause, Max: maxRefusalPause}.Delay(u.refusals - 1)
 		m.giveUp(u, now, change{to: Backup, reason: KernelRefused, detail: err.Error()})
 		u.blocked = now.Add(pause)
 	}

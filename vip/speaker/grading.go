@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"headgate/internal/retry"
 	"headgate/vip/election"
 	"headgate/vip/grade"
 	"headgate/vip/served"
@@ -89,7 +90,7 @@ func (r *recovery) end(now time.Time) {
 		if r.faultSince.Sub(r.until) > forgetFaultsAfter {
 			r.wait = 0
 		}
-		r.wait = min(max(firstRecovery, 2*r.wait), maxRecovery)
+		r.wait = retry.Backoff{Initial: firstRecovery, Max: maxRecovery}.Next(r.wait)
 		r.until = now.Add(r.wait)
 	}
 	r.faultSince = time.Time{}

@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"headgate/config"
+	"headgate/internal/retry"
 )
 
 const (
@@ -37,7 +38,8 @@ func propagationTimeout(settings config.ACMEDNS) time.Duration {
 func (l lookup) await(ctx context.Context, record Record, longest time.Duration) error {
 	deadline := time.Now().Add(longest)
 	silences := map[string]int{}
-	for pause := longestPoll / 32; ; pause = min(2*pause, longestPoll) {
+	backoff := retry.Backoff{Initial: longestPoll / 32, Max: longestPoll}
+	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
 		missing := l.poll(ctx, record, silences)
 		if missing == nil || !time.Now().Before(deadline) {
 			return missing

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/sync/status/kubestatus"
 )
@@ -180,7 +181,7 @@ func (k *Keeper) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 		e.refusal = ""
 		return
 	}
-	e.retry = min(max(2*e.retry, firstRetry), lastRetry)
+	e.retry = retry.Backoff{Initial: firstRetry, Max: lastRetry}.Next(e.retry)
 	e.due = time.Now().Add(e.retry)
 	switch text := refusal(err); text {
 	case "", e.refusal:

@@ -19,6 +19,7 @@ import (
 	"github.com/miekg/dns"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -287,10 +288,7 @@ func (r *Resolver) judge(s *state, v4, v6 family) (time.Duration, error) {
 		return min(max(slices.Min(ttls), r.config.MinTTL), r.config.MaxTTL), nil
 	}
 	s.failures++
-	wait := r.config.MinRetry << min(s.failures-1, 20)
-	if wait > r.config.MaxRetry || wait <= 0 {
-		wait = r.config.MaxRetry
-	}
+	wait := retry.Backoff{Initial: r.config.MinRetry, Max: r.config.MaxRetry}.Delay(s.failures - 1)
 	switch {
 	case v4.err != nil:
 		return wait, v4.err

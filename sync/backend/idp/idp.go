@@ -19,6 +19,7 @@ import (
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/internal/retry"
 	"headgate/internal/sorted"
 	"headgate/internal/statefile"
 	"headgate/internal/wakeup"
@@ -189,7 +190,7 @@ func (k *Keeper) forget(wanted map[string]*provider.Fetch, unused map[string]tim
 
 // keep fetches one provider again and again.
 func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
-	retry := minRetry
+	retryDelay := minRetry
 	for {
 		k.mu.Lock()
 		fetch := k.wanted[id]
@@ -202,10 +203,10 @@ func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
 			}
 			k.record(fetch, found, err)
 			if pause = found.lifetime; err == nil {
-				retry = minRetry
+				retryDelay = minRetry
 			} else {
-				pause = retry
-				retry = min(2*retry, maxRetry)
+				pause = retryDelay
+				retryDelay = retry.Backoff{Initial: minRetry, Max: maxRetry}.Next(retryDelay)
 			}
 		}
 		select {

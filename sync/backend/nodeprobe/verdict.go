@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
+	"headgate/internal/retry"
 )
 
 // confirmAfter is when a round that contradicts the verdict is repeated.
@@ -40,7 +41,7 @@ func (v *verdict) count(attempts []reach.Attempt, c Config) time.Duration {
 	v.Up = up
 	v.against = 0
 	if !up { // a node that has just joined, or a link that has just come up, needs a moment
-		v.backoff = min(max(soon, 2*v.backoff), c.Interval)
+		v.backoff = retry.Backoff{Initial: soon, Max: c.Interval}.Next(v.backoff)
 		return v.backoff
 	}
 	v.backoff = 0

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
+	"headgate/internal/retry"
 	"headgate/internal/socket"
 )
 
@@ -107,7 +108,7 @@ func (c *Client) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		case <-time.After(wait):
 		}
-		wait = min(wait*5/4, maxRetry)
+		wait = retry.Backoff{Initial: minRetry, Max: maxRetry, Factor: 1.25}.Next(wait)
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/sync/nginx/luapush"
 )
@@ -446,13 +447,14 @@ const (
 
 // restart starts the master until it runs. The first attempt is immediate, because nothing serves meanwhile.
 func (p *Proxy) restart(ctx context.Context) {
-	for wait := firstRestart; ; wait = min(2*wait, lastRestart) {
+	backoff := retry.Backoff{Initial: firstRestart, Max: lastRestart}
+	for wait := backoff.Initial; ; wait = backoff.Next(wait) {
 		err := p.startAgain(ctx)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
 		p.cfg.Log.Error("proxy not restarted", "err", err, "retryIn", wait)
-		if pause(ctx, wait) != nil {
+		if !retry.Sleep(ctx, wait) {
 			return
 		}
 	}
@@ -469,17 +471,6 @@ func (p *Proxy) startAgain(ctx context.Context) error {
 	p.known.Err = err
 	p.publish()
 	return err
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 func (p *Proxy) end(ctx context.Context) error {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -26,7 +27,8 @@ func (p *Proxy) supervise(ctx context.Context, m process) error {
 	if p.cfg.Mode != Managed {
 		return m.wait(ctx) // Launch ends orphans at the next start of the unit
 	}
-	for period := firstSweep; ; period = min(2*period, lastSweep) {
+	backoff := retry.Backoff{Initial: firstSweep, Max: lastSweep}
+	for period := backoff.Initial; ; period = backoff.Next(period) {
 		waiting, cancel := context.WithTimeout(ctx, period)
 		err := m.wait(waiting)
 		cancel()

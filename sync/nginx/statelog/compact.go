@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"headgate/gateway/luastate"
+	"headgate/internal/retry"
 	"headgate/internal/statefile"
 )
 
@@ -29,21 +30,10 @@ func (l *Log) Run(ctx context.Context) error {
 		case <-l.wake:
 		}
 		l.maintain()
-		if !pause(ctx, syncPeriod) {
+		if !retry.Sleep(ctx, syncPeriod) {
 			l.maintain()
 			return nil
 		}
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
 	}
 }
 

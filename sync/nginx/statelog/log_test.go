@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/luastate"
+	"headgate/internal/retry"
 )
 
 func body(hash, data string) luastate.Record {
@@ -358,7 +359,7 @@ func TestBrokenDisk(t *testing.T) {
 		if err := os.RemoveAll(obstacle); err != nil {
 			t.Fatal(err)
 		}
-		pause(ctx, 2*syncPeriod)
+		retry.Sleep(ctx, 2*syncPeriod)
 		synctest.Wait()
 		if err := l.Condition(); err != nil {
 			t.Fatalf("still %v", err)

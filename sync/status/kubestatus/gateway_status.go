@@ -15,6 +15,7 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/gatewayapi"
+	"headgate/internal/retry"
 	"headgate/sync/status/programmed"
 )
 
@@ -44,7 +45,7 @@ func (p *progress) delay(now time.Time) time.Duration {
 	if p.rewrites < freeRewrites {
 		return 0
 	}
-	return p.at.Add(min(time.Second<<min(p.rewrites-freeRewrites, 10), longestRetry)).Sub(now)
+	return p.at.Add(retry.Backoff{Initial: time.Second, Max: longestRetry}.Delay(p.rewrites - freeRewrites)).Sub(now)
 }
 
 func (g *gatewayWriter) syncStatus(ctx context.Context, d *Desired, o object) (again time.Duration, err error) {

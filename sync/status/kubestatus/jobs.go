@@ -7,6 +7,8 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"headgate/internal/retry"
 )
 
 const (
@@ -94,7 +96,7 @@ func (t *tries) fail(name string, now time.Time) int {
 	defer t.mu.Unlock()
 	f := t.failed[name]
 	f.times++
-	f.next = now.Add(min(firstRetry<<min(f.times-1, 20), longestRetry))
+	f.next = now.Add(retry.Backoff{Initial: firstRetry, Max: longestRetry}.Delay(f.times - 1))
 	t.failed[name] = f
 	return f.times
 }

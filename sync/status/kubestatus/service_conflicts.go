@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/retry"
 )
 
 // Two controllers that both feel responsible for a Service would overwrite each other's status several times a second. The writer
@@ -63,7 +64,7 @@ func (w *Writer) nextWrite(service *snapshot.Service, addresses, direct []netip.
 	r.problem = problem.New(problem.ObjectOf("Service", &service.Meta), "status", problem.StatusConflict, fmt.Sprintf(
 		"%s keeps overwriting the address %s that headgate writes, so headgate writes it less and less often; stop that controller "+
 			"from handling the Service, for example by creating the Service with headgate's spec.loadBalancerClass", other, addresses[0]))
-	return r.written.Add(min(firstPause<<min(r.count-freeWrites, 10), longestPause))
+	return r.written.Add(retry.Backoff{Initial: firstPause, Max: longestPause}.Delay(r.count - freeWrites))
 }
 
 // settleRewrites ends the records of Services that have needed no write for settleTime, and returns when the next one ends. lacking has

@@ -12,6 +12,7 @@ import (
 
 	"headgate/config"
 	"headgate/gateway/model"
+	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
 
@@ -83,29 +84,17 @@ func (e *Exporter) Run(ctx context.Context) error {
 	defer stop()
 	var taking sync.WaitGroup
 	taking.Go(func() {
-		for wait(ctx, min(takeInterval, time.Duration(e.config.Settings().Interval)), nil) {
+		for retry.Sleep(ctx, min(takeInterval, time.Duration(e.config.Settings().Interval))) {
 			e.take(ctx)
 		}
 		time.AfterFunc(flushTimeout, stop)
 	})
-	for wait(ctx, time.Duration(e.config.Settings().Interval), e.full) {
+	for retry.SleepOrWake(ctx, time.Duration(e.config.Settings().Interval), e.full) {
 		e.drain(sending)
 	}
 	taking.Wait()
 	e.drain(sending)
 	return nil
-}
-
-// wait returns false if ctx has ended.
-func wait(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	case <-wake:
-	}
-	return ctx.Err() == nil
 }
 
 func (e *Exporter) take(ctx context.Context) {
@@ -178,7 +167,8 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 // deliver reads the settings for each attempt, so that a corrected endpoint gets what was meant for the wrong one.
 func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 	deadline := time.Now().Add(retryFor)
-	for backoff := firstBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	backoff := retry.Backoff{Initial: firstBackoff, Max: maxBackoff}
+	for delay := backoff.Initial; ; delay = backoff.Next(delay) {
 		settings := e.config.Settings()
 		if settings.Endpoint == "" {
 			return false
@@ -188,14 +178,14 @@ func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 		if err == nil {
 			return true
 		}
-		pause := backoff/2 + rand.N(backoff/2)
+		pause := delay/2 + rand.N(delay/2)
 		if refusal, ok := errors.AsType[*statusError](err); ok {
 			if !refusal.retryable() {
 				return false
 			}
 			pause = max(pause, min(refusal.after, retryFor))
 		}
-		if !wait(ctx, pause, nil) || time.Now().After(deadline) {
+		if !retry.Sleep(ctx, pause) || time.Now().After(deadline) {
 			return false
 		}
 		e.mu.Lock()

@@ -9,6 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+
+	"headgate/internal/retry"
 )
 
 // isolate makes the network namespace of a pod, and returns the starter of its processes. A veth pair and a route on each
@@ -54,7 +56,7 @@ var socketInUse = regexp.MustCompile(`(TCP|UDP)6?: inuse [1-9]`)
 // awaitSocket waits until the network namespace of a process has a socket, or ctx ends. A pod that declares no TCP port
 // would otherwise be ready before it listens.
 func awaitSocket(ctx context.Context, pid int) {
-	for sleep(ctx, probeFast) {
+	for retry.Sleep(ctx, probeFast) {
 		for _, name := range []string{"sockstat", "sockstat6"} {
 			if counts, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, name)); socketInUse.Match(counts) {
 				return

@@ -15,6 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
+
+	"headgate/internal/retry"
 )
 
 const (
@@ -184,7 +186,7 @@ func (w *worker) ended(ctx context.Context, index int) {
 	c.cmd, c.ready = nil, false
 	if w.pod.DeletionTimestamp == nil && w.restarts(code) {
 		w.wg.Go(func() {
-			if sleep(ctx, restartDelay) {
+			if retry.Sleep(ctx, restartDelay) {
 				w.send(ctx, event{index: index, restart: true})
 			}
 		})
@@ -255,7 +257,7 @@ func (w *worker) wait(ctx context.Context) bool {
 	case <-w.deleted:
 		return false
 	default:
-		return sleep(ctx, retryDelay)
+		return retry.Sleep(ctx, retryDelay)
 	}
 }
 
@@ -318,7 +320,7 @@ func (w *worker) terminate(ctx context.Context) {
 	defer cancel()
 	for i, c := range w.containers {
 		w.wg.Go(func() {
-			if sleep(termCtx, preStopPause(c.spec)) {
+			if retry.Sleep(termCtx, preStopPause(c.spec)) {
 				select {
 				case terms <- i:
 				case <-termCtx.Done():
