@@ -10,27 +10,29 @@ local sender = require "headgate.group.sender"
 local stores = require "spec.support.stores"
 local tickets = require "headgate.listener.tickets"
 
+-- Tests how the edge hosts of a high-availability group share rate limits, quotas and TLS ticket keys.
+-- The hosts are simulated in one process, and the tests carry the replication records between them, as the daemons would.
 describe("a group", function()
     local clock, folder
 
     --- A shared dict whose keys expire.
     local function new_dict()
-        local dict, ends = fixture.dict(), {}
+        local dict, expires_at = fixture.dict(), {}
         local get, add, incr = dict.get, dict.safe_add, dict.incr
         function dict:get(key)
-            if (ends[key] or math.huge) <= clock.time then
-                self.values[key], ends[key] = nil, nil
+            if (expires_at[key] or math.huge) <= clock.time then
+                self.values[key], expires_at[key] = nil, nil
             end
             return get(self, key)
         end
-        function dict.expire(_, key, seconds) ends[key] = clock.time + seconds end
-        function dict.ttl(_, key) return ends[key] - clock.time end
+        function dict.expire(_, key, seconds) expires_at[key] = clock.time + seconds end
+        function dict.ttl(_, key) return expires_at[key] - clock.time end
         function dict:incr(key, ...)
             self:get(key)
             return incr(self, key, ...)
         end
         function dict:set(key, value, seconds)
-            self.values[key], ends[key] = value, clock.time + seconds
+            self.values[key], expires_at[key] = value, clock.time + seconds
         end
         function dict:safe_add(key, value, seconds)
             self:get(key)
@@ -47,7 +49,7 @@ describe("a group", function()
         return dict
     end
 
-    --- A proxy with one limit. Its files are those of its name.
+    --- Simulate a host that enforces one limit. Its quota files are in a folder named after it. `levels` optionally sets their size.
     local function new_host(name, limit, levels)
         local files = quota_files.new(folder .. "/" .. name, levels)
         local own_stores = stores.new({ now = clock.now })
@@ -74,7 +76,7 @@ describe("a group", function()
             },
         }, { body = function() return body end, answer = function() end, refuse = error })
 
-        --- @treturn number how many of some requests are admitted
+        --- Send a number of requests from one client address, and return how many were allowed.
         function host.admits(requests, address)
             local admitted = 0
             for _ = 1, requests do
@@ -85,21 +87,25 @@ describe("a group", function()
             end
             return admitted
         end
+        -- Remove and return the records that this host has queued for the others.
         function host.take()
             group:flush()
             local lists = group.dict.lists or {}
             group.dict.lists = nil
             return table.concat(select(2, next(lists)) or {})
         end
+        -- Deliver records from another host. `hosts` is the size of the group.
         function host.give(text, hosts)
             args, body = { hosts = tostring(hosts or 2) }, text
             put()
         end
+        -- Return the next cursor and one page of this host's full state.
         function host.page(cursor)
             args = { cursor = cursor }
             get()
             return body:match("^%S* (%S*)\n(.*)$")
         end
+        -- Copy the full state of another host, as after an outage. Return the number of pages.
         function host.catch_up(other)
             local cursor, pages, text = "", 0
             repeat
@@ -118,23 +124,23 @@ describe("a group", function()
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
-    --- One client sends to several hosts for some seconds; they exchange records as the daemons do.
-    -- @tparam table offered requests per second, for each host
-    -- @treturn table the admitted requests of each second
+    --- Simulate one client that sends requests to several hosts, in ticks of 10 ms. The hosts regularly exchange their records.
+    -- @tparam table offered the requests per second that each host receives
+    -- @treturn table the number of requests that the whole group allowed in each second
     local function simulate(limit, offered, seconds)
-        local hosts, due, admitted, began = {}, {}, {}, clock.time
-        local round = math.max(20, 3 * (#offered - 1))
+        local hosts, pending_requests, admitted, began = {}, {}, {}, clock.time
+        local ticks_per_exchange = math.max(20, 3 * (#offered - 1))
         for i = 1, #offered do
-            hosts[i], due[i] = new_host(i, limit), i / #offered
+            hosts[i], pending_requests[i] = new_host(i, limit), i / #offered
         end
         for tick = 0, 100 * seconds - 1 do
             local second = math.floor(tick / 100) + 1
             clock.time = began + tick / 100
             for i, host in ipairs(hosts) do
-                due[i] = due[i] + offered[i] / 100
-                admitted[second] = (admitted[second] or 0) + host.admits(math.floor(due[i]))
-                due[i] = due[i] % 1
-                local text = (tick + 7 * i) % round == 0 and host.take()
+                pending_requests[i] = pending_requests[i] + offered[i] / 100
+                admitted[second] = (admitted[second] or 0) + host.admits(math.floor(pending_requests[i]))
+                pending_requests[i] = pending_requests[i] % 1
+                local text = (tick + 7 * i) % ticks_per_exchange == 0 and host.take()
                 for _, other in ipairs(text and hosts or {}) do
                     local _ = other == host or other.give(text, #hosts)
                 end
@@ -143,7 +149,7 @@ describe("a group", function()
         return admitted
     end
 
-    local function each(hosts, rate)
+    local function uniform_rates(hosts, rate)
         local offered = {}
         for i = 1, hosts do
             offered[i] = rate
@@ -151,21 +157,21 @@ describe("a group", function()
         return offered
     end
 
-    it("admits a rate once, however it is spread over the hosts", function()
+    it("enforces one shared rate limit, however the requests are spread over the hosts", function()
         for _, offered in ipairs({
-            each(2, 150), each(3, 100), each(8, 40), each(16, 20), each(16, 300), { 300, 5, 5, 5 },
+            uniform_rates(2, 150), uniform_rates(3, 100), uniform_rates(8, 40), uniform_rates(16, 20), uniform_rates(16, 300), { 300, 5, 5, 5 },
         }) do
             local admitted, sum = simulate({ requests = 100, per = "second" }, offered, 30), 0
             for second, n in ipairs(admitted) do
                 sum = sum + n
                 assert.is_true(second < 20 or n > 50 and n < 150, table.concat(admitted, " "))
             end
-            assert.near(3100, sum, 100)
+            assert.near(3100, sum, 100) -- 30 seconds at 100 per second, plus the initial burst
         end
     end)
 
-    it("refuses nothing of a client that keeps to the rate", function()
-        for _, offered in ipairs({ each(2, 45), each(15, 6), { 80, 5, 5 } }) do
+    it("rejects no request of a client that stays below the limit", function()
+        for _, offered in ipairs({ uniform_rates(2, 45), uniform_rates(15, 6), { 80, 5, 5 } }) do
             local admitted = simulate({ requests = 100, per = "second" }, offered, 5)
             assert.same({ 90, 90, 90 }, { unpack(admitted, 3) })
         end
@@ -173,7 +179,7 @@ describe("a group", function()
 
     local DAILY = { requests = 100, per = "day" }
 
-    it("counts a quota once, however often and in whatever order counts arrive", function()
+    it("counts each request once against a quota, even if records are duplicated or reordered", function()
         local a, b, c = new_host("a", DAILY), new_host("b", DAILY), new_host("c", DAILY)
         a.admits(10)
         local early = a.take()
@@ -185,12 +191,12 @@ describe("a group", function()
         end
         c.catch_up(a)
         a.catch_up(c)
-        assert.same({ 65, 1 }, { c.admits(100), a.admits(1) })
+        assert.same({ 65, 1 }, { c.admits(100), a.admits(1) }) -- 10 + 20 + 5 of the 100 requests were used before
         a.give(c.take())
         assert.equal(0, a.admits(100))
     end)
 
-    it("gives a host that has lost its disk all counts back, also its own", function()
+    it("restores all counts of a host that has lost its disk, including its own", function()
         local a, b = new_host("a", DAILY), new_host("b", DAILY)
         for i = 1, 3000 do
             a.admits(i % 3 + 1, ("%04d"):format(i))
@@ -200,12 +206,12 @@ describe("a group", function()
         b.take()
         a = new_host("reinstalled", DAILY)
         assert.is_true(a.catch_up(b) > 3)
-        assert.same({ 57, 99 }, { a.admits(100, "0002"), a.admits(100, "3000") })
+        assert.same({ 57, 99 }, { a.admits(100, "0002"), a.admits(100, "3000") }) -- these clients had used 3 + 40 and 1
         b.give(a.take())
         assert.equal(0, b.admits(1, "0002"))
     end)
 
-    it("does not count again what a full file has dropped", function()
+    it("does not count repeated records twice when a full quota file evicts counters", function()
         local a, b = new_host("a", DAILY), new_host("b", DAILY, { 1 })
         for i = 1, 40 do
             a.admits(10, ("%04d"):format(i))
@@ -219,7 +225,7 @@ describe("a group", function()
         end
     end)
 
-    it("skips old periods, strange files, unknown kinds and a record that is cut off", function()
+    it("ignores expired periods, unsafe file names, unknown record kinds and truncated records", function()
         local a, b, out = new_host("a", DAILY), new_host("b", DAILY), buffer.new()
         a.admits(10)
         clock.time = clock.time + 86400
@@ -231,7 +237,7 @@ describe("a group", function()
         assert.equal(100, b.admits(200))
     end)
 
-    it("rotates the keys of tickets, and forgets them after their last session", function()
+    it("rotates ticket keys hourly, and drops a key once its last session has expired", function()
         local a, b, keys = new_host("a", DAILY), new_host("b", DAILY), {}
         for _, host in ipairs({ a, b }) do
             host.hello = tickets.before_hello(nil, {
@@ -239,23 +245,24 @@ describe("a group", function()
                 keys = { use = function() end, set = function(text) keys[host] = text end },
             })
         end
-        local function after(seconds)
+        -- Advance the clock, run a handshake on both hosts, and return the key with which host a encrypts. It is the first 80-byte key.
+        local function current_key_after(seconds)
             clock.time = clock.time + seconds
             a.hello()
             b.give(a.take())
             b.hello()
             return keys[a]:sub(1, 80)
         end
-        local function opens(host, key) return keys[host]:find(key, 1, true) ~= nil end
-        local first = after(0)
-        assert.equal(first, after(3500))
-        local second = after(200)
+        local function can_decrypt(host, key) return keys[host]:find(key, 1, true) ~= nil end
+        local first = current_key_after(0)
+        assert.equal(first, current_key_after(3500))
+        local second = current_key_after(200)
         assert.not_equal(first, second)
-        assert.is_true(opens(a, first) and opens(b, first) and opens(b, second))
-        after(600)
-        assert.is_false(opens(a, first) or opens(b, first))
+        assert.is_true(can_decrypt(a, first) and can_decrypt(b, first) and can_decrypt(b, second))
+        current_key_after(600)
+        assert.is_false(can_decrypt(a, first) or can_decrypt(b, first))
         a.catch_up(b)
         a.hello()
-        assert.is_true(opens(a, keys[b]:sub(1, 80)))
+        assert.is_true(can_decrypt(a, keys[b]:sub(1, 80)))
     end)
 end)

@@ -1,73 +1,75 @@
-local clients = require "headgate.http.address_list"
+local address_list = require "headgate.http.address_list"
 local router = require "headgate.route.router"
 
---- The bytes of $binary_remote_addr.
+--- Convert hex digits to a binary IP address, the format of $binary_remote_addr. For example, "0a000001" is 10.0.0.1.
 local function address(digits)
     return (digits:gsub("%x%x", function(d) return string.char(tonumber(d, 16)) end))
 end
 
-local MAPPED = ("00"):rep(10) .. "ffff"
+local IPV4_MAPPED_PREFIX = ("00"):rep(10) .. "ffff"
 
-describe("clients", function()
-    local list = clients.build({
-        -- 10.0.0.0/8, 192.0.2.7 and 255.0.0.0/8; ::/128 and 2001:db8::/32
+describe("an IP address list", function()
+    local list = address_list.build({
+        -- A list holds sorted boundaries: each range's first address, then the first address after it. IPv6 omits trailing zeros.
+        -- These ranges are 10.0.0.0/8, 192.0.2.7, 255.0.0.0/8, ::/128 and 2001:db8::/32.
         ipv4 = { 167772160, 184549376, 3221225991, 3221225992, 4278190080, 4294967296 },
         ipv6 = { "", "00000000000000000000000000000001", "20010db8", "20010db9" },
     })
 
-    local function is_in(digits)
-        return clients.admits(list, address(digits))
+    local function is_listed(digits)
+        return address_list.admits(list, address(digits))
     end
 
-    it("lets in what is within a range, at both of its ends", function()
-        for _, one in ipairs({ "0a000000", "0affffff", "c0000207", "ff000000", "ffffffff" }) do
-            assert.is_true(is_in(one), one)
-            assert.is_true(is_in(MAPPED .. one), one)
+    it("contains the first and last address of each range, but not their neighbors", function()
+        for _, hex in ipairs({ "0a000000", "0affffff", "c0000207", "ff000000", "ffffffff" }) do
+            assert.is_true(is_listed(hex), hex)
+            assert.is_true(is_listed(IPV4_MAPPED_PREFIX .. hex), hex)
         end
-        for _, one in ipairs({
+        for _, hex in ipairs({
             "00000000", "09ffffff", "0b000000", "c0000206", "c0000208", "feffffff",
         }) do
-            assert.is_false(is_in(one), one)
-            assert.is_false(is_in(MAPPED .. one), one)
+            assert.is_false(is_listed(hex), hex)
+            assert.is_false(is_listed(IPV4_MAPPED_PREFIX .. hex), hex)
         end
     end)
 
-    it("knows IPv6", function()
-        assert.is_true(is_in(("00"):rep(16)))
-        assert.is_false(is_in(("00"):rep(15) .. "01"))
-        assert.is_true(is_in("20010db8" .. ("00"):rep(12)))
-        assert.is_true(is_in("20010db8" .. ("ff"):rep(12)))
-        assert.is_false(is_in("20010db9" .. ("00"):rep(12)))
-        assert.is_false(is_in("20010db7" .. ("ff"):rep(12)))
-        assert.is_false(is_in(("ff"):rep(16)))
+    it("matches IPv6 ranges", function()
+        assert.is_true(is_listed(("00"):rep(16)))
+        assert.is_false(is_listed(("00"):rep(15) .. "01"))
+        assert.is_true(is_listed("20010db8" .. ("00"):rep(12)))
+        assert.is_true(is_listed("20010db8" .. ("ff"):rep(12)))
+        assert.is_false(is_listed("20010db9" .. ("00"):rep(12)))
+        assert.is_false(is_listed("20010db7" .. ("ff"):rep(12)))
+        assert.is_false(is_listed(("ff"):rep(16)))
     end)
 
-    it("lets in nobody whose address it cannot read, and nobody by an empty list", function()
-        for _, odd in ipairs({ "", "unix:", "10.0.0.1", ("\0"):rep(15), ("\10"):rep(17) }) do
-            assert.is_false(clients.admits(list, odd), odd)
+    it("matches no malformed address, and matches nothing if it is empty", function()
+        for _, malformed in ipairs({ "", "unix:", "10.0.0.1", ("\0"):rep(15), ("\10"):rep(17) }) do
+            assert.is_false(address_list.admits(list, malformed), malformed)
         end
-        assert.is_false(clients.admits(list, nil) or false)
-        local empty = clients.build({ ipv4 = {}, ipv6 = {} })
-        assert.is_false(clients.admits(empty, address("0a000000")))
-        assert.is_false(clients.admits(empty, address(("00"):rep(16))))
+        assert.is_false(address_list.admits(list, nil) or false)
+        local empty = address_list.build({ ipv4 = {}, ipv6 = {} })
+        assert.is_false(address_list.admits(empty, address("0a000000")))
+        assert.is_false(address_list.admits(empty, address(("00"):rep(16))))
     end)
 
-    it("finds the place in a list of thousands", function()
+    it("finds the right range among 10,000", function()
         local bounds = {}
         for i = 1, 20000 do
             bounds[i] = i * 256
         end
-        local long = clients.build({ ipv4 = bounds, ipv6 = {} })
+        local long = address_list.build({ ipv4 = bounds, ipv6 = {} })
         for i = 1, 19999 do
-            local a = i * 256 + 7
-            local bytes = string.char(0, math.floor(a / 65536), math.floor(a / 256) % 256, a % 256)
-            assert.equal(i % 2 == 1, clients.admits(long, bytes))
+            local ip = i * 256 + 7
+            local bytes = string.char(0, math.floor(ip / 65536), math.floor(ip / 256) % 256, ip % 256)
+            assert.equal(i % 2 == 1, address_list.admits(long, bytes))
         end
     end)
 end)
 
-describe("a route for certain clients", function()
-    local function pushed()
+-- Such a route is marked unavailable, so that it fails closed. The value "guarded" means that clients that pass its checks are served.
+describe("a route with an IP allow-list", function()
+    local function host_config()
         return {
             name = "h", prefix = { [""] = 1 }, lengths = { 0 },
             routes = { {
@@ -77,16 +79,16 @@ describe("a route for certain clients", function()
         }
     end
 
-    it("is unavailable to all others", function()
-        local host = router.build_host(pushed())
+    it("is built as a guarded route with its list and its backend", function()
+        local host = router.build_host(host_config())
         assert.equal("guarded", host[1].unavailable)
         assert.equal("clients-1", host[1].clients)
         assert.equal("u", host[1].backend)
         assert.equal(5, host[1].maxBody)
     end)
 
-    it("is so for explain", function()
-        local host = router.build_whole_host(pushed())
+    it("is built in the same way for headgate explain, which also keeps its source", function()
+        local host = router.build_whole_host(host_config())
         assert.equal("guarded", host[1].unavailable)
         assert.equal("clients-1", host[1].clients)
         assert.equal("u", host[1].backend)

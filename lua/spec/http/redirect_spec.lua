@@ -1,7 +1,7 @@
 local redirect = require "headgate.http.redirect"
 
 describe("redirect", function()
-    it("writes the Location", function()
+    it("builds the HTTPS Location, and drops the path's trailing slash unless keepSlash is set", function()
         local plain, keep = { status = 308 }, { status = 308, keepSlash = true }
         assert.equal("https://h", redirect.location(plain, "h", "/"))
         assert.equal("https://h/a", redirect.location(plain, "h", "/a/"))
@@ -10,7 +10,7 @@ describe("redirect", function()
         assert.equal("https://h:8443/a", redirect.location(plain, "h", "/a", 8443))
     end)
 
-    it("takes the name out of a Host header", function()
+    it("extracts the hostname from a Host header, and rejects unsafe values", function()
         assert.equal("a.b", redirect.name("a.b:80"))
         assert.equal("a.b", redirect.name("a.b:"))
         assert.equal("[::1]", redirect.name("[::1]:80"))
@@ -19,7 +19,7 @@ describe("redirect", function()
         end
     end)
 
-    it("exempts by prefix, literally", function()
+    it("exempts paths by a literal prefix, in which a dot is no wildcard", function()
         local prefixes = { "/.well-known/acme-challenge" }
         assert.is_true(redirect.exempt("/.well-known/acme-challenge/x", prefixes))
         assert.is_false(redirect.exempt("/xwell-known/acme-challenge/x", prefixes))

@@ -2,18 +2,20 @@ local fixture = require "spec.support.fixture"
 local rewrite = require "headgate.http.rewrite"
 
 local function escape(s)
-    return (s:gsub("[^%w]", function(c) return ("%%%02X"):format(c:byte()) end))
+    return (s:gsub("[^%w]", function(case) return ("%%%02X"):format(case:byte()) end))
 end
 
 describe("rewrite", function()
     local long = ("a/"):rep(100)
+    -- Each case is { title, rewrite target, regex captures, expected path, expected query }.
+    -- In a target, a number stands for a capture group, so { "/x/", 1 } means "/x/$1".
     local cases = {
         { "literal", { "/new" }, {}, "/new" },
         { "groups", { "/x/", 1, "/", 2 }, { "a", "b" }, "/x/a/b" },
-        { "a group that took no part", { "/x", 1 }, { false }, "/x" },
+        { "an optional group that did not match", { "/x", 1 }, { false }, "/x" },
         { "a group that is missing", { "/x", 3 }, {}, "/x" },
         { "no leading slash", { 1 }, { "a" }, "/a" },
-        { "nothing", {}, {}, "/" },
+        { "an empty target", {}, {}, "/" },
         { "a query", { "/x?a=", 1, "&b=?" }, { "v&w" }, "/x", "a=v%26w&b=?" },
         { "a question mark in a group is data", { "/x/", 1 }, { "a?b" }, "/x/a?b" },
         { "a space in the query", { "/x?a b" }, {}, "/x", "a%20b" },
@@ -23,11 +25,11 @@ describe("rewrite", function()
         },
         { "an empty query", { "/x?" }, {}, "/x", "" },
     }
-    for _, c in ipairs(cases) do
-        it(c[1], function()
-            local path, query = rewrite.build(c[2], c[3], escape)
-            assert.equal(c[4], path)
-            assert.equal(c[5], query)
+    for _, case in ipairs(cases) do
+        it(case[1], function()
+            local path, query = rewrite.build(case[2], case[3], escape)
+            assert.equal(case[4], path)
+            assert.equal(case[5], query)
         end)
     end
 

@@ -1,7 +1,9 @@
+-- nginx matches routes against the decoded path, so a rewrite would turn "%2F" into "/". spelling.lua restores the client's
+-- percent-encoding. In a rewrite target, a number stands for a capture group, so { "/", 2 } means "/$2".
 local rewrite = require "headgate.http.rewrite"
 local spelling = require "headgate.http.spelling"
 
---- A stand-in for ngx.re.find that knows the two regexes of the cases.
+--- The data for a fake ngx.re.find. For each regex in these tests, a function returns the { first, last } positions of its groups.
 local GROUPS = {
     ["/mq(/|$)(.*)"] = function(text)
         local slash, rest, last = text:match("^/mq()/?().*()$")
@@ -22,13 +24,15 @@ local function re_find(text, regex, _, _, group)
 end
 
 describe("the path of a rewrite", function()
-    local function keep(target, path, parts)
+    -- Rewrite a request, given its raw target and nginx's decoded path. The result is nil if nginx's own encoding can be used.
+    local function rewrite_path(target, path, parts)
         local captures = { [rewrite.PATTERN] = "/mq(/|$)(.*)" }
         return spelling.keep(parts or { "/", 2 }, captures, target, path, re_find)
     end
 
-    it("keeps what the client had encoded", function()
-        for target, c in pairs({
+    it("preserves the client's percent-encoding", function()
+        -- Each raw target maps to { decoded path, expected result }.
+        for target, case in pairs({
             ["/mq/api/queues/%2F/orders"] = { "/mq/api/queues/orders", "/api/queues/%2F/orders" },
             ["/mq/api/queues/%2f?a=%2F"] = { "/mq/api/queues/", "/api/queues/%2f" },
             ["/mq/%2F/x"] = { "/mq/x", "/%2F/x" },
@@ -37,27 +41,27 @@ describe("the path of a rewrite", function()
             ["/%6Dq/a%2Bb"] = { "/mq/a+b", "/a%2Bb" },
             ['/mq/"%2C'] = { '/mq/",', "/%22%2C" },
         }) do
-            assert.equal(c[2], keep(target, c[1]), target)
+            assert.equal(case[2], rewrite_path(target, case[1]), target)
         end
     end)
 
-    it("leaves to nginx what it writes as it was, or has resolved", function()
+    it("is left to nginx if nginx would encode it identically, or if the raw path cannot be reused", function()
         for target, path in pairs({
             ["/mq/a/b"] = "/mq/a/b", ["/mq/a%20b%3F%23%25"] = "/mq/a b?#%",
             ["/mq/x?y=%2F"] = "/mq/x", ["/mq/a%2F../b"] = "/mq/b",
             ["/mq/%2E%2E%2Fmq/b"] = "/mq/b", ["http://h/mq/%2F"] = "/mq/",
             ["/mq%2Fapi"] = "/mq/api", ["/mq/%"] = "/mq/%",
         }) do
-            assert.is_nil(keep(target, path), target)
+            assert.is_nil(rewrite_path(target, path), target)
         end
     end)
 
-    it("has literals as nginx writes them, up to the query", function()
-        assert.equal("/n%20w/a%2Fb/c%3C", keep("/mq/a%2Fb", "/mq/a/b", { "/n w/", 2, "/c<?d", 2 }))
-        assert.equal("/a%2Fb", keep("/mq/a%2Fb", "/mq/a/b", { 2 }))
+    it("encodes the target's literal parts as nginx does, and stops at the query", function()
+        assert.equal("/n%20w/a%2Fb/c%3C", rewrite_path("/mq/a%2Fb", "/mq/a/b", { "/n w/", 2, "/c<?d", 2 }))
+        assert.equal("/a%2Fb", rewrite_path("/mq/a%2Fb", "/mq/a/b", { 2 }))
     end)
 
-    it("is written for a Location, too", function()
+    it("can also be encoded for a Location header", function()
         local function write(target, path)
             local captures = { [rewrite.PATTERN] = "/(.*)", path:sub(2) }
             return spelling.write({ "/", 1 }, captures, target, path, re_find)

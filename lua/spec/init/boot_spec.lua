@@ -2,6 +2,8 @@ local boot = require "headgate.init.boot"
 local checksum = require "headgate.control.checksum"
 local fixture = require "spec.support.fixture"
 
+-- Simulate an nginx start or reload. `dict` is the shared dict with the configuration, and `meta` holds its revision.
+-- Return how many boot IDs were generated: 1 if the dict was recognized as new, and 0 otherwise.
 local function start(dict, meta)
     local ids = { n = 0 }
     assert(boot.start({
@@ -12,7 +14,7 @@ local function start(dict, meta)
 end
 
 describe("boot", function()
-    it("names new dicts and keeps known ones", function()
+    it("gives a new dict a boot ID, and keeps the revision across a reload", function()
         local dict, meta = fixture.dict(), fixture.dict()
         assert.equal(1, start(dict, meta))
         meta:safe_set("revision", 7)
@@ -20,7 +22,7 @@ describe("boot", function()
         assert.equal(7, meta:get("revision"))
     end)
 
-    it("knows the checksum of a dict that a log without pushes has left empty", function()
+    it("sets the checksum to 0 if the state log on disk is empty", function()
         local dict, meta = fixture.dict(), fixture.dict()
         local file = { read = function() end, close = function() end }
         assert(boot.start({
@@ -30,7 +32,7 @@ describe("boot", function()
         assert.equal(0, checksum.read(dict, meta))
     end)
 
-    it("forgets the revision when a reload made the state dict anew", function()
+    it("resets the revision when a reload has recreated the state dict", function()
         local meta = fixture.dict()
         start(fixture.dict(), meta)
         meta:safe_set("revision", 7)

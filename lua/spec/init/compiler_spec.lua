@@ -1,12 +1,14 @@
+-- Reproduces a LuaJIT bug on x86-64: a compiled comparison gives the wrong result when no register is free.
+-- compiler.configure() works around it by disabling operand fusion.
 local ffi = require "ffi"
 
 local compiler = require "headgate.init.compiler"
 
--- getpid ignores its arguments. The last two go onto the stack, so they need registers.
+-- A harmless C function with eight arguments (getpid ignores them). Copying the last two to the stack takes extra registers.
 ffi.cdef [[int spec_call(int, int, int, int, int, int, int, int) asm("getpid");]]
 local C = ffi.C
 
--- Ten values and the constants of the call take all registers at the comparison.
+-- Return value < bounds[at]. The ten variables and the C call only serve to occupy all registers during the comparison.
 local function is_below(from, to, bounds, at, value)
     local a, b, c, d, e = from[0], from[1], from[2], from[3], from[4]
     local f, g, h, i, j = from[5], from[6], from[7], from[8], from[9]
@@ -23,14 +25,14 @@ end
 describe("the compiler", function()
     it("compares numbers correctly when registers are scarce", function()
         compiler.configure()
-        local from, to, wrong = ffi.new("int[10]"), ffi.new("int[11]"), 0
-        local function repeat_it()
+        local from, to, wrong_results = ffi.new("int[10]"), ffi.new("int[11]"), 0
+        local function compare_repeatedly()
             for _ = 1, 300 do
-                wrong = wrong + (is_below(from, to, { 10, 20 }, 2, 15) and 0 or 1)
+                wrong_results = wrong_results + (is_below(from, to, { 10, 20 }, 2, 15) and 0 or 1)
             end
         end
-        jit.off(repeat_it) -- the trace must begin in is_below
-        repeat_it()
-        assert.are.equal(0, wrong)
+        jit.off(compare_repeatedly) -- the trace must begin in is_below
+        compare_repeatedly()
+        assert.are.equal(0, wrong_results)
     end)
 end)

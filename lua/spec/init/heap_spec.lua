@@ -1,43 +1,46 @@
 local heap = require "headgate.init.heap"
 
+-- heap.lua adapts LuaJIT's GC pause, which is the heap size that starts a collection, in percent of the live data.
+-- It uses 108 while many configuration objects are decoded, and otherwise 300 for a small heap and 160 for a large heap.
 describe("heap", function()
-    local built, kib, set, one
+    local decoded_objects, heap_kib, gc_settings, tuner
 
     before_each(function()
-        built, kib, set = 0, 1000, {}
-        one = heap.new({
-            built = function() return built end,
-            collect = function(what, value)
-                if what == "count" then
-                    return kib
-                elseif what == "collect" then
+        decoded_objects, heap_kib, gc_settings = 0, 1000, {}
+        tuner = heap.new({
+            built = function() return decoded_objects end,
+            collect = function(option, value)
+                if option == "count" then
+                    return heap_kib
+                elseif option == "collect" then
                     return 0
                 end
-                set[what] = value
-                set.calls = (set.calls or 0) + 1
+                gc_settings[option] = value
+                gc_settings.calls = (gc_settings.calls or 0) + 1
             end,
         })
-        one:start()
+        tuner:start()
     end)
 
-    it("collects early while much is decoded, and later when it is served", function()
-        assert.same({ setstepmul = 400, setpause = 300, calls = 2 }, set)
-        built = 600
-        one:tick()
-        assert.equal(108, set.setpause)
-        kib = 20000
-        built = 1200
-        one:tick()
-        assert.equal(108, set.setpause)
-        built = 1300 -- a few changes are no load
-        one:tick()
-        assert.equal(160, set.setpause)
-        one:tick()
-        assert.equal(4, set.calls)
+    it("lowers the pause while many objects are decoded, and raises it afterwards", function()
+        assert.same({ setstepmul = 400, setpause = 300, calls = 2 }, gc_settings)
+        decoded_objects = 600
+        tuner:tick()
+        assert.equal(108, gc_settings.setpause)
+        heap_kib = 20000
+        decoded_objects = 1200
+        tuner:tick()
+        assert.equal(108, gc_settings.setpause)
+        decoded_objects = 1300 -- 100 objects per second are below the threshold
+        tuner:tick()
+        assert.equal(160, gc_settings.setpause)
+        tuner:tick()
+        assert.equal(4, gc_settings.calls)
     end)
 
-    -- In a process of its own: in this one other specs left a heap behind.
-    local GROW = [[
+    -- This script grows a heap while making garbage. It prints the number of live objects and the ratio of the peak heap to the live data.
+    -- It runs in a separate process, because other specs have already filled this process's heap.
+    local GROWTH_SCRIPT = [[
         package.path = "./?.lua;" .. package.path
         local built, paced = 0, nil
         paced = require("headgate.init.heap").new({
@@ -58,17 +61,17 @@ describe("heap", function()
         print(#kept, peak / (collectgarbage("count") - base))
     ]]
 
-    it("keeps a real heap near what lives while it grows", function()
+    it("keeps a growing heap close to the size of its live data", function()
         local name = os.tmpname()
         local file = assert(io.open(name, "w"))
-        file:write(GROW)
+        file:write(GROWTH_SCRIPT)
         file:close()
         local run = assert(io.popen("luajit " .. name))
-        local kept, times = run:read("*n", "*n")
+        local kept, peak_ratio = run:read("*n", "*n")
         run:close()
         os.remove(name)
         assert.equal(20000, kept)
-        -- 1.5 by LuaJIT's own pace.
-        assert.is_true(times < 1.3, times)
+        -- With LuaJIT's default settings, the ratio is 1.5.
+        assert.is_true(peak_ratio < 1.3, peak_ratio)
     end)
 end)

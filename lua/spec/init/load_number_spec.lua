@@ -1,8 +1,10 @@
 local load_number = require "headgate.init.load_number"
 local fixture = require "spec.support.fixture"
 
-describe("a load of the configuration", function()
-    it("is over when a worker of a later one has started, not before", function()
+-- The master calls number() at each start and reload to get the next load number. Each worker calls claim() with its number when it
+-- starts. is_superseded() then tells older workers that they have been replaced.
+describe("a load number", function()
+    it("is superseded only when a worker with a higher number has started", function()
         local meta = fixture.dict()
         local old = load_number.number(meta)
         load_number.claim(meta, old)
@@ -13,7 +15,7 @@ describe("a load of the configuration", function()
         assert.is_false(load_number.over(meta, new))
     end)
 
-    it("does not come back with a worker that was slow to start", function()
+    it("stays superseded if one of its workers starts late", function()
         local meta = fixture.dict()
         local old, new = load_number.number(meta), load_number.number(meta)
         load_number.claim(meta, new)
@@ -22,7 +24,7 @@ describe("a load of the configuration", function()
         assert.is_false(load_number.over(meta, new))
     end)
 
-    it("that never came up changes nothing", function()
+    it("is not superseded by a failed reload, which starts no worker", function()
         local meta = fixture.dict()
         local first = load_number.number(meta)
         load_number.claim(meta, first)

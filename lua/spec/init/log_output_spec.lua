@@ -3,16 +3,17 @@ local log_output = require "headgate.init.log_output"
 
 describe("the writer of a log", function()
     local LINE = ("x"):rep(999) .. "\n"
-    local room, written, sleeps, dropped, write
+    -- The fake log reader accepts `accepted_writes` writes and then stalls. write(text, backlog) also takes the bytes still queued.
+    local accepted_writes, written, sleeps, dropped, write
 
     before_each(function()
-        room = 0
+        accepted_writes = 0
         written = {}
         sleeps = 0
         dropped = 0
         write = log_output.writer({
             write = function(text)
-                if #written >= room then
+                if #written >= accepted_writes then
                     return 0
                 end
                 written[#written + 1] = text
@@ -24,11 +25,12 @@ describe("the writer of a log", function()
     end)
 
     it("writes whole lines, and waits only once for a stalled reader", function()
-        room = 1
+        accepted_writes = 1
         write(LINE:rep(10), 0)
         write(LINE:rep(10), 0)
+        -- One write of at most 4 KiB takes four of the 20 lines. The first call then retries 100 times, and the second gives up at once.
         assert.same({ 16, 100 }, { dropped, sleeps })
-        room = 2
+        accepted_writes = 2
         write("back\n", 0)
         assert.same({ LINE:rep(4), "back\n" }, written)
     end)
@@ -40,7 +42,7 @@ describe("the writer of a log", function()
 end)
 
 describe("the count of file descriptors", function()
-    it("follows the open files", function()
+    it("increases when a file is opened", function()
         collectgarbage() -- closes the files that other specs have left open
         collectgarbage()
         local before = descriptors.count()

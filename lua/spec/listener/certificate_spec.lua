@@ -1,22 +1,24 @@
 local certificate = require "headgate.listener.certificate"
 local fixture = require "spec.support.fixture"
 
-describe("certificate", function()
-    local sni, pems, hosts, settings, report, parses, served, cache, fail
+describe("the choice of a certificate by SNI", function()
+    -- sni maps server names to certificate IDs ("" is the catch-all), and pems maps IDs to certificates.
+    -- The chain "A" belongs to an exact name, "W" to a wildcard, and "D" is the default certificate.
+    local sni, pems, hosts, settings, report, parse_count, served, cache, fail
 
-    local function get_from(t)
-        local function get(_, name) return t()[name] end
+    local function fake_object_cache(get_objects)
+        local function get(_, name) return get_objects()[name] end
         return { get = get, read = get }
     end
 
-    --- Run the phase for a name; gives the certificate that the client would see.
+    --- Simulate a handshake for a server name. Return the chain that the client gets, or "static" for the fallback from nginx.conf.
     local function handshake(name)
         served = "static"
         certificate.new({
             ssl = {
                 server_name = function() return name end,
                 parse_pem_cert = function(pem)
-                    parses = parses + 1
+                    parse_count = parse_count + 1
                     if pem == "bad" then
                         return nil, "not PEM"
                     end
@@ -33,8 +35,8 @@ describe("certificate", function()
                 end,
             },
             state = { stamp = function() return 1 end }, report = report,
-            sni = get_from(function() return sni end),
-            certificates = get_from(function() return pems end),
+            sni = fake_object_cache(function() return sni end),
+            certificates = fake_object_cache(function() return pems end),
             settings = { get = function() return settings end },
             has_host = function(host) return hosts[host] or false end,
             cache = {
@@ -52,10 +54,10 @@ describe("certificate", function()
         for id, chain in pairs({ a = "A", w = "W", d = "D" }) do
             pems[id] = { chain = chain, key = "k" }
         end
-        hosts, settings, report, parses, cache, fail = {}, {}, fixture.report(), 0, {}, false
+        hosts, settings, report, parse_count, cache, fail = {}, {}, fixture.report(), 0, {}, false
     end)
 
-    it("shows a host without a certificate of its own the default one, not a wildcard's", function()
+    it("uses the default certificate, not a wildcard's, for a host without a certificate", function()
         settings = { defaultCertificate = "d" }
         hosts = { ["pay.x"] = true, ["*.z"] = true }
         sni[""] = "w"
@@ -85,19 +87,19 @@ describe("certificate", function()
     it("parses a certificate once", function()
         handshake("a.x")
         handshake("a.x")
-        assert.equal(1, parses)
+        assert.equal(1, parse_count)
         pems.a = { chain = "A2", key = "k" }
         assert.equal("A2", handshake("a.x"))
-        assert.equal(2, parses)
+        assert.equal(2, parse_count)
     end)
 
-    it("keeps the certificate before one that does not parse", function()
+    it("keeps the previous version if an updated certificate cannot be parsed", function()
         handshake("a.x")
         pems.a = { chain = "bad", key = "k" }
         assert.equal("A", handshake("a.x"))
         assert.equal("A", handshake("a.x"))
         assert.equal("not PEM", report.errors["cert/a"])
-        assert.equal(2, parses)
+        assert.equal(2, parse_count)
         pems.w = { chain = "bad", key = "k" }
         assert.equal("static", handshake("b.x"))
     end)

@@ -1,7 +1,7 @@
 local handshakes = require "headgate.listener.handshakes"
 
---- Run the phase of the certificate for one listener.
--- @treturn string the certificates that are offered, "generated", or the reason of the rejection
+--- Simulate a TLS handshake on a Gateway listener.
+-- @treturn string the IDs of the offered certificates, "generated" for the fallback from nginx.conf, or the reason for the rejection
 local function offered(listener, server_name)
     local chains, rejected = {}, false
     local function succeed() return true end
@@ -31,6 +31,7 @@ local function offered(listener, server_name)
     return rejected or chains[1] and table.concat(chains, " ") or "generated"
 end
 
+-- Describe one certificate of a listener. `only` means that the daemon has assigned it to the name, so it is offered alone.
 local function entry(id, algorithm, name, only)
     return { certificate = id, algorithm = algorithm, names = { name }, only = only }
 end
@@ -58,6 +59,7 @@ describe("the certificates of a listener", function()
         assert.equal("issued", offered(listener, "a.apps.test"))
         assert.equal("no-certificate", offered(listener, "other.test"))
         assert.equal("no-certificate", offered(listener, nil))
+        -- The fake connection was set up with "the old CAs", so this simulates a change of the client CAs during the handshake.
         listener.authorities = "the new CAs"
         assert.equal("client-ca-unavailable", offered(listener, "a.apps.test"))
         listener.closed = true

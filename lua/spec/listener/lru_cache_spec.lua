@@ -2,17 +2,17 @@ local crowd = require "spec.support.crowd"
 local lru_cache = require "headgate.listener.lru_cache"
 
 describe("LRU cache", function()
-    local released, gone, cache
+    local released, released_keys, cache
 
     before_each(function()
         released = {}
-        gone = {}
+        released_keys = {}
         cache = lru_cache.new(2, function(value, key)
-            released[#released + 1], gone[#gone + 1] = value, key or "-"
+            released[#released + 1], released_keys[#released_keys + 1] = value, key or "-" -- the key is nil if a value was replaced
         end)
     end)
 
-    it("holds what was asked for last, and releases the rest at once", function()
+    it("evicts and releases the least recently used value", function()
         cache:set("a", 1)
         cache:set("b", 2)
         assert.equal(1, cache:get("a"))
@@ -25,7 +25,7 @@ describe("LRU cache", function()
         assert.same({ 2, 1 }, released)
     end)
 
-    it("releases a value that another one replaces, but not the same one", function()
+    it("releases a replaced value, unless the new value is the same", function()
         cache:set("a", 1)
         cache:set("a", 1)
         assert.same({}, released)
@@ -34,32 +34,32 @@ describe("LRU cache", function()
         cache:set("b", 3)
         cache:set("a", 4)
         assert.same({ 1, 2 }, released)
-        cache:set("c", 5) -- b was not asked for since
+        cache:set("c", 5) -- evicts b, the least recently used key
         assert.same({ 1, 2, 3 }, released)
-        assert.same({ "-", "-", "b" }, gone)
+        assert.same({ "-", "-", "b" }, released_keys)
     end)
 
-    it("holds each value once and releases the others once, over random requests", function()
-        local random, made, held = crowd.random(), {}, {}
-        local seen = {}
-        local all = lru_cache.new(7, function(value)
-            assert.is_nil(seen[value])
-            seen[value] = true
+    it("releases each removed value exactly once, under random operations", function()
+        local random, stored_values, latest_value = crowd.random(), {}, {}
+        local is_released = {}
+        local large_cache = lru_cache.new(7, function(value)
+            assert.is_nil(is_released[value])
+            is_released[value] = true
         end)
         for n = 1, 5000 do
             local key = random(20)
-            local value = all:get(key)
-            assert.equal(held[key] and not seen[held[key]] and held[key] or nil, value)
+            local value = large_cache:get(key)
+            assert.equal(latest_value[key] and not is_released[latest_value[key]] and latest_value[key] or nil, value)
             if not value or random(10) == 1 then
-                made[n], held[key] = true, n
-                all:set(key, n)
+                stored_values[n], latest_value[key] = true, n
+                large_cache:set(key, n)
             end
         end
-        local left = 0
-        for n in pairs(made) do
-            left = left + (seen[n] and 0 or 1)
+        local unreleased = 0
+        for n in pairs(stored_values) do
+            unreleased = unreleased + (is_released[n] and 0 or 1)
         end
-        assert.equal(7, left)
-        assert.equal(7, all.count)
+        assert.equal(7, unreleased)
+        assert.equal(7, large_cache.count)
     end)
 end)

@@ -5,9 +5,11 @@ local preload_list = require "headgate.listener.preload_list"
 
 local PARSE_SECONDS = 0.01
 
+-- Workers parse certificates in the background and use each key once ("warm" it), so that the first handshakes are fast.
 describe("the preloading of certificates", function()
-    local meta, cache, preloader, keys, warmed, freed, clock, rested, exiting
+    local meta, cache, preloader, keys, warmed, freed, clock, slept_seconds, exiting
 
+    -- A fake parser. It takes PARSE_SECONDS for a new or changed certificate, and fails for an ID that is not in `keys`.
     local function parsed(id)
         local known = cache:get(id)
         if keys[id] and not (known and known.key == keys[id]) then
@@ -20,45 +22,45 @@ describe("the preloading of certificates", function()
     before_each(function()
         meta = fixture.dict()
         keys, warmed, freed = {}, {}, {}
-        clock, rested, exiting = 0, 0, false
+        clock, slept_seconds, exiting = 0, 0, false
         cache = lru_cache.new(1024, function(value) freed[#freed + 1] = value.key end)
         preloader = preload.new({
             meta = meta, cache = cache, parsed = parsed,
             warm_key = function(key) warmed[#warmed + 1] = key end,
             now = function() return clock end,
-            sleep = function(seconds) rested = rested + seconds end,
+            sleep = function(seconds) slept_seconds = slept_seconds + seconds end,
             later = function(_, run) run() end,
             exiting = function() return exiting end,
         })
     end)
 
-    local function push(id, key)
+    local function add_certificate(id, key)
         keys[id] = key or id
         preload_list.add(meta, "cert/" .. id)
     end
 
-    local function push_many(count, prefix)
+    local function add_certificates(count, prefix)
         for i = 1, count do
-            push((prefix or "shop/") .. i)
+            add_certificate((prefix or "shop/") .. i)
         end
     end
 
-    it("prepares each new or renewed certificate once, and rests in between", function()
+    it("prepares each new or renewed certificate once, and sleeps four times as long as it works", function()
         for _, pushed in ipairs({ { "shop/a" }, { "shop/b" }, { "shop/a", "renewed" } }) do
-            push(unpack(pushed))
+            add_certificate(unpack(pushed))
             preloader.tick()
             preloader.tick()
         end
         assert.same({ "shop/a", "shop/b", "renewed" }, warmed)
-        assert.near(4 * clock, rested, 1e-9)
+        assert.near(4 * clock, slept_seconds, 1e-9)
     end)
 
-    it("prepares at most 512, and gives the place of a deleted one to the next", function()
-        push_many(600)
+    it("prepares at most 512, and reuses the slot of a deleted certificate", function()
+        add_certificates(600)
         preloader.tick()
         assert.equal(512, #warmed)
         preload_list.remove(meta, "cert/shop/1")
-        push("shop/new")
+        add_certificate("shop/new")
         preloader.tick()
         assert.same({ "shop/1" }, freed)
         assert.equal("shop/new", warmed[513])
@@ -66,7 +68,7 @@ describe("the preloading of certificates", function()
     end)
 
     it("does not let long names fill the dict", function()
-        push_many(512, ("n"):rep(300))
+        add_certificates(512, ("n"):rep(300))
         assert.is_true(#meta:get("preload/ids") <= 48 * 1024)
     end)
 
@@ -74,27 +76,27 @@ describe("the preloading of certificates", function()
         for i = 1, cache.size do
             cache:set("used/" .. i, { key = i })
         end
-        push("shop/a")
+        add_certificate("shop/a")
         preloader.tick()
         assert.same({}, freed)
     end)
 
     it("goes on after a certificate that cannot be parsed", function()
-        push_many(3)
+        add_certificates(3)
         keys["shop/2"] = nil
         preloader.tick()
         assert.equal(2, #warmed)
     end)
 
     it("does not delay a worker's exit", function()
-        push("shop/a")
+        add_certificate("shop/a")
         exiting = true
         preloader.tick()
         assert.equal(0, cache.count)
     end)
 
-    it("takes one second in the master, and leaves the keys and the rest to workers", function()
-        push_many(200)
+    it("parses for one second in the master; workers parse the rest and warm all keys", function()
+        add_certificates(200)
         preloader.in_master()
         assert.near(1, clock, 1.1 * PARSE_SECONDS)
         assert.same({}, warmed)
@@ -103,7 +105,7 @@ describe("the preloading of certificates", function()
         assert.near(200 * PARSE_SECONDS, clock, 1e-9)
     end)
 
-    it("finds the certificates that release 0.4 has pushed, and searches only once", function()
+    it("builds its list once from the existing certificates after an upgrade from release 0.4", function()
         keys["shop/a"] = "old"
         preload_list.ensure(meta, { get_keys = function() return { "host/a", "cert/shop/a" } end })
         preload_list.ensure(meta, { get_keys = error })

@@ -1,18 +1,22 @@
--- Runs the whole method oidc against a scripted provider, with a clock that the tests control.
+-- Runs the whole OpenID Connect login against a scripted identity provider, with a fake clock.
 -- It covers the ways in which providers differ, and what happens when they fail.
+--
+-- A session without a refresh token is "rechecked" after 300 seconds: a page load is redirected to the provider
+-- with prompt=none, to confirm that the user is still logged in. Requests from scripts cannot be redirected.
 require "spec.support.openssl"
 local base64url = require "headgate.filter.authenticate.base64url"
 local cjson = require "cjson.safe"
 local fixture = require "spec.support.fixture"
 
 local ORIGIN = "https://shop.test"
+-- The Sec-Fetch-* headers of a page load, and of a request from JavaScript.
 local PAGE = { http_sec_fetch_mode = "navigate", http_sec_fetch_dest = "document" }
 local SCRIPT = { http_sec_fetch_mode = "cors", http_sec_fetch_dest = "empty" }
 local PROVIDER_MODULE = "headgate.filter.authenticate.provider"
 local METHOD_MODULE = "headgate.filter.authenticate.oidc.method"
 
-local function nothing() end
-local function same(text) return text end
+local function noop() end
+local function identity(text) return text end
 
 local function query_of(text)
     local fields = {}
@@ -23,13 +27,14 @@ local function query_of(text)
 end
 
 describe("a login", function()
-    local now, logged, jar, conf, method, route
-    -- The provider: its responses by endpoint, the requests that it got, and the tokens it signed.
-    local responses, calls, signed
+    local now, logged, cookie_jar, conf, method, route
+    -- The fake provider: a { status, body } for each endpoint (nil times out), the requests that it received,
+    -- and the claims of each token that has a valid signature.
+    local responses, calls, valid_tokens
     local real_ngx, real_provider, real_method
-    local counted
+    local counted_metrics
 
-    local function call(endpoint, _, request)
+    local function call_provider(endpoint, _, request)
         calls[#calls + 1] = { endpoint = endpoint, request = request }
         local response = responses[endpoint]
         if type(response) == "function" then
@@ -43,10 +48,10 @@ describe("a login", function()
     end
 
     local function verify(_, token)
-        if not signed[token] then
+        if not valid_tokens[token] then
             return nil, "the signature of the token is invalid", 401
         end
-        return cjson.decode(cjson.encode(signed[token]))
+        return cjson.decode(cjson.encode(valid_tokens[token]))
     end
 
     local function count_calls(endpoint)
@@ -74,13 +79,13 @@ describe("a login", function()
             dict:set(key, (dict:get(key) or initial) + step)
             return dict:get(key)
         end
-        dict.delete, dict.expire, dict.reset_at = nothing, nothing, nothing
+        dict.delete, dict.expire, dict.reset_at = noop, noop, noop
         return dict
     end
 
     local function new_request(path, variables)
         local cookies = {}
-        for name, value in pairs(jar) do
+        for name, value in pairs(cookie_jar) do
             cookies[#cookies + 1] = name .. "=" .. value
         end
         local header = table.concat(cookies, "; ")
@@ -88,7 +93,7 @@ describe("a login", function()
             host = "shop.test", request_method = "GET", request_uri = path, http_cookie = header,
             binary_remote_addr = "\127\0\0\1",
         }, { __index = variables })
-        local r = { path = path, sent_cookies = header, stamp = 1, response = { set = nothing } }
+        local r = { path = path, sent_cookies = header, stamp = 1, response = { set = noop } }
         function r.get(name) return all[name] end
         function r.scheme() return "https" end
         function r.authority() return "shop.test" end
@@ -97,7 +102,7 @@ describe("a login", function()
         function r.response.add(name, text)
             if name == "Set-Cookie" then
                 local cookie, value = text:match("^([^=]+)=([^;]*)")
-                jar[cookie] = value ~= "" and value or nil
+                cookie_jar[cookie] = value ~= "" and value or nil
             end
         end
         function r.answer(_, status)
@@ -115,7 +120,7 @@ describe("a login", function()
         return r
     end
 
-    --- Request a protected page. The result has status, and location or claims.
+    --- Request a protected page as PAGE or SCRIPT. The result has a status, and either a redirect location or the user's claims.
     local function request(kind)
         local r = new_request("/page", kind)
         local claims = method.identify(conf, r)
@@ -127,10 +132,10 @@ describe("a login", function()
         return r
     end
 
-    --- Play the provider's part for a redirect, and return to the callback.
+    --- Follow a redirect to the provider, which sends the browser to the callback URL with `args` (by default an authorization code).
     local function callback(redirected, args)
         local query = query_of(redirected.location)
-        signed.id.nonce = query.nonce
+        valid_tokens.id.nonce = query.nonce
         args = args or { code = "code" }
         args.state = query.state
         _G.ngx.req.get_uri_args = function() return args end
@@ -153,8 +158,8 @@ describe("a login", function()
     end
 
     before_each(function()
-        now, logged, jar, calls = 1000, "", {}, {}
-        signed = { id = { sub = "ann", iss = "i" } }
+        now, logged, cookie_jar, calls = 1000, "", {}, {}
+        valid_tokens = { id = { sub = "ann", iss = "i" } }
         responses = {
             jwks = { 200, { keys = {} } }, revocation = { 200, "" },
             token = { 200, { access_token = "access", id_token = "id", refresh_token = "r" } },
@@ -165,10 +170,10 @@ describe("a login", function()
             token = "token", jwks = "jwks", userinfo = "userinfo", revocation = "revocation",
         }
         local function clock() return now end
-        counted = {}
+        counted_metrics = {}
         real_ngx = _G.ngx
         _G.ngx = {
-            now = clock, time = clock, escape_uri = same, encode_base64 = same, req = {},
+            now = clock, time = clock, escape_uri = identity, encode_base64 = identity, req = {},
             crc32_long = fixture.crc32,
             ERR = "", WARN = "", INFO = "", shared = { headgate_logins = new_dict() },
             log = function(...) logged = logged .. table.concat({ ... }) .. "\n" end,
@@ -177,13 +182,13 @@ describe("a login", function()
         package.loaded[METHOD_MODULE] = nil
         package.loaded[PROVIDER_MODULE] = {
             new = function()
-                return { get = function() return provider end, call = call, verify = verify }
+                return { get = function() return provider end, call = call_provider, verify = verify }
             end,
         }
         method = require(METHOD_MODULE).new({
-            now = clock, sign = same, store = new_dict, max_header_bytes = 8192, defer = same,
+            now = clock, sign = identity, store = new_dict, max_header_bytes = 8192, defer = identity,
             counter = function(name, _, result)
-                return function() counted[#counted + 1] = table.concat({ name, result }, " ") end
+                return function() counted_metrics[#counted_metrics + 1] = table.concat({ name, result }, " ") end
             end,
         })
         conf = {
@@ -225,16 +230,16 @@ describe("a login", function()
             log_in()
             now = now + 300
             callback(request(PAGE))
-            jar = {}
+            cookie_jar = {}
             callback(request(PAGE), { error = "access_denied" })
-            assert.same({ "logins_total succeeded", "logins_total failed" }, counted)
+            assert.same({ "logins_total succeeded", "logins_total failed" }, counted_metrics)
         end)
 
-        it("is counted once if the provider was expected to issue one", function()
+        it("counts the missing refresh token once, if the provider was expected to issue it", function()
             log_in({ expectsRefresh = true })
             now = now + 300
             callback(request(PAGE))
-            assert.same({ "logins_total succeeded", "missing_refresh_tokens_total" }, counted)
+            assert.same({ "logins_total succeeded", "missing_refresh_tokens_total" }, counted_metrics)
         end)
 
         it("is not rechecked in a frame or by a prefetch", function()
@@ -258,22 +263,22 @@ describe("a login", function()
 
         for name, prepare in pairs({
             ["asks for a login"] = function() return { error = "login_required" } end,
-            ["names another user"] = function() signed.id.sub = "bob" end,
+            ["names another user"] = function() valid_tokens.id.sub = "bob" end,
             ["sends no ID token"] = function() responses.token[2].id_token = nil end,
         }) do
             it("ends, with all copies of its cookie, if the provider " .. name, function()
                 log_in()
-                local copy = cjson.decode(cjson.encode(jar))
+                local copy = cjson.decode(cjson.encode(cookie_jar))
                 now = now + 300
                 local query = query_of(callback(request(PAGE), prepare()).location)
-                assert.same({ "edge" }, { query.client_id, query.prompt })
+                assert.same({ "edge" }, { query.client_id, query.prompt }) -- a normal login, without prompt=none
                 assert.equal(401, request(SCRIPT).status)
-                jar = copy
+                cookie_jar = copy
                 assert.equal(401, request(SCRIPT).status)
             end)
         end
 
-        it("refuses scripts if a recheck does not return, until a later one does", function()
+        it("rejects scripts 60 seconds after an unfinished recheck, until a recheck completes", function()
             log_in()
             now = now + 300
             assert.equal(303, request(PAGE).status)
@@ -324,7 +329,7 @@ describe("a login", function()
 
         it("is reported once if a refresh token was expected", function()
             log_in({ expectsRefresh = true })
-            jar = {}
+            cookie_jar = {}
             log_in()
             assert.equal(1, select(2, logged:gsub("policy a/b: [^\n]* no refresh token", "")))
         end)
@@ -422,27 +427,27 @@ describe("a login", function()
         responses.userinfo = { 200, "info\n" }
         log_in()
         assert.is_nil(request(SCRIPT).claims.groups)
-        signed.info = { sub = "ann", iss = "i", aud = "edge", groups = { "staff" } }
+        valid_tokens.info = { sub = "ann", iss = "i", aud = "edge", groups = { "staff" } }
         now = now + 300
         assert.same({ sub = "ann", iss = "i", groups = { "staff" } }, request(SCRIPT).claims)
     end)
 
     it("takes the listed claims from an access token of this user and client", function()
         local roles = { roles = { "staff" } }
-        signed.access = { sub = "ann", azp = "edge", realm_access = roles, scope = "x" }
+        valid_tokens.access = { sub = "ann", azp = "edge", realm_access = roles, scope = "x" }
         log_in({ accessTokenClaims = { "realm_access" } })
         local claims = request(SCRIPT).claims
         assert.same({ roles }, { claims.realm_access, claims.scope })
         for _, other in ipairs({ { sub = "bob" }, { azp = "other" } }) do
             other.realm_access = roles
-            signed.access = other
+            valid_tokens.access = other
             now = now + 300
             assert.is_nil(request(SCRIPT).claims.realm_access)
         end
     end)
 
     it("trusts an unverified email address only while trustEmail is set", function()
-        signed.id.email, signed.id.email_verified = "ann@a.test", false
+        valid_tokens.id.email, valid_tokens.id.email_verified = "ann@a.test", false
         log_in()
         assert.is_false(request(SCRIPT).claims.email_verified)
         assert.matches("policy a/b: .* not verified.* set trustEmail", logged)
