@@ -1,83 +1,86 @@
+-- Tests the detection of whether nginx grants an extra ("spare") try after a backend has closed a keepalive connection.
+-- tick() sends test requests to an internal server, and stores the result in the field `given`.
 local spare_try = require "headgate.upstream.spare_try"
 
 describe("spare try", function()
-    local time, asked, answers, logged, exiting
+    local time, connect_count, response_lines, log_count, exiting
 
-    --- A server whose connections give the lines of answers one by one.
+    --- Create a fake socket that receives response_lines one by one. Connecting fails while response_lines is nil.
     local function tcp()
-        local at = 0
+        local position = 0
         return {
             settimeout = function() end, close = function() end,
             connect = function(_, path)
                 assert.equal("unix:/run/retry.sock", path)
-                asked = asked + 1
-                return answers ~= nil
+                connect_count = connect_count + 1
+                return response_lines ~= nil
             end,
             send = function() return 1 end,
             receive = function()
-                at = at + 1
-                return answers[at]
+                position = position + 1
+                return response_lines[position]
             end,
         }
     end
 
-    local function new()
+    local function new_detector()
         return spare_try.new({
             path = "unix:/run/retry.sock", tcp = tcp, now = function() return time end, api = {},
-            log = function() logged = logged + 1 end, exiting = function() return exiting end,
+            log = function() log_count = log_count + 1 end, exiting = function() return exiting end,
         })
     end
 
     before_each(function()
-        time, asked, answers, logged, exiting = 100, 0, nil, 0, false
+        time, connect_count, response_lines, log_count, exiting = 100, 0, nil, 0, false
     end)
 
-    local ANSWER = { "HTTP/1.1 204 No Content", "Tries: unix:/run/retry.sock", "" }
-    local REFUSED = { "HTTP/1.1 502 Bad Gateway", "Tries: unix:/run/retry.sock", "" }
+    -- The header Tries lists the address of each try that nginx has made.
+    local NO_RETRY_NEEDED = { "HTTP/1.1 204 No Content", "Tries: unix:/run/retry.sock", "" }
+    local NOT_RETRIED = { "HTTP/1.1 502 Bad Gateway", "Tries: unix:/run/retry.sock", "" }
     local RETRIED = { "HTTP/1.1 204 No Content", "Tries: unix:/a, unix:/a", "" }
 
-    local function say(...)
-        answers = {}
-        for _, answer in ipairs({ ... }) do
-            for _, line in ipairs(answer) do
-                answers[#answers + 1] = line
+    local function respond_with(...)
+        response_lines = {}
+        for _, response in ipairs({ ... }) do
+            for _, line in ipairs(response) do
+                response_lines[#response_lines + 1] = line
             end
         end
     end
 
-    it("sees whether nginx grants it", function()
-        local spare = new()
-        assert.is_true(spare.given)
-        say(ANSWER, REFUSED)
-        spare.tick()
-        assert.is_false(spare.given)
-        say(ANSWER, RETRIED)
-        spare.tick()
-        assert.is_false(spare.given)
+    it("detects whether nginx grants the try, and tests again only after 60 s", function()
+        local detector = new_detector()
+        assert.is_true(detector.given)
+        respond_with(NO_RETRY_NEEDED, NOT_RETRIED)
+        detector.tick()
+        assert.is_false(detector.given)
+        respond_with(NO_RETRY_NEEDED, RETRIED)
+        detector.tick()
+        assert.is_false(detector.given)
         time = time + 60
-        spare.tick()
-        assert.is_true(spare.given)
-        assert.same({ 2, 1 }, { asked, logged })
+        detector.tick()
+        assert.is_true(detector.given)
+        assert.same({ 2, 1 }, { connect_count, log_count })
     end)
 
-    it("does not ask in a worker that is ending", function()
+    it("sends no request from a worker that is exiting", function()
         exiting = true
-        new().tick()
-        assert.equal(0, asked)
+        new_detector().tick()
+        assert.equal(0, connect_count)
     end)
 
-    it("asks again until it has seen it", function()
-        local spare = new()
-        spare.tick()
-        say(ANSWER)
-        spare.tick()
-        -- Another worker's request took the connection.
-        say(ANSWER, ANSWER)
-        spare.tick()
-        assert.is_true(spare.given)
-        say(REFUSED)
-        spare.tick()
-        assert.is_false(spare.given)
-        assert.equal(4, asked)
+    it("repeats the test on every tick until it is conclusive", function()
+        local detector = new_detector()
+        detector.tick()
+        respond_with(NO_RETRY_NEEDED)
+        detector.tick()
+        -- Neither request meets a closed connection, as when another worker's request has used it first.
+        respond_with(NO_RETRY_NEEDED, NO_RETRY_NEEDED)
+        detector.tick()
+        assert.is_true(detector.given)
+        respond_with(NOT_RETRIED)
+        detector.tick()
+        assert.is_false(detector.given)
+        assert.equal(4, connect_count)
     end)
 end)

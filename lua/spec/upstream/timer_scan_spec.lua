@@ -1,6 +1,8 @@
+-- timer_scan.new(list, visit, sleep) returns a function that scans nginx's timers in batches.
+-- list(from, limit) returns one batch and the cursor of the next, or no cursor after the last batch.
 local timer_scan = require "headgate.upstream.timer_scan"
 
-local function nothing() end
+local function noop() end
 
 describe("a scan of the timers", function()
     it("pauses between batches, and does not start again meanwhile", function()
@@ -20,16 +22,17 @@ describe("a scan of the timers", function()
 
     it("ends although new timers keep coming", function()
         local complete = false
+        -- This list never ends, unless the scan asks for a batch without a limit.
         local function list(_, limit)
             complete = limit == nil
             return {}, limit
         end
-        timer_scan.new(list, nothing, nothing)()
+        timer_scan.new(list, noop, noop)()
         assert.is_true(complete)
     end)
 
     it("runs again after an error", function()
-        local scan = timer_scan.new(function() error("broken") end, nothing, nothing)
+        local scan = timer_scan.new(function() error("broken") end, noop, noop)
         assert.has_error(scan)
         assert.has_error(scan)
     end)

@@ -1,6 +1,6 @@
 local tries = require "headgate.upstream.policy.tries"
 
-local function nothing() end
+local function noop() end
 
 --- Let the first try of a request fail without a response, on a route that allows one retry.
 -- @tparam string method
@@ -14,7 +14,7 @@ local function outcome(method, bytes_sent)
         upstream_header_time = "-",
         upstream_status = "502",
     }
-    local current = tries.new({
+    local handler = tries.new({
         ngx = { var = {} },
         get = function(name) return variables[name] end,
         place = function() return 1 end,
@@ -26,9 +26,9 @@ local function outcome(method, bytes_sent)
         backoff = 0,
         request = { error_page = function(_, status) return status end },
     }
-    current.begin(policy)
-    current.balance({ runtime = { failed = function() return "" end, note = nothing } })
-    local status = current.retry()
+    handler.begin(policy)
+    handler.balance({ runtime = { failed = function() return "" end, note = noop } })
+    local status = handler.retry()
     return policy.retries == 0 and "retried" or status
 end
 
