@@ -19,14 +19,16 @@ import (
 )
 
 const (
-	// maxCanaries bounds the canaries of one path: each request is compared with all of them.
+	// maxCanaries limits the canaries of one path, because each request is checked against all of them.
 	maxCanaries = 100
-	// defaultCookieName is what an empty model.Cookie.Name means.
+	// defaultCookieName is used when model.Cookie.Name is empty.
 	defaultCookieName = "INGRESSCOOKIE"
-	markDigits        = 8
+	// markDigits is the length of the hash that identifies a canary in a sticky-session cookie.
+	markDigits = 8
 )
 
-// canaryKey is what a canary and its main path have in common.
+// canaryKey links a canary to its main path. A canary is an Ingress that takes part of the traffic of another ("main") Ingress with
+// the same namespace, host and path.
 type canaryKey struct {
 	namespace, path string
 	exact, fallback bool
@@ -40,13 +42,13 @@ func (c *candidate) canaryKey() canaryKey {
 	return key
 }
 
-// admitsStrangers reports whether the Ingress of a path has no check, or only limits and deny-lists.
+// isPublic reports whether the path's Ingress admits unknown clients: it has no access control, or only rate limits and deny-lists.
 func (c *candidate) admitsStrangers() bool {
 	hasAllowList := c.Entry.Clients != nil && !c.Version.OnlyDenyList
 	return c.Version.Guards == "" && !hasAllowList && protection.StrengthOf(c.Version.PolicyGuards) < claim.Selects
 }
 
-// matchCanaries indexes the canaries of the host by their paths, and reports those that have none of the served ones.
+// matchCanaries indexes the host's canaries by path, and reports the canaries that match none of the served paths.
 func (h *ingressBuild) matchCanaries(served []candidate) {
 	entries := h.Inputs.CanariesByHost[h.key]
 	if len(entries) == 0 {
@@ -71,7 +73,7 @@ func (h *ingressBuild) matchCanaries(served []candidate) {
 func (h *ingressBuild) listCanary(c candidate) {
 	key := c.canaryKey()
 	switch list := h.canaries[key]; {
-	case len(list) > 0 && list[len(list)-1].Entry == c.Entry: // it names the path twice
+	case len(list) > 0 && list[len(list)-1].Entry == c.Entry: // The same Ingress lists the path twice.
 	case len(list) == maxCanaries:
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths,
 			fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)).WithEffect(problem.LeftOut))
@@ -80,7 +82,7 @@ func (h *ingressBuild) listCanary(c candidate) {
 	}
 }
 
-// reportLoneCanaries reports the canaries that belong to none of the paths that are served.
+// reportUnmatchedCanaries reports each canary that has no main path.
 func (h *ingressBuild) reportLoneCanaries(served []candidate) {
 	mains := map[canaryKey]bool{}
 	for i := range served {
@@ -102,13 +104,13 @@ func (h *ingressBuild) reportLoneCanaries(served []candidate) {
 	h.Problems = append(h.Problems, lone...)
 }
 
-// addCanaries never closes the route: a canary that cannot be used is left out.
+// addCanaries adds the canaries of a path to its route. An unusable canary is left out; it never makes the main route fail.
 func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 	if len(h.canaries) == 0 || r.Elsewhere() {
 		return
 	}
 	f := canary.Filter{Session: sessionName(main.Path.Settings.Balancing)}
-	const all = 1 + 1e-9 // allows for rounding
+	const all = 1 + 1e-9 // 100%, with a margin for rounding errors
 	shares := 0.0
 	for _, c := range h.canaries[main.canaryKey()] {
 		one, usable := h.canaryOf(&c, main, r)
@@ -131,6 +133,8 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 	}
 }
 
+// buildCanary resolves one canary, and returns false if it cannot be used. A canary's requests pass only the access control of the
+// main Ingress, so a canary that needs more protection is left out.
 func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
 	if c.Version.Canary.Restricted && main.admitsStrangers() {
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
@@ -189,7 +193,8 @@ func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 	return service, port
 }
 
-// canaryBalancing adds the sticky cookie of the main path to the canary's own settings, and marks its values.
+// canaryBalancing returns the canary's balancing settings, with the sticky cookie of the main path added. The cookie gets a mark that
+// identifies the canary, so that a session stays with it.
 func canaryBalancing(c, main *candidate) *claim.Balancing {
 	b := *cmp.Or(c.Path.Settings.Balancing, &claim.Balancing{})
 	if inherited := main.Path.Settings.Balancing; sessionName(inherited) != "" && !c.Version.Canary.IgnoreSessions {

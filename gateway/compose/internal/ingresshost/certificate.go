@@ -13,23 +13,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxGuesses is how many sections of an object are tried for a certificate that fits a host which no section
-// names. Without a limit one object of thousands of hosts and sections could cost seconds.
+// maxSectionsTried limits the spec.tls entries that are searched for a matching certificate when no entry lists the host. Without a
+// limit, one Ingress with thousands of hosts and entries could take seconds to build.
 const maxGuesses = 64
 
-// tlsClaim is what one object says about TLS of a host.
+// tlsClaim is the spec.tls entry ("section") of one Ingress that applies to the host.
 type tlsClaim struct {
 	version *versions.Version
 	section *claim.TLS
-	named   bool // the section names the host, or every host of its object
+	named   bool // The section lists the host, or lists no hosts and so applies to all.
 }
 
-// configuredCertificate finds the oldest object that configures TLS for the host. The second value reports
-// whether there is one; the certificate is "" when the default one is to be served.
+// configuredCertificate returns the certificate of the oldest Ingress that configures TLS for the host, and whether there is such an
+// Ingress. An empty ID means the default certificate.
 func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	if h.Name == model.AnyHost {
 		h.refuseForAny()
-		return "", false // no certificate can be made for every name
+		return "", false // No certificate is valid for every hostname.
 	}
 	var winner tlsClaim
 	for _, e := range h.entries {
@@ -61,8 +61,8 @@ func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	return h.certificateOf(winner), true
 }
 
-// reliesOnDefault reports whether the oldest object of the host has working https without configuring TLS, and c would replace its
-// certificate from another namespace.
+// reliesOnDefault reports whether the host's oldest Ingress already has working HTTPS through the default certificate, and c would
+// replace that certificate from another namespace.
 func (h *ingressBuild) reliesOnDefault(oldest *core.Entry, c tlsClaim) bool {
 	id := h.Options.Settings.DefaultCertificateOf(h.key.Class)
 	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.version.Meta.Namespace {
@@ -76,14 +76,15 @@ func (st *Stage) defaultCovers(key model.HostKey) bool {
 	return certificate != nil && certificate.Covers(key.Name)
 }
 
-// strictTransport reports whether a host gets Strict-Transport-Security for the sake of the default certificate. Which names the host
-// of any name gets is not known, but clients ignore the header if the certificate is not valid (RFC 6797 section 8.1).
+// defaultEnablesHSTS reports whether a host gets Strict-Transport-Security because the default certificate is valid for it. The
+// catch-all host gets the header too, although its hostnames are unknown. That is safe, because clients ignore the header if the
+// certificate is not valid (RFC 6797 section 8.1).
 func (st *Stage) strictTransport(host *model.Host) bool {
 	return host.Certificate == "" && (st.defaultCovers(host.Key()) || host.Name == model.AnyHost && st.defaultCertificates[host.Class] != nil)
 }
 
-// refuseForAny notifies those who name a Secret for no host, and serve any: what clients see that ask for no name, or for one that
-// nobody has, is the administrator's to say.
+// warnOfCatchAllSecrets warns the Ingresses that try to set a certificate for a rule without a hostname. Only the administrator may
+// choose the certificate for clients that send no server name, or an unknown one.
 func (h *ingressBuild) refuseForAny() {
 	for _, e := range h.entries {
 		for i := range e.Served.Listener.TLS {
@@ -106,8 +107,8 @@ func (c tlsClaim) secret() snapshot.Key {
 	return snapshot.Key{Namespace: c.version.Meta.Namespace, Name: c.section.Secret}
 }
 
-// tlsClaimOf looks for the section that names the host, else for one whose certificate fits it (as
-// ingress-nginx does), else for one that means the host with others.
+// findTLSSection returns the spec.tls entry that applies to the host. In order of preference, that is an entry that lists the host, an
+// entry whose certificate is valid for it (as in ingress-nginx), an entry without hosts, or an entry with a matching wildcard.
 func (h *ingressBuild) tlsClaimOf(v *versions.Version) (tlsClaim, bool) {
 	if section := v.Listener.TLSNaming(h.Name); section != nil {
 		return tlsClaim{v, section, true}, true
@@ -117,6 +118,7 @@ func (h *ingressBuild) tlsClaimOf(v *versions.Version) (tlsClaim, bool) {
 			return c, true
 		}
 	}
+	// Spare holds the entries that list only hosts for which the Ingress has no rule.
 	for i := range v.Listener.Spare[:min(len(v.Listener.Spare), maxGuesses)] {
 		if c := (tlsClaim{v, &v.Listener.Spare[i], false}); h.fits(c) {
 			return c, true
@@ -144,7 +146,7 @@ func (h *ingressBuild) fits(c tlsClaim) bool {
 	return cert != nil && cert.Covers(h.Name)
 }
 
-// certificateOf gives the certificate of a section, or "" for the default one.
+// certificateOf returns the certificate of a section, or "" for the default certificate. It warns if the Secret cannot be used.
 func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 	if c.section.Secret == "" {
 		return ""
@@ -171,8 +173,8 @@ func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 	return certs.ID(key)
 }
 
-// lookUp reads the certificate of a Secret. Both results are nil when there is no Secret. With an error the
-// certificate is the last good one, if there was any.
+// readCertificate reads a Secret, and records that the host depends on it. Both results are nil if the Secret does not exist. If it is
+// invalid, the error comes with the last good certificate, if there is one.
 func (h *ingressBuild) lookUp(key snapshot.Key) (*certs.Certificate, error) {
 	h.SeenSecrets = append(h.SeenSecrets, key)
 	return h.stage.certs.Read(key)

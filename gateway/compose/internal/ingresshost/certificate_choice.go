@@ -10,10 +10,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// chooseCertificate returns the certificate of the host, "" for the default one, and whether the host has TLS.
+// chooseCertificate returns the host's certificate ("" for the default certificate), and whether the host has TLS.
 //
-// The candidates are the configured ones (the host's Secret and the default certificate) and those in ACME's store. A host that asks
-// for ACME prefers the stored ones, and every other host prefers the configured ones. certs.Stage.Choose decides.
+// There are two groups of candidates. The configured certificates are the host's Secret and the default certificate. The stored
+// certificates are those that headgate has obtained through ACME. A host that requests ACME prefers the stored certificates, and any
+// other host prefers the configured ones. certs.Stage.Choose makes the final choice.
 func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	problemsBefore := len(h.Problems)
 	secretsBefore := len(h.SeenSecrets)
@@ -21,6 +22,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	if len(h.entries) == 0 {
 		return configured, hasTLS
 	}
+	// The host has no certificate source if it references no Secret and the default certificate does not cover it.
 	bare := len(h.SeenSecrets) == secretsBefore && !h.stage.defaultCovers(h.key)
 	asker := h.asksForACME(bare)
 	var stored []snapshot.Key
@@ -38,10 +40,10 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 			hasTLS = true
 		}
 	} else if choice = h.choose(own, stored); choice.Stored() && choice.Standing < certs.Expiring {
-		choice = h.choose(own, nil) // a host that has not asked for a stored certificate gets one only if that helps its clients
+		choice = h.choose(own, nil) // A host that has not requested ACME gets a stored certificate only if clients accept it.
 	}
 
-	// These problems say that the host is served with the default certificate, or that it waits for a Secret.
+	// Remove the warnings about a missing or unusable Secret if ACME provides the certificate instead.
 	superseded := func(p problem.Problem) bool {
 		return p.Reason == problem.SecretNotFound && (h.order != nil || choice.Stored()) ||
 			(p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate) && choice.Stored()
@@ -56,7 +58,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	if asker == nil && configured != "" && certs.ID(choice.Key) != configured {
 		h.Problems = append(h.Problems, h.stage.certs.Replaced(certs.KeyOf(configured))...)
 	}
-	// The administrator means a listed wildcard for all hosts that it covers, so using it is no mistake of a host without a Secret.
+	// A wildcard in the ACME configuration is meant for all hosts that it covers, so a host without a Secret may use it without a warning.
 	listedWildcard := h.Options.ACME.On && slices.Contains(h.Options.ACME.Wildcards, choice.Key.Name)
 	if asker == nil && choice.Stored() && (secretFailed || !listedWildcard) {
 		h.warnNotRenewed(choice)
@@ -64,7 +66,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	return certs.ID(choice.Key), true
 }
 
-// warnNotRenewed tells the owner of the host that it depends on a stored certificate which no order keeps up to date.
+// warnNotRenewed warns the host's oldest Ingress that it depends on a stored certificate that is no longer renewed.
 func (h *ingressBuild) warnNotRenewed(choice certs.Choice) {
 	fix := `set the annotation to "true"`
 	if !h.Options.ACME.On {
@@ -74,7 +76,7 @@ func (h *ingressBuild) warnNotRenewed(choice certs.Choice) {
 		choice.NotRenewed(h.Name)+"; "+fix+", or give the host a Secret with a valid certificate"))
 }
 
-// configuredCandidates returns the Secret that the host is configured with, and the default certificate if that is made for the host.
+// configuredCandidates returns the host's Secret, followed by the default certificate if that is valid for the host.
 func (h *ingressBuild) configuredCandidates(configured model.CertificateID) []snapshot.Key {
 	var keys []snapshot.Key
 	if configured != "" {

@@ -14,11 +14,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// authorityOf reads the Secret that a version names for client certificates, or reports why it cannot and returns nil.
+// readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
+// it records a problem and returns nil.
 func (h *ingressBuild) authorityOf(v *versions.Version) *certs.Authority {
 	key := v.Listener.ClientCertificates.Secret.In(v.Meta.Namespace)
 	if key.Name == "" {
-		return nil // reported by the source
+		return nil // The annotation parser has already reported this.
 	}
 	if key.Namespace != v.Meta.Namespace {
 		h.refuseCertificates(v, problem.InvalidAnnotation,
@@ -33,7 +34,7 @@ func (h *ingressBuild) authorityOf(v *versions.Version) *certs.Authority {
 		h.Problems = append(h.Problems, clientCAProblem(v, problem.SecretNotFound, message).WaitsFor("Secret", key))
 		return nil
 	}
-	if src.Draft != nil {
+	if src.Draft != nil { // The Secret's manifest has an invalid edit.
 		h.refuseCertificates(v, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
 		return nil
 	}
@@ -53,10 +54,11 @@ func clientCAProblem(v *versions.Version, reason problem.Reason, message string)
 	return v.Problem(v.Object.Setting("auth-tls-secret").Field, reason, message).Until(problem.PathsClosed)
 }
 
-// noAuthority is one that no worker has, so that requests over https get 503.
+// noAuthority is a CA name that no nginx worker knows, so HTTPS requests that need it get 503.
 const noAuthority = "none"
 
-// requireCertificate gives a route the checks of its own object, and those of the oldest object that asks for the whole host.
+// requireCertificate adds client certificate verification to a route. It combines the settings of the route's own Ingress with those
+// of the oldest Ingress that requests certificates, which apply to the whole host. It returns a reason if the route must fail closed.
 func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 	if len(h.handshake.askers) == 0 {
 		return ""
@@ -86,8 +88,8 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 	return ""
 }
 
-// askerFor returns the oldest object whose request for certificates applies to the paths of e, or nil. A younger object of
-// another namespace changes nothing for them. A broken request counts only if it would keep clients out.
+// hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of e, or nil. A younger
+// Ingress of another namespace does not affect them. An Ingress whose CA is unusable counts only if it makes certificates mandatory.
 func (h *ingressBuild) askerFor(e *core.Entry) *core.Entry {
 	for _, asker := range h.handshake.askers {
 		reaches := asker.Served.Meta.Namespace == e.Served.Meta.Namespace || core.CompareAge(asker, e) <= 0
@@ -98,8 +100,8 @@ func (h *ingressBuild) askerFor(e *core.Entry) *core.Entry {
 	return nil
 }
 
-// servedInCleartext reports whether the author of a path means it to be open over http: it is a path for ACME challenges, or its
-// object neither requires certificates nor redirects to https.
+// servedInCleartext reports whether a path is meant to be reachable over plain HTTP. That is the case for ACME challenges, and if its
+// Ingress neither requires client certificates nor redirects to HTTPS.
 func (h *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	exempt := func(prefix string) bool { return strings.HasPrefix(c.Path.Value, prefix) }
 	if slices.ContainsFunc(h.Options.Settings.NoTLSRedirectPrefixes, exempt) {
@@ -111,12 +113,15 @@ func (h *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	return !slices.ContainsFunc(r.Inline, func(f model.Inline) bool { _, ok := f.(model.RedirectHTTPS); return ok })
 }
 
+// reportUnusableHostCA reports that a path fails because another Ingress of the host requires certificates from an unusable CA. It
+// returns the reason.
 func (h *ingressBuild) closeForNeighbour(c *candidate, asker *versions.Version) string {
 	why := fmt.Sprintf("%s has host %q ask all clients for a certificate (%s), and these cannot be verified",
 		asker.Key(), h.Name, asker.Object.Setting("auth-tls-secret").Name)
 	p := c.Version.Problem(c.Version.Object.RulesField(), problem.HostConflict,
 		why+"; requests over https get 503; fix the problems of that object, or use another host")
-	// The webhook must admit this object: it may be the solver that cert-manager needs in order to fill the neighbour's Secret.
+	// WaitsFor makes the admission webhook accept this Ingress. It may be the ACME solver that cert-manager needs to create the other
+	// Ingress's Secret.
 	secret := asker.Listener.ClientCertificates.Secret.In(asker.Meta.Namespace)
 	h.Problems = append(h.Problems, p.WithEffect(problem.Refused).WaitsFor("Secret", secret))
 	return why

@@ -2,5 +2,5 @@
 //
 // All Ingresses with the same host name are built together, because each can affect the others: the oldest wins a path, one regular
 // expression changes how all paths match, and they share one TLS handshake. Start with ingressBuild.build in host.go. The package
-// routing makes the single routes. The package rulehost is the counterpart for Gateway API.
+// routing builds the individual routes. The package rulehost is the counterpart for Gateway API.
 package ingresshost

@@ -11,27 +11,30 @@ import (
 	"headgate/gateway/model"
 )
 
-// closing keeps closed what a host has no room to serve, and takes less room for it: a path is closed by its beginning, keep bytes
-// more than the longest path that is served above it. So no request that was meant for it reaches that one. What other namespaces have
-// below the beginning stays as it is.
+// droppedPaths builds the routes that return 503 for paths that exceed a host's size quota. Without such routes, the requests for a
+// dropped path would fall through to a less specific path, which may lack its access control.
+//
+// To save space, one short prefix, called a cover, blocks many dropped paths. The cover extends prefixLength bytes beyond the longest
+// served path above it. For example, if /api is served and prefixLength is 3, the cover /api/ord blocks both /api/orders and
+// /api/ordinals. Paths that other namespaces have below a cover are still served.
 type closing struct {
 	*hostShare
-	dropped []bool
+	dropped []bool // by route index
 	keep    int
-	above   map[string]struct{}     // prefixes that are served, in lower case
-	lengths []int                   // theirs, the longest first
-	exactly map[int]struct{}        // closed as they are, by place
-	covers  map[model.PathMatch]int // beginnings, and the place of the oldest path that each closes
+	above   map[string]struct{}     // in lower case
+	lengths []int                   // the distinct lengths of servedPrefixes, longest first
+	exactly map[int]struct{}        // indexes of the routes that are short enough to need no cover
+	covers  map[model.PathMatch]int // each cover, with the index of the oldest route that it blocks
 	loose   map[string]*beginnings  // by namespace
 }
 
-// beginnings are those by which regular expressions of a namespace are closed.
+// coverSet holds the literal prefixes that block the dropped regexes of one namespace.
 type beginnings struct {
-	whole map[string]struct{}
-	parts map[string]int // what they begin with themselves, and the length of the shortest that does
+	whole map[string]struct{} // the covers
+	parts map[string]int      // each proper prefix of a cover, with the length of the shortest cover that starts with it
 }
 
-// longestBeginning is how much of a regular expression is looked at to find out what it closes.
+// maxLiteralPrefix limits how many bytes of a regex's literal prefix are used.
 const longestBeginning = 1024
 
 func newClosing(s *hostShare, dropped []bool, keep int) *closing {
@@ -47,7 +50,8 @@ func newClosing(s *hostShare, dropped []bool, keep int) *closing {
 	}
 	slices.SortFunc(c.lengths, func(a, b int) int { return cmp.Compare(b, a) })
 	c.lengths = slices.Compact(c.lengths)
-	for i, r := range s.routes { // in matching order: regular expressions are closed before others could take their requests
+	// The routes are in matching order, so a dropped regex is blocked before the later regexes that could take its requests are examined.
+	for i, r := range s.routes {
 		if r.Match.Path.Type == model.PathRegex {
 			c.closeRegex(i, r.Match.Path)
 		} else if dropped[i] {
@@ -57,7 +61,7 @@ func newClosing(s *hostShare, dropped []bool, keep int) *closing {
 	return c
 }
 
-// end is how much of a text closes what begins with it.
+// coverLength returns the length of the cover for a path, and the length of the longest served prefix above the path.
 func (c *closing) end(text string) (end, above int) {
 	for _, n := range c.lengths {
 		if n > len(text) || n < len(text) && text[n] != '/' {
@@ -71,13 +75,14 @@ func (c *closing) end(text string) (end, above int) {
 	return min(len(text), above+1+c.keep), above
 }
 
+// blockPlainPath blocks the dropped Exact or Prefix route with index i.
 func (c *closing) closePlain(i int, path string) {
 	end, above := c.end(model.Lower(path))
 	if end == len(path) {
 		c.exactly[i] = struct{}{}
 		return
 	}
-	// Beside regular expressions, who goes first depends on the kind.
+	// Prefer a Prefix route as the cover. A host with regexes needs a regex instead, because precedence there depends on the type of match.
 	if cut := strings.LastIndexByte(path[:end], '/'); cut > above && !c.regex {
 		c.cover(i, model.PathMatch{Type: model.PathPrefix, Value: path[:cut]})
 		return
@@ -85,6 +90,7 @@ func (c *closing) closePlain(i int, path string) {
 	c.coverText(i, model.Lower(path[:end]))
 }
 
+// blockRegex blocks the regex route with index i if it is dropped, or if it could take the requests of a regex that was dropped.
 func (c *closing) closeRegex(i int, p model.PathMatch) {
 	text, _ := model.LiteralStart(p.Value)
 	if text == "" {
@@ -109,7 +115,7 @@ func (c *closing) closeRegex(i int, p model.PathMatch) {
 	c.coverText(i, text[:end])
 }
 
-// coverText closes whatever begins with a text, in lower case.
+// addTextCover blocks all paths that start with the text, which must be in lower case.
 func (c *closing) coverText(i int, text string) {
 	c.cover(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
 }
@@ -132,8 +138,8 @@ func (b *beginnings) add(text string) {
 	}
 }
 
-// before reports whether a regular expression could take requests that were meant for one that is closed by its beginning: it
-// begins alike, and is long enough to go before that.
+// mayShadow reports whether a regex could take requests that a cover should block. That is the case if its literal prefix starts with
+// a cover, or if a cover starts with that prefix and the regex is long enough to be tried first.
 func (b *beginnings) before(text string, length int) bool {
 	if b == nil {
 		return false
@@ -147,7 +153,7 @@ func (b *beginnings) before(text string, length int) bool {
 	return closed && length >= shortest
 }
 
-// atLeast is a lower bound of what the routes take.
+// minBytes returns a lower bound on the encoded size of the routes.
 func (c *closing) atLeast() int64 {
 	var sum int64
 	for i, size := range c.sizes {
@@ -164,7 +170,7 @@ func (c *closing) atLeast() int64 {
 	return sum
 }
 
-// all gives the routes of the host, in matching order.
+// buildRoutes returns the served and the blocking routes of the host, in matching order.
 func (c *closing) all() []*model.Route {
 	covers := make([]model.PathMatch, 0, len(c.covers))
 	for p := range c.covers {
@@ -175,6 +181,7 @@ func (c *closing) all() []*model.Route {
 	})
 	list := make([]*model.Route, 0, len(c.routes))
 	for i, r := range c.routes {
+		// Longer regexes are tried first, so insert the covers that are longer than this one.
 		for r.Match.Path.Type == model.PathRegex && len(covers) > 0 && len(covers[0].Under) > len(c.candidates[i].text) {
 			list = append(list, c.closed(c.covers[covers[0]], covers[0]))
 			covers = covers[1:]
@@ -192,7 +199,7 @@ func (c *closing) all() []*model.Route {
 	return list
 }
 
-// closed gives the route that answers 503 in place of that of a candidate.
+// blockingRoute returns a route with the given match that returns 503 in place of route i.
 func (c *closing) closed(i int, p model.PathMatch) *model.Route {
 	r := c.routes[i]
 	return &model.Route{

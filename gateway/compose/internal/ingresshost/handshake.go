@@ -12,23 +12,23 @@ import (
 	"headgate/gateway/problem"
 )
 
-// handshake is how the TLS handshake of one host differs from the default. All paths of a host share it, so only the namespace of
-// its oldest object may change it.
+// handshake holds the TLS settings in which a host differs from the default: its client CA and its ciphers. All paths of a host share
+// the handshake, so only the namespace of the host's oldest Ingress may change it.
 type handshake struct {
-	askers    []*core.Entry        // those that ask for client certificates, the oldest first
-	verified  map[*core.Entry]bool // those of them whose authorities the server has
-	authority string               // see clientcertificate.Filter
+	askers    []*core.Entry        // the Ingresses that request client certificates, oldest first
+	verified  map[*core.Entry]bool // the requesters whose CA is the one in use
+	authority string               // identifies the CA Secret; see clientcertificate.Filter
 	request   *serverRequest       // nil for the default handshake
 }
 
-// serverRequest is the server that a host asks for, whether it gets it or not.
+// serverRequest is a host's request for an nginx server block with special TLS settings. A quota may deny it.
 type serverRequest struct {
 	server    *model.TLSServer
 	authority string
 	by        *versions.Version
 }
 
-// chooseHandshake settles what the objects of a host ask of its handshake.
+// chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
 func (h *ingressBuild) chooseHandshake() {
 	trusted, verifier := h.chooseAuthority()
 	ciphers, author := h.chooseCiphers()
@@ -36,6 +36,7 @@ func (h *ingressBuild) chooseHandshake() {
 		return
 	}
 	server := h.newServer(trusted, verifier, ciphers)
+	// If nginx has rejected these settings, try again without the ciphers.
 	if why, rejected := h.Rejected[server.ID]; rejected && author != nil {
 		h.ignoreCiphers(author, problem.ConfigRejected, "nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
 		if author = nil; verifier == nil {
@@ -60,6 +61,7 @@ func (h *ingressBuild) chooseHandshake() {
 	}
 }
 
+// newServer describes a server block. Its ID is a hash of the settings, so that hosts with equal settings share the block.
 func (h *ingressBuild) newServer(trusted *certs.Authority, verifier *versions.Version, ciphers model.Ciphers) *model.TLSServer {
 	s := &model.TLSServer{Ciphers: ciphers}
 	parts := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
@@ -79,7 +81,7 @@ func (h *ingressBuild) newServer(trusted *certs.Authority, verifier *versions.Ve
 	return s
 }
 
-// mayNotChange says why a version may not change the handshake, or "".
+// whyCannotChangeTLS explains why an Ingress may not change the handshake, or returns "" if it may.
 func (h *ingressBuild) mayNotChange(v *versions.Version) string {
 	switch oldest := h.entries[0].Served; {
 	case h.Name == model.AnyHost:
@@ -91,7 +93,8 @@ func (h *ingressBuild) mayNotChange(v *versions.Version) string {
 	return ""
 }
 
-// chooseAuthority picks the oldest usable authority of those that may set one. Others are served if they name the same.
+// chooseAuthority picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
+// request client certificates are served only if they use the same CA.
 func (h *ingressBuild) chooseAuthority() (trusted *certs.Authority, verifier *versions.Version) {
 	var named []*certs.Authority
 	for _, e := range h.entries {
@@ -123,6 +126,7 @@ func (h *ingressBuild) chooseAuthority() (trusted *certs.Authority, verifier *ve
 	return trusted, verifier
 }
 
+// rejectClientCA makes all Ingresses that depend on the chosen CA fail closed.
 func (h *ingressBuild) verifyNobody(reason problem.Reason, message string) {
 	for _, e := range h.handshake.askers {
 		if h.handshake.verified[e] {
@@ -132,7 +136,7 @@ func (h *ingressBuild) verifyNobody(reason problem.Reason, message string) {
 	h.handshake.verified = nil
 }
 
-// chooseCiphers picks the oldest ciphers of those that may set them.
+// chooseCiphers picks the ciphers of the oldest Ingress that may change the handshake, and warns the Ingresses that disagree.
 func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, author *versions.Version) {
 	for _, e := range h.entries {
 		v := e.Served

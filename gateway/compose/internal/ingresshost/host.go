@@ -16,20 +16,21 @@ import (
 	"headgate/gateway/problem"
 )
 
-// ingressBuild is the work on one host of Ingresses. As in ingress-nginx, each of them can change the paths of the others.
+// ingressBuild builds one virtual host from all Ingresses with its hostname. As in ingress-nginx, each Ingress can affect the paths of
+// the others.
 type ingressBuild struct {
 	routing.Builder
 	stage     *Stage
 	key       model.HostKey
-	current   *candidate     // the path whose route is being made
-	entries   []*core.Entry  // the oldest first
-	alias     model.HostName // the name under which the host is served, if that is another
-	withdrawn bool           // only a last good version asks for that name
-	losses    []loss
+	current   *candidate      // the path whose route is being made
+	entries   []*core.Entry   // the host's Ingresses, oldest first
+	alias     model.HostName  // set while building a copy of the host under an alias
+	withdrawn bool            // only the last good version of an invalid Ingress has that alias
+	losses    []loss          // paths that have lost a conflict
 	regex     bool            // some paths are regexes
-	elders    bool            // and some are older ones that stay as they are
-	tls       hostWideSetting // of those that configure TLS
-	order     *claim.Order
+	elders    bool            // some paths keep their normal matching despite those regexes
+	tls       hostWideSetting // the Ingresses that configure TLS
+	order     *claim.Order    // the host's ACME order, or nil
 	handshake handshake
 	canaries  map[canaryKey][]candidate // the oldest first
 }
@@ -40,17 +41,18 @@ func (st *Stage) newIngressBuild(key model.HostKey, shares routing.BackendCache)
 	return h
 }
 
-// Build builds the marked hosts and their aliases.
+// Build rebuilds the hosts that are marked as dirty, and their aliases.
 func (st *Stage) Build(shares routing.BackendCache) {
 	st.markBorrowers()
 	st.Inputs.MarkAliases()
 	copies := aliasRoutes{}
-	// In this order, a host is appended to the sorted users of a Service or Secret. Inserting 10,000 hosts at random takes quadratic time.
+	// Each Service and Secret has a sorted list of the hosts that use it. Building in sorted order appends to those lists, whereas
+	// inserting 10,000 hosts in random order would take quadratic time.
 	for _, key := range slices.SortedFunc(maps.Keys(st.Inputs.DirtyHosts), model.HostKey.Compare) {
 		h := st.newIngressBuild(key, shares)
 		switch alias := st.chooseAlias(key, h.entries); {
 		case alias != nil:
-			h.matchCanaries(nil) // an alias has only those of its host
+			h.matchCanaries(nil) // Canaries for the alias itself are reported as unmatched.
 			of := st.newIngressBuild(alias.Of, shares)
 			st.replaceHost(key, new(of.buildAlias(alias, copies)))
 			h.Problems = append(of.Problems, h.Problems...)
@@ -65,7 +67,7 @@ func (st *Stage) Build(shares routing.BackendCache) {
 	collection.Reset(&st.Inputs.DirtyHosts)
 }
 
-// replaceHost puts a host in the place of its predecessor, whose pointer stays when nothing changed.
+// replaceHost stores a rebuilt host, or deletes the host if next is nil. An unchanged host keeps its previous pointer.
 func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	var order *claim.Order
 	var used *routing.Output
@@ -79,6 +81,7 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	st.Orders.Set(key, order)
 	st.notePassthrough(key, next)
 	st.noteSolvers(key)
+	// Flag the host if one of its routes might get requests that another route should protect. A later stage checks that.
 	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
 	collection.Mark(st.Gaps.Suspects, key, next != nil && (next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)))
 	last := st.Hosts[key]
@@ -126,7 +129,7 @@ func (h *ingressBuild) build() Built {
 		host.Routes = append(host.Routes, r)
 	}
 	passed := h.choosePassthrough(candidates, host.Routes)
-	if passed != nil { // clients see the backend's certificate
+	if passed != nil { // Clients see the backend's certificate, so drop our order and our certificate warnings.
 		h.order = nil
 		host.Passthrough = true
 		h.Problems = slices.Delete(h.Problems, beforeCertificate, afterCertificate)
@@ -146,12 +149,12 @@ func (h *ingressBuild) build() Built {
 
 func (h *ingressBuild) ServedName() model.HostName { return cmp.Or(h.alias, h.Name) }
 
-// commonChecks is model.Route.Checks of a route that has only the checks of the configuration.
+// commonChecks returns the value of model.Route.Checks for a route that has only the configuration's global access control.
 func (h *ingressBuild) commonChecks() string { return h.CommonChecksIn(h.key.Class) }
 
 func (h *ingressBuild) HasName(name model.HostName) bool { return name == h.ServedName() }
 
-// Finish adds what depends on the other objects of the host.
+// Finish adds the filters that depend on the host's other Ingresses. It returns a reason if the route must fail closed, and otherwise "".
 func (h *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	c := h.current
 	h.warnOfHostWideSnippet(c, r)
@@ -175,13 +178,15 @@ func (h *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	}
 }
 
+// redirectAndRewrite returns the HTTPS redirect and the rewrite-target of a path.
 func (h *ingressBuild) inline(c *candidate) []model.Inline {
 	var filters []model.Inline
 	asked := c.Path.Filters
 	target := &asked.Rewrite
 	rewrites := c.matching == byPattern && c.Entry.Closed == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
-		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
+		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
+		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}}
 	}
 	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.Entry)) {
 		filters = append(filters, model.RedirectHTTPS{

@@ -19,10 +19,10 @@ func (i *hostWideSetting) add(e *core.Entry) {
 	i.namespaces[e.Parsed.Meta.Namespace] = struct{}{}
 }
 
-// any reports whether there is such an object.
+// isEnabled reports whether any Ingress has turned the setting on.
 func (i *hostWideSetting) any() bool { return i.oldest != nil }
 
-// reaches reports whether it holds for the paths of e.
+// appliesTo reports whether the setting applies to the paths of an Ingress.
 func (i *hostWideSetting) reaches(e *core.Entry) bool {
 	if i.oldest == nil {
 		return false

@@ -13,27 +13,29 @@ import (
 	"headgate/gateway/model"
 )
 
-// matching is how the path of a candidate is compared with that of a request.
+// matching says how an Ingress path is compared with the path of a request.
 type matching string
 
 const (
-	// byElement is what Kubernetes says: Exact, or Prefix by path element.
+	// byElement is standard Kubernetes matching: Exact, or Prefix by path element.
 	byElement matching = ""
-	// byPattern runs the path as the regular expression that its object wants.
+	// byPattern runs the path as a regex, as its Ingress requests.
 	byPattern matching = "pattern"
-	// byText takes the path letter by letter, as a beginning and without regard to case: what ingress-nginx makes of a
-	// path that is not a regular expression in a host of regular expressions.
+	// byText matches the path literally, as a case-insensitive string prefix. ingress-nginx treats ordinary paths this way once the host
+	// has any regex.
 	byText matching = "text"
-	// byBeginning closes what begins as a regular expression does that cannot be run.
+	// byLiteralPrefix stands in for a regex that cannot be run. It rejects all requests that start with the regex's literal prefix.
 	byBeginning matching = "beginning"
 )
 
-// orBelow ends a pattern at a path element.
+// endOfSegment matches a slash or the end of the path.
 const orBelow = `(?:/|\z)`
 
-// arrange puts the candidates of a host into matching order and says how each is compared. Without regular expressions that is
-// what Kubernetes says. With them ingress-nginx compares all paths of the host as such; here the older paths of namespaces
-// that did not ask for it stay as they are (elders).
+// orderPaths sorts the paths of a host into matching order, and decides how each is matched.
+//
+// Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", and treats
+// every path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal
+// matching. A path that must match in two ways is added a second time, as a duplicate. A "closed" path returns 503.
 func (h *ingressBuild) arrange(candidates []candidate) []candidate {
 	var regexes hostWideSetting
 	for i := range candidates {
@@ -49,13 +51,13 @@ func (h *ingressBuild) arrange(candidates []candidate) []candidate {
 	turned := slices.ContainsFunc(candidates, h.turnsHost)
 	var elders, others []candidate
 	for _, c := range candidates {
-		// A default backend serves what no path matches: it keeps nothing from a regular expression.
+		// A default backend gets only unmatched requests, so it must not take precedence over a regex.
 		if !c.Path.IsFallback() && !regexes.reaches(c.Entry) {
 			elders = append(elders, c)
 			if !c.guarded() || c.Path.SkipsLogin() { // a second, wider match would exempt more requests from the login
 				continue
 			}
-			c.twin = true // ingress-nginx keeps /ADMIN closed as well
+			c.twin = true // ingress-nginx would also protect /ADMIN, so add a case-insensitive duplicate.
 		}
 		if twin, ok := h.lookalike(c, turned); ok {
 			others = append(others, twin)
@@ -64,7 +66,7 @@ func (h *ingressBuild) arrange(candidates []candidate) []candidate {
 		others = append(others, c)
 	}
 	if slices.ContainsFunc(elders, func(c candidate) bool { return !c.Path.Exact }) {
-		// An Exact path goes before the Prefix of an elder, too.
+		// An Exact path must still win over an unaffected Prefix, so also add it with normal matching.
 		for i := range others {
 			if c := &others[i]; c.Path.Exact && !c.Path.Regex && !c.twin {
 				c.twin = true
@@ -86,8 +88,8 @@ func (h *ingressBuild) arrange(candidates []candidate) []candidate {
 	return slices.Concat(elders[:exact], others, elders[exact:])
 }
 
-// turnsHost reports whether a candidate makes the host one of regular expressions for its neighbours: it is served as one, or is closed
-// for an access control that ingress-nginx serves.
+// enablesRegexMode reports whether a path switches the host's other paths to regex mode. It must be a valid regex that is served, or
+// that is closed but has access control, which ingress-nginx would have served.
 func (h *ingressBuild) turnsHost(c candidate) bool {
 	return c.Path.Regex && (c.Entry.Closed == "" || c.guarded()) && h.WhyUnmatchable(c.Path) == "" && !h.hasGivenUpRegexes(c)
 }
@@ -102,11 +104,11 @@ func (h *ingressBuild) hasGivenUpRegexes(c candidate) bool {
 	return newest == nil || !slices.ContainsFunc(newest.Paths, func(p claim.Path) bool { return p.Regex })
 }
 
-// guarded reports whether the path is to keep people out.
+// isProtected reports whether the path's Ingress has access control, even if that cannot be enforced.
 func (c *candidate) guarded() bool { return c.Version.Withheld != "" || c.Version.HasGuards() }
 
-// compareAsRegex says how a path is compared beside regular expressions. Where none of them is served (turned is false), its
-// neighbours match what they match without them.
+// convertToRegex sets the pattern for a path in a host that has regexes. If none of those regexes is in effect (regexMode is false),
+// an ordinary path gets a pattern that is equivalent to its normal matching.
 func (h *ingressBuild) compareAsRegex(c *candidate, turned bool) {
 	c.text = c.Path.Value
 	text := regexp.QuoteMeta(c.text)
@@ -119,7 +121,7 @@ func (h *ingressBuild) compareAsRegex(c *candidate, turned bool) {
 	case c.Path.Regex:
 		c.matching = byPattern
 		c.pattern = c.text
-	case turned || c.Entry.Closed != "": // what ingress-nginx would have kept closed stays so
+	case turned || c.Entry.Closed != "": // A closed path blocks all requests that it would match in ingress-nginx.
 		c.matching = byText
 		c.pattern = text
 		if !c.Path.Exact && trimmed != text && trimmed != "/" {
@@ -137,8 +139,9 @@ func (h *ingressBuild) compareAsRegex(c *candidate, turned bool) {
 	}
 }
 
-// lookalike gives the regular expression that ingress-nginx makes of a path with special characters once the host has another one. The
-// path also stays what it is letter by letter. One that is not open to everybody is closed until the proxy has judged it.
+// implicitRegex handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
+// ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally. If
+// the path restricts access, the duplicate is closed until the proxy has validated the pattern.
 func (h *ingressBuild) lookalike(c candidate, turned bool) (candidate, bool) { //nolint:revive // flag-parameter: a property of the host
 	keepsOut := c.Entry.Closed != "" || c.Entry.Clients != nil || c.guarded()
 	verdict, known := h.RegexVerdicts[c.Path.Value]
@@ -153,7 +156,7 @@ func (h *ingressBuild) lookalike(c candidate, turned bool) (candidate, bool) { /
 	return c, true
 }
 
-// dropCovered leaves out regular expressions that could never match: what they begin with belongs to an elder.
+// dropCovered removes the regexes that could never match, because an unaffected Prefix path owns their literal prefix.
 func (h *ingressBuild) dropCovered(elders, others []candidate) []candidate {
 	prefixes := map[string]candidate{}
 	for _, c := range elders {
@@ -177,10 +180,10 @@ func (h *ingressBuild) dropCovered(elders, others []candidate) []candidate {
 	})
 }
 
-// keepExactBesidePrefix lets an Exact path match nothing but itself where the host has the same path as a Prefix: as beginnings
-// they would be one, and what is closed under the one would be open by the other.
+// anchorExactPaths makes an Exact path match only itself if the host also has the same path as a Prefix. In regex mode both would
+// otherwise become the same pattern, and one could expose the requests that the other protects.
 func keepExactBesidePrefix(candidates []candidate) {
-	prefixes := map[string]*candidate{} // the oldest of each that can be run, if any can
+	prefixes := map[string]*candidate{} // For each path, the oldest Prefix; a valid regex is preferred.
 	for i := range candidates {
 		c := &candidates[i]
 		known := prefixes[c.Path.Value]
@@ -196,22 +199,22 @@ func keepExactBesidePrefix(candidates []candidate) {
 		}
 		closed := c.Entry.Closed != "" || c.guarded() && !prefix.guarded()
 		if closed && c.matching == byPattern && (prefix.matching == byBeginning || core.CompareAge(c.Entry, prefix.Entry) < 0) {
-			continue // a closed regular expression keeps all that it matches
+			continue // A closed regex must keep blocking everything that it matches.
 		}
 		c.pattern += `\z`
 		if !closed && !strings.HasPrefix(c.pattern, urlmatch.MatchCase) {
-			c.pattern = urlmatch.MatchCase + c.pattern // /A is not its own
+			c.pattern = urlmatch.MatchCase + c.pattern // Match case-sensitively, so that /a does not take /A.
 		}
 	}
 }
 
-// matchesItselfOnly reports whether the path is not a beginning of others.
+// matchesItselfOnly reports whether the path is Exact and its pattern is anchored at the end.
 func (c *candidate) matchesItselfOnly() bool {
 	return c.Path.Exact && strings.HasSuffix(c.pattern, `\z`)
 }
 
-// yieldToOlder lets a regular expression that cannot be run close no path that an older object of another namespace has: it
-// comes after the one that covers its beginning.
+// yieldToOlder keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block /shop/, so
+// its sort key is shortened to make it sort after the older /shop.
 func yieldToOlder(candidates []candidate) {
 	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == byBeginning }) {
 		return
@@ -234,8 +237,8 @@ func yieldToOlder(candidates []candidate) {
 	}
 }
 
-// dropEqualPatterns keeps the first of the paths that become the same regular expression: the others
-// could never match. One that cannot be run keeps nobody's place.
+// dropEqualPatterns keeps only the first of the paths that have the same pattern, because the others could never match. A stand-in for
+// an invalid regex always loses to a valid path.
 func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	owners := make(map[string]candidate, len(candidates))
 	for _, c := range candidates {
@@ -255,8 +258,8 @@ func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	})
 }
 
-// compareRegexes puts regexes into matching order: by length, then by text, both falling, as in
-// ingress-nginx; it measures what the user wrote.
+// compareRegexes sorts regexes as ingress-nginx does: by length and then by text, both descending. It compares the paths as the user
+// wrote them.
 func compareRegexes(a, b candidate) int {
 	return cmp.Or(
 		cmp.Compare(len(b.text), len(a.text)),
@@ -300,7 +303,7 @@ func (h *ingressBuild) match(c *candidate) model.PathMatch {
 	return model.PathMatch{Type: model.PathPrefix, Value: c.Value}
 }
 
-// under is where a regular expression may go before an elder: below the text that it begins with.
+// precedencePrefix returns the path's literal prefix in lower case. Only below that prefix may the regex win over an unaffected path.
 func (c *candidate) under() string {
 	switch {
 	case c.matching == byPattern:

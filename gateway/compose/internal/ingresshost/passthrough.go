@@ -17,13 +17,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Passthrough is where the TLS connections of a host go.
+// Passthrough describes a host whose TLS connections go to a backend without being decrypted (the ssl-passthrough annotation).
 type Passthrough struct {
 	Entry  *core.Entry
 	Stream claim.Stream
 }
 
-// choosePassthrough returns nil if TLS ends at the gateway. routes are those of the candidates.
+// choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS. routes[i] is the route of candidates[i].
 func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	var chosen *Passthrough
 	for _, e := range h.entries {
@@ -67,7 +67,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 	return chosen
 }
 
-// mayNotPassThrough says whom e would take the host from, or "".
+// whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
 func (h *ingressBuild) mayNotPassThrough(e *core.Entry) string {
 	for _, older := range h.entries[:slices.Index(h.entries, e)] {
 		if h.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
@@ -78,8 +78,8 @@ func (h *ingressBuild) mayNotPassThrough(e *core.Entry) string {
 	return h.mayNotChange(e.Served)
 }
 
-// bypassed says which access control the passthrough of e would skip, or "". Other namespaces have no say: they have other
-// backends, and could else turn it off.
+// bypassedAccessControl describes the access control that passthrough for e would skip, or returns "". Only e's namespace counts:
+// other namespaces have other backends, and must not be able to disable the passthrough.
 func (h *ingressBuild) bypassed(e *core.Entry, candidates []candidate) string {
 	for _, c := range candidates {
 		switch other := c.Entry; {
@@ -98,7 +98,7 @@ func (h *ingressBuild) bypassed(e *core.Entry, candidates []candidate) string {
 	return ""
 }
 
-// warnOfUnseenRequests tells the authors of what needs to see requests that it applies to plain HTTP only.
+// warnOfHTTPOnlyFeatures warns about the features and paths that now apply only to plain HTTP, because the gateway cannot see inside TLS.
 func (h *ingressBuild) warnOfUnseenRequests(root *candidate, candidates []candidate) {
 	v := root.Version
 	unseen := func(f model.Filter) bool {
@@ -121,7 +121,7 @@ func (h *ingressBuild) warnOfUnseenRequests(root *candidate, candidates []candid
 	}
 }
 
-// notePassthrough keeps the list of passthrough hosts, from which streams are composed. next is nil for a host that is gone.
+// recordPassthrough updates the list of passthrough hosts, from which TCP streams are built later. next is nil if the host was deleted.
 func (st *Stage) notePassthrough(key model.HostKey, next *Built) {
 	if _, had := st.Passthroughs[key]; had {
 		delete(st.Passthroughs, key)

@@ -12,22 +12,22 @@ import (
 	"headgate/gateway/problem"
 )
 
-// candidate is a path that competes for a place in the host.
+// candidate is an Ingress path that competes with the other paths of its host. If two are equal, the older Ingress wins.
 type candidate struct {
 	routing.ClaimedPath
-	// isAppRoot is set for the redirect of app-root, which is no rule of the Ingress.
+	// isAppRoot is set for the redirect that the app-root annotation generates.
 	isAppRoot bool
-	// matching says how the path is compared. arrange sets it, and the other fields in a host with regular expressions.
+	// orderPaths sets the fields below. pattern, sortKey and duplicate are used only if the host has regexes.
 	matching matching
 	pattern  string // the regular expression that is run
-	text     string // decides its place in matching order
-	twin     bool   // the same path also has another place in the host
+	text     string // determines the matching order
+	twin     bool   // the host also matches the same path in another way
 }
 
-// pathKey is what may exist once in a host.
+// pathKey identifies a path. Two paths of a host conflict if their keys are equal.
 type pathKey struct {
 	exact bool
-	regex bool // value means something else than itself
+	regex bool // value is a pattern, not literal text
 	value string
 }
 
@@ -35,10 +35,9 @@ func (c *candidate) key() pathKey {
 	return pathKey{c.Path.Exact, c.Path.Regex && (c.Path.Unreadable != "" || !c.Path.Plain()), c.Value}
 }
 
-// assignPaths lets the oldest object win each path; what a fallback serves comes after every
-// path that somebody wrote.
+// assignPaths gives each path to the oldest Ingress that has it. A default backend loses to any explicit path.
 func (h *ingressBuild) assignPaths() []candidate {
-	candidates := make([]candidate, 0, len(h.entries[0].Served.Host(h.key).Paths)) // most hosts have one claim
+	candidates := make([]candidate, 0, len(h.entries[0].Served.Host(h.key).Paths)) // Most hosts have one Ingress.
 	owners := map[pathKey]candidate{}
 	for _, e := range h.entries {
 		paths := e.Served.Host(h.key).Paths
@@ -64,7 +63,7 @@ func (h *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
 	return c
 }
 
-// assignRest gives the rest of the host to the oldest default backend, unless a path "/" has it.
+// assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/".
 func (h *ingressBuild) assignRest(candidates []candidate, owners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
 	for _, e := range h.entries {
@@ -88,13 +87,14 @@ func (h *ingressBuild) assignRest(candidates []candidate, owners map[pathKey]can
 	return candidates
 }
 
-// loss is a path that another one has won.
+// loss records a path that has lost a conflict, and the path that won.
 type loss struct {
 	candidate
 	winner *claim.Path
 }
 
-// lostPaths gives the protected paths that have lost as routes, each with the matches of its winner.
+// lostPaths returns a route for each protected path that has lost a conflict, with the winner's match and the loser's access checks.
+// These routes are not served. A later stage uses them to detect a winner that lacks those checks.
 func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matches map[*claim.Path][]model.PathMatch
@@ -115,7 +115,7 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 			if won != nil {
 				break
 			}
-			if next.Path == winner { // it has lost, too
+			if next.Path == winner { // The winner later lost another conflict, so follow the chain.
 				won = matches[next.winner]
 				winner = next.winner
 			}
@@ -129,10 +129,11 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	return routes
 }
 
-// invalidRegexes returns a route for each path that has checks of its own and a regular expression that the proxy has rejected.
+// invalidRegexes returns a route for each path that has its own access checks and a regex that the proxy has rejected. A later stage
+// blocks the requests that the regex may have been meant to protect.
 //
-// An expression such as "/(admin|metrics" may be meant for any request. If the expressions of an earlier version are known, they are
-// the better guess, and they are still in force. The invalid one is then left out, so that a typo does not close the whole site.
+// A regex such as "/(admin|metrics" could be meant for any request. If an earlier version of the Ingress had regexes, those are a
+// better guess and still apply. The invalid regex is then left out, so that a typo does not block the whole site.
 func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.Route) {
 	hasEarlierRegex := map[*core.Entry]bool{}
 	for i := range candidates {
@@ -160,7 +161,7 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 func (h *ingressBuild) lose(c, winner candidate) {
 	h.losses = append(h.losses, loss{c, winner.Path})
 	if c.Path.Broken != "" {
-		return // the version that has the path is not the one that is served
+		return // The path comes from a version that is not served, so there is nothing to report.
 	}
 	what := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(c.Path.Value), typeName(c.Path), h.Name)
 	if c.Path.IsFallback() {

@@ -16,20 +16,20 @@ import (
 	"headgate/gateway/problem"
 )
 
-// hostShare divides the room of a host among namespaces.
+// hostQuota divides the size limit of one host fairly among the namespaces that have paths on it.
 type hostShare struct {
 	*ingressBuild
 	candidates []candidate
-	routes     []*model.Route // of the candidates
-	order      []int          // places of the candidates, those of the oldest object first
+	routes     []*model.Route // routes[i] belongs to candidates[i]
+	order      []int          // indexes of the candidates, oldest Ingress first
 	sizes      []int64        // bytes of each route
-	level      int64          // the most bytes of a namespace
-	// slow are the routes that are dropped because of what they cost each request.
+	level      int64          // the quota of each namespace
+	// slow holds the indexes of the routes that are dropped because the host has too many slow regexes.
 	slow map[int]struct{}
 }
 
-// shareHost has the routes of a host fit into one record of the proxy, which would else take no change of the host any more, whoever
-// makes it. Of a namespace that asks for more than its share, the paths of the youngest objects answer 503.
+// enforceQuota makes the routes of a host fit into one record of the proxy's state. An oversized record would block all further
+// changes to the host, for every namespace. If a namespace exceeds its quota, the paths of its youngest Ingresses return 503.
 func (h *ingressBuild) shareHost(host *model.Host, candidates []candidate) {
 	s := &hostShare{ingressBuild: h, candidates: candidates, routes: host.Routes, level: fairshare.Unlimited}
 	s.dropSlow()
@@ -45,8 +45,7 @@ func (h *ingressBuild) shareHost(host *model.Host, candidates []candidate) {
 	h.keepUpstreams(host)
 }
 
-// measure finds out what each route takes and what each namespace may take. What several routes of an object have in common counts for
-// the oldest of them.
+// measure computes the size of each route, and the quota of each namespace. Data that several routes share counts for the oldest one.
 func (s *hostShare) measure() {
 	sorted := &model.Host{}
 	for _, i := range s.order {
@@ -68,13 +67,14 @@ func (s *hostShare) measure() {
 
 func (s *hostShare) owner(i int) string { return s.candidates[i].Version.Meta.Namespace }
 
-// attempts are ways to divide a share, the best first: how many sixteenths of it are for what is served, and how exactly the rest is
-// closed (closing.keep). Beginnings of a few letters also close what others have below "/".
+// fitAttempts lists ways to spend a quota, best first. The first number says how many sixteenths go to served routes. The rest is left
+// for routes that block the dropped paths by a prefix, and the second number is the length of that prefix. A shorter prefix needs less
+// space, but also blocks requests that another namespace's "/" would serve.
 func attempts() [][2]int {
 	return [][2]int{{15, 48}, {15, 12}, {12, 48}, {12, 12}, {15, 6}, {15, 3}, {12, 3}, {8, 1}, {0, 1}}
 }
 
-// fit gives the routes that there is room for, and those that close what is dropped.
+// fitRoutes returns the routes that fit into the quota, and the routes that return 503 for the dropped paths.
 func (s *hostShare) fit() []*model.Route {
 	const parts = 16
 	var c *closing
@@ -88,12 +88,12 @@ func (s *hostShare) fit() []*model.Route {
 			return routes
 		}
 	}
-	// So many namespaces ask for so much that not even the first letters fit.
+	// Even one-letter prefixes do not fit, because too many namespaces exceed their quota. Use the last attempt anyway.
 	s.reportDropped(c.dropped)
 	return c.all()
 }
 
-// drop reports which routes of those who ask for more than their share do not fit into the part of it that is for served ones.
+// chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to servedBytes.
 func (s *hostShare) drop(served int64) []bool {
 	dropped := make([]bool, len(s.routes))
 	for i := range s.slow {
@@ -121,7 +121,7 @@ func (s *hostShare) drop(served int64) []bool {
 	return dropped
 }
 
-// dropSlow finds the regular expressions that are too many to be run one by one.
+// dropSlowRegexes limits the regexes that the proxy must run one by one for each request, because they cannot be combined with others.
 func (s *hostShare) dropSlow() {
 	if !s.regex {
 		return
@@ -148,7 +148,7 @@ func (s *hostShare) dropSlow() {
 	}
 }
 
-// oldestFirst gives the places of the candidates by the age of their objects.
+// oldestFirst returns the indexes of the candidates, sorted by the age of their Ingresses.
 func oldestFirst(candidates []candidate) []int {
 	order := make([]int, len(candidates))
 	for i := range order {
@@ -158,8 +158,8 @@ func oldestFirst(candidates []candidate) []int {
 	return order
 }
 
-// compareCandidates puts the paths of the oldest object first, and those of one in the order in which they stand there; the default backend
-// comes last.
+// compareCandidates sorts paths by the age of their Ingress, and then by their position in it. A default backend comes last in its
+// Ingress.
 func compareCandidates(a, b *candidate) int {
 	return cmp.Or(
 		core.CompareAge(a.Entry, b.Entry),
@@ -167,11 +167,12 @@ func compareCandidates(a, b *candidate) int {
 		cmp.Compare(a.Path.Rule, b.Path.Rule), cmp.Compare(a.Path.Index, b.Path.Index))
 }
 
-// atMost is a bound of BytesOf that costs next to nothing: nearly every host is far below the limit.
+// sizeUpperBound cheaply overestimates the encoded size of a host. Almost all hosts are far below the limit, and need no exact
+// measurement.
 func atMost(h *model.Host) int64 {
 	const (
 		numbersAndNames = 400
-		escaped         = 6 // bytes that a byte may become in JSON
+		escaped         = 6 // JSON may escape one byte as \u0000.
 	)
 	sum := luastate.FiltersSize(h.Routes)
 	for _, r := range h.Routes {
@@ -193,7 +194,7 @@ func atMost(h *model.Host) int64 {
 	return int64(sum)
 }
 
-// reportDropped tells each object how many of its paths are not served. What answered 503 anyway has been reported.
+// reportDropped reports to each Ingress how many of its paths are dropped. Paths that already returned 503 have been reported before.
 func (s *hostShare) reportDropped(dropped []bool) {
 	first := map[*core.Entry]*candidate{}
 	counts := map[*core.Entry]int{}
@@ -218,7 +219,7 @@ func (s *hostShare) reportDropped(dropped []bool) {
 	}
 }
 
-// keepUpstreams forgets those that no route of the host has in the end.
+// dropUnusedUpstreams removes the upstreams that only dropped routes used.
 func (h *ingressBuild) keepUpstreams(host *model.Host) {
 	kept := map[model.UpstreamID]struct{}{}
 	for _, r := range host.Routes {

@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// Stage holds the hosts of Ingresses.
+// Stage is the build stage that turns Ingresses into virtual hosts. It keeps the hosts between builds.
 type Stage struct {
 	*core.State
 	certs   *certs.Stage
@@ -20,7 +20,7 @@ type Stage struct {
 	// SolverNames are the hosts with a path that answers an ACME challenge.
 	SolverNames map[model.HostName]struct{}
 	servers     tlsServers
-	// defaultCertificates has that of each class. It is nil for a class that has only the generated one.
+	// defaultCertificates holds the default certificate of each Ingress class, or nil if the class uses the generated fallback certificate.
 	defaultCertificates map[model.ClassName]*certs.Certificate
 }
 
@@ -39,19 +39,19 @@ func New(state *core.State, certificates *certs.Stage, routes *routing.Stage) *S
 	}
 }
 
-// Built is one host of Ingresses as it was built.
+// Built is the result of building one virtual host.
 type Built struct {
 	routing.Output
-	// server is nil for the default TLS handshake.
+	// server requests an nginx server block with special TLS settings. It is nil if the host uses the defaults.
 	server *serverRequest
 	// order is nil unless ACME provides the certificate.
 	order *claim.Order
 	// passthrough is nil if TLS ends at the gateway.
 	passthrough *Passthrough
-	// Lost has the protected paths that an older object has won, and those whose regular expression is invalid (Match.Vague).
-	// It is nil for nearly all hosts.
+	// Lost holds the protected paths that are not served, because an older Ingress has the same path or their regex is invalid
+	// (Match.Vague). A later stage keeps their requests from reaching unprotected routes. It is nil for almost all hosts.
 	Lost *model.Host
-	// Protected is set if a route has checks of its own.
+	// Protected is set if a route has access control beyond the global configuration.
 	Protected bool
 }
 

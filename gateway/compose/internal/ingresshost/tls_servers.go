@@ -11,14 +11,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// nginx.conf repeats every profile in every server, so servers are bounded, and many of them leave less room for profiles.
+// A host with its own client CA or ciphers needs a separate server block in nginx.conf. Each block repeats every profile (set of proxy
+// settings), so the number of blocks is limited, and more blocks leave room for fewer profiles.
 const (
-	MaxServers      = 32     // of one namespace
-	maxServerHosts  = 10_000 // of one namespace
+	MaxServers      = 32     // server blocks per namespace
+	maxServerHosts  = 10_000 // hosts per namespace that use such blocks
 	MaxServersOfAll = 128
 )
 
-// tlsServers collects the hosts that have a handshake of their own.
+// tlsServers tracks the hosts that need their own TLS settings.
 type tlsServers struct {
 	wanted      map[model.HostKey]*serverRequest
 	denied      map[model.HostKey]bool
@@ -31,7 +32,7 @@ func newTLSServers() tlsServers {
 	return tlsServers{wanted: map[model.HostKey]*serverRequest{}, authorities: certs.Cache[*certs.Authority]{}}
 }
 
-// set notes what a host asks for after it was built; out is nil if it was removed.
+// recordRequest records which server block a host needs. out is nil if the host was removed.
 func (s *tlsServers) set(key model.HostKey, out *Built) {
 	if out != nil && out.server != nil {
 		s.wanted[key] = out.server
@@ -47,7 +48,7 @@ func wildcardAbove(key model.HostKey) model.HostKey {
 	return model.HostName("*." + parent).In(key.Class)
 }
 
-// LimitServers decides which hosts get their server, and builds those again for which that has changed.
+// LimitServers decides which hosts get their server block, and rebuilds the hosts for which that decision has changed.
 func (st *Stage) LimitServers(rebuild func()) {
 	s := &st.servers
 	s.authorities.ForgetUnused(st.certs.PeerSecretUsers)
@@ -61,7 +62,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 		}
 	}
 	s.denied = denied
-	rebuild() // they ask for the same as before
+	rebuild() // Rebuilding does not change the hosts' requests, so one pass is enough.
 	before := len(s.list.Servers)
 	s.list = st.listServers()
 	s.changed = false
@@ -70,8 +71,8 @@ func (st *Stage) LimitServers(rebuild func()) {
 	}
 }
 
-// overLimit hands out servers in rounds: the oldest of each namespace, then the second oldest, and so on. It returns the hosts
-// that get none.
+// hostsOverLimit returns the hosts that get no server block. Blocks are granted in rounds: first the oldest request of each namespace,
+// then the second oldest, and so on.
 func (s *tlsServers) overLimit() map[model.HostKey]bool {
 	keys := slices.SortedFunc(maps.Keys(s.wanted), func(x, y model.HostKey) int {
 		return cmp.Or(claim.CompareAge(s.wanted[x].by.Claim, s.wanted[y].by.Claim), x.Compare(y))
@@ -117,7 +118,8 @@ func (st *Stage) listServers() model.HostTLS {
 			wildcards = wildcards || key.Name.Wildcard()
 		}
 	}
-	if wildcards { // a host of its own inherits nothing from a wildcard
+	// A specific host must not inherit the TLS settings of a wildcard that covers it, so list it explicitly with the default server.
+	if wildcards {
 		for key := range st.Hosts {
 			if above, covered := hosts[wildcardAbove(key)]; covered && hosts[key].Server == "" {
 				hosts[key] = model.TLSHost{Name: key.Name, Class: key.Class, Source: above.Source}
