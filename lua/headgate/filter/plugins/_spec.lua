@@ -8,20 +8,21 @@ local crypto = require "headgate.pdk.crypto"
 local library = require "headgate.filter.plugins.library"
 local lossless = require "headgate.filter.plugins.lossless"
 local networks = require "headgate.filter.plugins.networks"
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 local shared = require "headgate.filter.plugins.shared"
 local splitters = require "headgate.filter.plugins.splitters"
 local stores = require "spec.support.stores"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
 
-local function load(source, hooks)
+-- Compile a plugin under the file name p.lua. Returns its hooks, or nil and an error.
+local function load_plugin(source, hooks)
     return code.load({ name = "p", source = source, hooks = hooks or { "access" } })
 end
 
---- Run the text of a hook, and return its error.
+--- Run Lua code as a plugin's access hook, and return its error or nil. The code is on line 2 of p.lua.
 local function failure_of(text)
-    local plugin = assert(load("return { access = function()\n" .. text .. "\nend }"))
+    local plugin = assert(load_plugin("return { access = function()\n" .. text .. "\nend }"))
     local ok, why = budget.run(false, plugin.access)
     assert.is_nil(debug.gethook())
     return not ok and why or nil
@@ -37,9 +38,9 @@ local function sorted_keys(t)
 end
 
 describe("plugins", function()
-    -- Plugins in the field rely on these names. Add to the lists; never remove or rename.
-    it("keep their interface, and the reference has all of it", function()
-        run({}) -- it leaves a fake ngx
+    -- Existing plugins rely on these names. Add to the lists, but never remove or rename anything.
+    it("keep their interface, and the reference documents all of it", function()
+        run_filter({}) -- installs a fake ngx
         local _, methods, fields = view.metatable({})
         local globals, names = library.new(), {}
         for _, name in ipairs(sorted_keys(globals)) do
@@ -75,12 +76,12 @@ describe("plugins", function()
     end)
 
     it("are refused with file and line", function()
-        assert.matches("^p.lua:2: invalid escape", select(2, load('\nreturn "\\d"')))
-        assert.matches("^p.lua:1: there is no global require", select(2, load('require "ffi"')))
-        assert.matches("^p.lua:1: x is not declared", select(2, load("x = 1")))
-        assert.matches("^p.lua:1: it runs too long", select(2, load("while true do end")))
-        assert.matches("hook log is not a function", select(2, load("return {log=1}", { "log" })))
-        assert.is_nil((load(string.dump(function() end))))
+        assert.matches("^p.lua:2: invalid escape", select(2, load_plugin('\nreturn "\\d"')))
+        assert.matches("^p.lua:1: there is no global require", select(2, load_plugin('require "ffi"')))
+        assert.matches("^p.lua:1: x is not declared", select(2, load_plugin("x = 1")))
+        assert.matches("^p.lua:1: it runs too long", select(2, load_plugin("while true do end")))
+        assert.matches("hook log is not a function", select(2, load_plugin("return {log=1}", { "log" })))
+        assert.is_nil((load_plugin(string.dump(function() end))))
     end)
 
     it("cannot run for ever", function()
@@ -107,9 +108,9 @@ describe("plugins", function()
         assert.matches("^p.lua:2: crypto.sha256 takes a string", failure_of("crypto.sha256(1)"))
     end)
 
-    it("leave no hook behind while they wait", function()
+    it("remove the debug hook while they wait", function()
         local hook_meanwhile = "not run"
-        local plugin = assert(load("return { access = function(wait) wait() while 1 do end end }"))
+        local plugin = assert(load_plugin("return { access = function(wait) wait() while 1 do end end }"))
         local _, why = budget.run(false, plugin.access, function()
             budget.wait({}, function() hook_meanwhile = debug.gethook() end)
         end)
@@ -118,26 +119,29 @@ describe("plugins", function()
     end)
 
     describe("on a route", function()
-        local function request(text, entry, o)
-            entry, o = entry or {}, o or {}
+        -- Send a request for /a/b through a plugin whose access hook is `text`; nil means that its code is missing. The plugin may
+        -- call the URL named "url". In the result, `backend` is "main" if the request was forwarded, `sent` has its headers, and
+        -- `calls` has the plugin's HTTP calls.
+        local function send_request(text, entry, options)
+            entry, options = entry or {}, options or {}
             entry.policy, entry.name, entry.hooks = "n/p", "p", { "access" }
             entry.code, entry.use = "code", "use"
-            o.objects = {
-                code = text and assert(load("return { access = function(r, config) " .. text
+            options.objects = {
+                code = text and assert(load_plugin("return { access = function(r, config) " .. text
                     .. " end }")),
                 use = { config = cjson.decode('{"name": "X-A"}'), endpoints = {
                     url = { to = { upstream = "up" }, host = "h", target = "/base/?k=1" },
                 } },
                 up = { count = 1 },
             }
-            return run({ plugins = { list = { entry } } }, o)
+            return run_filter({ plugins = { list = { entry } } }, options)
         end
 
         it("change the request, or answer it at once", function()
-            local seen = request("r:set_header(config.name, 7)")
-            assert.same({ "7", "main" }, { seen.sent["x-a"], seen.backend })
-            seen = request("pcall(r.respond, r, 403) r:set_header('X-A', 1)")
-            assert.same({ 403 }, { seen.status, seen.sent["x-a"], seen.backend })
+            local result = send_request("r:set_header(config.name, 7)")
+            assert.same({ "7", "main" }, { result.sent["x-a"], result.backend })
+            result = send_request("pcall(r.respond, r, 403) r:set_header('X-A', 1)")
+            assert.same({ 403 }, { result.status, result.sent["x-a"], result.backend })
         end)
 
         it("fail the request, unless they are optional or it is exempt", function()
@@ -151,18 +155,18 @@ describe("plugins", function()
                 "r:set_shared('a', ('x'):rep(3901), 1)", "r:each_line('url', nil, type)",
                 "net.contains('10.0.0.0/33', r.client)",
             }) do
-                local seen = request(text)
-                assert.same({ 500 }, { seen.status, seen.backend }, text)
-                assert.equal("main", request(text, { optional = true }).backend, text)
+                local result = send_request(text)
+                assert.same({ 500 }, { result.status, result.backend }, text)
+                assert.equal("main", send_request(text, { optional = true }).backend, text)
             end
-            assert.equal("main", request("error('x')", { except = { { path = "/a" } } }).backend)
-            assert.is_nil(request(nil).backend)
+            assert.equal("main", send_request("error('x')", { except = { { path = "/a" } } }).backend)
+            assert.is_nil(send_request(nil).backend)
         end)
 
-        it("cannot read a request that they have kept", function()
+        it("cannot read a request object that they saved from an earlier request", function()
             local source = "if config.kept then r:set_header('X-A', config.kept.path) end "
                 .. "config.kept = r"
-            assert.equal(500, request(source, nil, { requests = 2 }).status)
+            assert.equal(500, send_request(source, nil, { requests = 2 }).status)
 
             local state, meanwhile = { hook = "access" }, nil
             budget.run(true, budget.wait, state, function() meanwhile = state.hook end)
@@ -170,28 +174,28 @@ describe("plugins", function()
         end)
 
         it("get one result from a method that succeeds", function()
-            local seen = request("local t = {} table.insert(t, r:body()) r:set_header('X-A', #t)")
-            assert.equal("1", seen.sent["x-a"])
+            local result = send_request("local t = {} table.insert(t, r:body()) r:set_header('X-A', #t)")
+            assert.equal("1", result.sent["x-a"])
             assert.is_nil(failure_of("assert(json.decode(nil, 'an error') == nil)"))
         end)
 
         it("read a cookie by its whole name, in linear time", function()
             local function value_in(header)
-                local o = { var = { http_cookie = header } }
-                return request("r:set_header('X-A', r:cookie('id'))", nil, o).sent["x-a"]
+                local options = { var = { http_cookie = header } }
+                return send_request("r:set_header('X-A', r:cookie('id'))", nil, options).sent["x-a"]
             end
             assert.equal("2=", value_in("ID=0;no id=1; id=2= ; id=3"))
             assert.is_nil(value_in("id; =id"))
-            assert.equal("1", value_in(("a"):rep(2 ^ 20) .. "; id=1")) -- or this takes hours
+            assert.equal("1", value_in(("a"):rep(2 ^ 20) .. "; id=1")) -- a quadratic parser would take hours
         end)
 
         it("leave room for the r:send of other namespaces", function()
-            run({})
+            run_filter({})
             local function never_deliver() return true end
             local send = calls.new({ later = never_deliver }).send
-            local function anything() return {} end
-            local r = { refresh = anything, get = anything, upstream = anything, permit = anything }
-            local function accepted(policy)
+            local function stub() return {} end
+            local r = { refresh = stub, get = stub, upstream = stub, permit = stub }
+            local function sends_accepted(policy)
                 local use = { endpoints = { url = { to = {}, host = "h", target = "/" } } }
                 local n = 0
                 while send({ r = r, use = use, entry = { policy = policy } }, "url") do
@@ -199,21 +203,22 @@ describe("plugins", function()
                 end
                 return n
             end
+            -- There are 64 slots, and each namespace gets half of the free ones. a/p and a/q are in the same namespace.
             assert.same({ 32, 0, 16, 8 },
-                { accepted("a/p"), accepted("a/q"), accepted("b/p"), accepted("c/p") })
+                { sends_accepted("a/p"), sends_accepted("a/q"), sends_accepted("b/p"), sends_accepted("c/p") })
         end)
 
-        it("call only below their URLs, and no input ends a line of the call", function()
+        it("call only paths below their URL, and cannot inject line breaks", function()
             local alphabet = { "\r", "\n", "\0", " ", "#", "a", ":", "%" }
             for _ = 1, 200 do
                 local bytes = {}
                 for i = 1, 6 do
                     bytes[i] = "\\" .. ("%03d"):format(alphabet[math.random(#alphabet)]:byte())
                 end
-                local seen = request(([[local s = "%s" r:call("url", { method = "GET" .. s,
+                local result = send_request(([[local s = "%s" r:call("url", { method = "GET" .. s,
                     path = "/" .. s, query = s, headers = { A = s } })]]):format(
                     table.concat(bytes)))
-                local head = table.concat(seen.calls[1].head)
+                local head = table.concat(result.calls[1].head)
                 assert.matches("^GET%S+ /base/%S+%?k=1&%S+ HTTP/1.1\r\nHost: h\r\na: [^\r\n]+\r\n$",
                     head)
             end
@@ -314,6 +319,7 @@ end)
 
 describe("networks of plugins", function()
     it("contain the addresses of their prefix and family", function()
+        -- Each case is { network or list, address, true if it matches }.
         for _, case in ipairs({
             { "192.0.2.77/25", "192.0.2.127", true }, { "192.0.2.0/25", "192.0.2.128", false },
             { "192.0.2.1", "::ffff:192.0.2.1", true }, { "::ffff:10.0.0.0/104", "10.9.9.9", true },
@@ -331,13 +337,13 @@ describe("networks of plugins", function()
 end)
 
 describe("shared values of plugins", function()
-    local now, all
+    local now, all_stores
 
-    --- Each call stands for another worker.
+    --- Open the shared values of a policy, as a new worker would.
     local function worker(policy)
         local pdk = {
             sign = function(text) return crypto.digest("sha256", text) end,
-            store = function(kind, owner) return all:open(kind, owner) end,
+            store = function(kind, owner) return all_stores:open(kind, owner) end,
         }
         return shared.new(pdk, { policy = policy or "a/p", title = policy or "a/p" })
     end
@@ -348,7 +354,7 @@ describe("shared values of plugins", function()
 
     before_each(function()
         now = 0
-        all = stores.new({ now = function() return now end, kinds = {
+        all_stores = stores.new({ now = function() return now end, kinds = {
             { name = "plugins", capacity = 1000, when_full = "evict" },
             { name = "texts", capacity = 400, when_full = "refuse" },
         } })
@@ -369,7 +375,7 @@ describe("shared values of plugins", function()
         while writer:set("key" .. stored, 1, 10) and writer:set("key" .. stored, text, 10) do
             stored = stored + 1
         end
-        assert.equal(320, stored)
+        assert.equal(320, stored) -- one namespace may use 80% of the capacity of 400
         assert.is_true(worker("b/p"):set("key", text, 10))
     end)
 
@@ -404,6 +410,7 @@ end)
 describe("tasks of plugins", function()
     local now, store, timers, objects, runs, logged, worker_id, exiting, reported
 
+    -- Simulate a new worker, and return its scheduler function ("tick"). Each run of a task appends to `runs`.
     local function new_worker()
         local pdk = {
             now = function() return now end, background = function() return {} end,
@@ -421,7 +428,7 @@ describe("tasks of plugins", function()
         return tasks.new(pdk, {
             prepare = function(entry) entry.title, entry.store = entry.policy, store end,
             load = function(entry)
-                entry.loaded = assert(load("return { task = function(t, config) "
+                entry.loaded = assert(load_plugin("return { task = function(t, config) "
                     .. "table.insert(config.runs, 1) " .. entry.code .. " end }", { "task" }))
                 entry.used = { config = { runs = runs } }
                 return entry.used
@@ -429,7 +436,8 @@ describe("tasks of plugins", function()
         })
     end
 
-    local function push(...)
+    -- Replace the configured tasks, as the daemon would. Each has its policy ("namespace/name") and the Lua code of its hook.
+    local function set_tasks(...)
         local names = {}
         for i, task in ipairs({ ... }) do
             names[i] = cjson.encode(task)
@@ -444,8 +452,9 @@ describe("tasks of plugins", function()
         end
     end
 
-    --- @tparam function|nil each_second what happens after each tick
-    local function pass(seconds, tick, each_second)
+    --- Advance the clock, and call `tick` once a second.
+    -- @tparam function|nil each_second pass finish_timers to run the started tasks; otherwise they stay in `timers` and count as running
+    local function advance(seconds, tick, each_second)
         for _ = 1, seconds do
             tick()
             now = now + 1
@@ -471,15 +480,15 @@ describe("tasks of plugins", function()
     end)
 
     it("run in one worker, as often as they ask, also across a reload", function()
-        push({ policy = "a/p", code = "return 20" })
+        set_tasks({ policy = "a/p", code = "return 20" })
         worker_id = 1
-        pass(5, new_worker(), finish_timers)
+        advance(5, new_worker(), finish_timers)
         assert.equal(0, #runs)
         worker_id = 0
-        pass(10, new_worker(), finish_timers)
-        pass(10, new_worker(), finish_timers)
+        advance(10, new_worker(), finish_timers)
+        advance(10, new_worker(), finish_timers)
         assert.equal(1, #runs)
-        pass(2, new_worker(), finish_timers)
+        advance(2, new_worker(), finish_timers)
         assert.equal(2, #runs)
     end)
 
@@ -488,8 +497,8 @@ describe("tasks of plugins", function()
             ["error('down')"] = "down", ["while true do end"] = "too long", ["return 0"] = "86400",
         }) do
             runs = {}
-            push({ policy = "a/p", code = text })
-            pass(12, new_worker(), finish_timers)
+            set_tasks({ policy = "a/p", code = text })
+            advance(12, new_worker(), finish_timers)
             assert.equal(2, #runs)
             assert.matches("^a/p has failed: task: .*" .. why, logged[#logged])
         end
@@ -497,43 +506,43 @@ describe("tasks of plugins", function()
 
     it("are reported as failing until they succeed or are removed", function()
         local tick = new_worker()
-        push({ policy = "a/p", code = "if #config.runs ~= 2 then error('down') end return 5" })
-        pass(2, tick, finish_timers)
+        set_tasks({ policy = "a/p", code = "if #config.runs ~= 2 then error('down') end return 5" })
+        advance(2, tick, finish_timers)
         assert.matches("down", reported["a/p"])
-        pass(12, tick, finish_timers)
+        advance(12, tick, finish_timers)
         assert.is_nil(reported)
-        pass(6, tick, finish_timers)
+        advance(6, tick, finish_timers)
         assert.matches("down", reported["a/p"])
-        push()
-        pass(1, tick)
+        set_tasks()
+        advance(1, tick)
         assert.is_nil(reported)
     end)
 
     it("never overlap, but a new version starts as soon as the old one has ended", function()
         local tick = new_worker()
-        push({ policy = "a/p", code = "" })
-        pass(100, tick)
-        push({ policy = "a/p", code = "return 5" })
-        pass(5, tick)
+        set_tasks({ policy = "a/p", code = "" })
+        advance(100, tick)
+        set_tasks({ policy = "a/p", code = "return 5" })
+        advance(5, tick)
         assert.equal(1, #timers)
         finish_timers()
-        pass(1, tick)
+        advance(1, tick)
         assert.equal(1, #timers)
     end)
 
     it("go on after their worker has died or retired", function()
-        push({ policy = "a/p", code = "" })
-        pass(30, new_worker())
+        set_tasks({ policy = "a/p", code = "" })
+        advance(30, new_worker())
         timers = {}
         local successor = new_worker()
-        pass(5, successor)
+        advance(5, successor)
         assert.equal(0, #timers)
-        pass(5, successor)
+        advance(5, successor)
         assert.equal(1, #timers)
         exiting = true
         finish_timers()
         exiting = false
-        pass(1, new_worker())
+        advance(1, new_worker())
         assert.equal(1, #timers)
     end)
 
@@ -542,8 +551,8 @@ describe("tasks of plugins", function()
         for i = 1, 40 do
             table.insert(list, 1, { policy = "a/p" .. i, code = "" })
         end
-        push(unpack(list))
-        pass(1, new_worker())
-        assert.equal(16 + 1, #timers)
+        set_tasks(unpack(list))
+        advance(1, new_worker())
+        assert.equal(16 + 1, #timers) -- namespace a gets half of the 32 slots, and b's task runs too
     end)
 end)

@@ -1,9 +1,9 @@
---- The values and the sets of networks that a plugin shares between the workers of a host. They are
--- entries of the store, so they count towards the share of the policy's namespace.
+--- The key-value data and the sets of IP networks (such as ban lists) that a Lua plugin shares between the workers of a host. They live
+-- in shared memory, and count against the quota of the policy's Kubernetes namespace.
 --
--- A network is one entry, whose key contains its prefix. To match an address, a worker looks up the
--- prefix of each length that the set uses, the longest first. Each of those lengths has a marker in
--- the store. The set's version changes with each new marker, and the workers then read them again.
+-- Each network is one entry, keyed by its prefix. To match an address, a worker tries each prefix length that the set uses, longest
+-- first. A "marker" entry records each length in use. A new marker increments the set's version, which tells the workers to reread the
+-- markers.
 local networks = require "headgate.filter.plugins.networks"
 
 local char = string.char
@@ -11,23 +11,24 @@ local char = string.char
 local _M = {}
 local mt = { __index = _M }
 
---- The longest lifetime of an entry.
+--- The longest TTL of an entry.
 _M.MOST_SECONDS = 31 * 24 * 3600
---- A text of this length fits one page of the store, together with its key.
+--- The longest string value. Together with its key, it fits in one page of shared memory.
 _M.LONGEST_TEXT = 3900
--- A text up to this length takes no more room than a counter.
+-- A string up to this length takes no more memory than a counter, so it goes into the store for small values.
 local SHORT_TEXT = 20
 -- Markers outlive the networks that need them.
 local MARKER_SECONDS = _M.MOST_SECONDS + 60
-local HASH_BYTES, MOST_SETS = 12, 100
+local HASH_BYTES, MAX_CACHED_SETS = 12, 100
 local ADDRESS_SIZES = { 4, 16 }
 
---- A short beginning for keys, which no other plugin or policy can produce.
+--- Return a short key prefix that is unique to this plugin and policy.
 local function key_prefix(self, name)
     return self.sign(self.title .. "\n" .. name):sub(1, HASH_BYTES)
 end
 
---- @tparam table entry policy and title of one use of a plugin
+--- @tparam table pdk the proxy's services for filters
+-- @tparam table entry has `policy`, the policy's name, and `title`, which names both the plugin and the policy
 function _M.new(pdk, entry)
     local self = setmetatable({
         sign = pdk.sign, title = entry.title, sets = {}, set_count = 0,
@@ -41,7 +42,8 @@ local function store_for(self, value)
     return type(value) == "string" and #value > SHORT_TEXT and self.texts or self.small
 end
 
---- Both stores keep their entries in one dict, so either of them can read and delete any key.
+--- Store a value, or delete it if it is nil. If its size moves it to the other store, delete the old entry first. Both stores use the
+-- same dict, so self.small can read and delete any key.
 local function put(self, key, value, seconds)
     local old = self.small:get(key)
     if old ~= nil and (value == nil or store_for(self, old) ~= store_for(self, value)) then
@@ -64,11 +66,13 @@ function _M:set(key, value, seconds)
     return put(self, self.prefix .. key, value, seconds)
 end
 
---- @treturn table key, which is that of its version; and what this worker has read: version, and
---   lengths, a list for each size of addresses
-local function set_named(self, name)
+--- Return this worker's cached state for a set:
+--   key      the key of the set's version, and the prefix of its other keys
+--   version  the version that this worker last read
+--   lengths  the prefix lengths in use, by address size (4 or 16 bytes)
+local function network_set(self, name)
     if not self.sets[name] then
-        if self.set_count == MOST_SETS then
+        if self.set_count == MAX_CACHED_SETS then
             self.sets, self.set_count = {}, 0
         end
         self.set_count = self.set_count + 1
@@ -85,10 +89,11 @@ local function network_key(set, address, bits)
     return set.key .. char(#address, bits) .. "/" .. networks.prefix(address, bits)
 end
 
---- Markers are in the store "texts", which never evicts: losing one would lift many bans at once.
+--- Record that a set uses a prefix length. Markers go into the store "texts" because it never evicts entries. Losing a marker would
+-- lift all bans of that length.
 local function mark_length(self, set, size, bits)
     local texts, marker = self.texts, marker_key(set, size, bits)
-    -- A version begins at random, so that a set that has expired does not repeat an old one.
+    -- Start at a random version, so that a set that has expired and is recreated does not repeat an old version.
     local version, err = texts:incr(set.key, 0, math.random(2 ^ 30), MARKER_SECONDS)
     if not version then
         return nil, err
@@ -120,7 +125,7 @@ end
 --- Add a network to a set, or remove it if the value is nil.
 -- @return true, or nil and an error
 function _M:set_network(name, network, value, seconds)
-    local set = set_named(self, name)
+    local set = network_set(self, name)
     local address, bits = networks.parse_network(network)
     if not address then
         return nil, "it is not an IP address or a network"
@@ -137,13 +142,13 @@ end
 --- @return the value of exactly this network, or nil
 function _M:get_network(name, network)
     local address, bits = networks.parse_network(network)
-    return address and self.small:get(network_key(set_named(self, name), address, bits))
+    return address and self.small:get(network_key(network_set(self, name), address, bits))
 end
 
---- @tparam string|nil address its bytes
+--- @tparam string|nil address a binary IP address
 -- @return the value of the smallest network that contains the address, or nil
 function _M:match_network(name, address)
-    local set = set_named(self, name)
+    local set = network_set(self, name)
     local version = self.texts:get(set.key)
     if not version or not address then
         return nil

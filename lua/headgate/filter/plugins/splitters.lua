@@ -1,15 +1,15 @@
---- Splits a long response into lines or JSON items while it arrives. The whole of a list with
--- 100,000 bans has 16 MiB, and decoding it at once would stall the worker.
+--- Splits a large HTTP response into lines or JSON items while it arrives, for the background tasks of plugins. For example, a list of
+-- 100,000 banned IPs takes 16 MiB, and decoding it at once would stall the worker.
 --
--- A splitter has the functions feed(piece) and finish(). Both return an error, or nil. They call
--- emit(item, name) for each item; emit returns an error to stop them.
+-- A splitter has the functions feed(chunk) and finish(), which return an error message or nil. They call emit(item, list name) for
+-- each item. emit can stop the splitter by returning an error.
 local buffer = require "string.buffer"
 
 local byte, find, sub = string.byte, string.find, string.sub
 
 local _M = {}
 
-local LONGEST_ITEM = 256 * 1024
+local MAX_ITEM_BYTES = 256 * 1024
 local TOO_LONG = "an item of the response is larger than 256 KiB"
 local INVALID = "the response is not a complete JSON array or object"
 local QUOTE, BACKSLASH, COMMA = ('"\\,'):byte(1, 3)
@@ -23,8 +23,8 @@ local PUNCTUATION = {
 function _M.lines(emit)
     local self, unfinished = {}, ""
 
-    function self.feed(piece)
-        local text, start = unfinished .. piece, 1
+    function self.feed(chunk)
+        local text, start = unfinished .. chunk, 1
         local stop = find(text, "\n", #unfinished + 1, true)
         while stop do
             local err = emit((sub(text, start, stop - 1):gsub("\r$", "")))
@@ -34,7 +34,7 @@ function _M.lines(emit)
             start, stop = stop + 1, find(text, "\n", stop + 1, true)
         end
         unfinished = sub(text, start)
-        return #unfinished > LONGEST_ITEM and TOO_LONG or nil
+        return #unfinished > MAX_ITEM_BYTES and TOO_LONG or nil
     end
 
     function self.finish()
@@ -45,11 +45,11 @@ function _M.lines(emit)
 end
 
 --- Find the next bracket or comma that is not in a string.
--- @tparam table scan in_string and escaped, which carry over to the next piece
+-- @tparam table scan in_string and escaped, which carry over to the next chunk
 -- @treturn number|nil its position
-local function next_punctuation(scan, piece, from)
-    for at = from, #piece do
-        local c = byte(piece, at)
+local function next_punctuation(scan, chunk, from)
+    for pos = from, #chunk do
+        local c = byte(chunk, pos)
         if scan.escaped then
             scan.escaped = false
         elseif c == QUOTE then
@@ -57,7 +57,7 @@ local function next_punctuation(scan, piece, from)
         elseif scan.in_string then
             scan.escaped = c == BACKSLASH
         elseif PUNCTUATION[c] then
-            return at
+            return pos
         end
     end
 end
@@ -67,18 +67,20 @@ end
 -- @tparam function decode decodes JSON, and returns nil if it is invalid
 function _M.json_items(emit, decode)
     local self, scan = {}, { in_string = false, escaped = false }
+    -- `depth` is the current nesting of brackets. list_depth is the depth of the list that is being split, or nil outside of a list.
+    -- `ended` is true after the document's last bracket.
     local depth, list_depth, list_name, ended = 0, nil, nil, false
-    -- The text that has not been handled yet. It ends with the current piece.
+    -- The text that has not been handled yet. It ends with the current chunk.
     local pending = buffer.new()
 
-    --- Remove the pending text up to a position of the current piece, and the byte there.
-    local function take(piece, at)
-        local text = pending:get(#pending - (#piece - at) - 1)
+    --- Consume and return the pending text before position `pos` of the current chunk. The punctuation at `pos` is discarded.
+    local function consume(chunk, pos)
+        local text = pending:get(#pending - (#chunk - pos) - 1)
         pending:skip(1)
         return text
     end
 
-    --- Items are decoded many at a time, which is cheaper than a string for each.
+    --- Decode and emit comma-separated items. Decoding them in one batch is cheaper than creating a string for each.
     local function emit_all(text)
         local items = decode("[" .. text .. "]")
         for _, item in ipairs(items or {}) do
@@ -90,52 +92,52 @@ function _M.json_items(emit, decode)
         return not items and INVALID or nil
     end
 
-    local function open(piece, at)
-        local is_array = byte(piece, at) == OPEN_ARRAY
+    local function open_bracket(chunk, pos)
+        local is_array = byte(chunk, pos) == OPEN_ARRAY
         depth = depth + 1
         if depth == 1 then
             list_depth = is_array and 1 or nil
-            return (ended or find(take(piece, at), "%S")) and INVALID or nil
+            return (ended or find(consume(chunk, pos), "%S")) and INVALID or nil
         elseif depth == 2 and is_array and not list_depth then
-            list_depth, list_name = 2, decode(take(piece, at):match("^(.*):%s*$") or "")
+            list_depth, list_name = 2, decode(consume(chunk, pos):match("^(.*):%s*$") or "")
             return type(list_name) ~= "string" and INVALID or nil
         end
     end
 
-    local function close(piece, at)
+    local function close_bracket(chunk, pos)
         depth = depth - 1
         ended = depth == 0
         if depth + 1 == list_depth then
             list_depth = nil
-            return emit_all(take(piece, at))
+            return emit_all(consume(chunk, pos))
         elseif ended then
-            take(piece, at)
+            consume(chunk, pos)
         end
         return depth < 0 and INVALID or nil
     end
 
-    function self.feed(piece)
-        pending:put(piece)
-        local at, last_comma, err = next_punctuation(scan, piece, 1), nil, nil
-        while at and not err do
-            local c = byte(piece, at)
+    function self.feed(chunk)
+        pending:put(chunk)
+        local pos, last_comma, err = next_punctuation(scan, chunk, 1), nil, nil
+        while pos and not err do
+            local c = byte(chunk, pos)
             if c == OPEN_ARRAY or c == OPEN_OBJECT then
-                err = open(piece, at)
+                err = open_bracket(chunk, pos)
             elseif c ~= COMMA then
-                err = close(piece, at)
+                err = close_bracket(chunk, pos)
                 last_comma = list_depth and last_comma
             elseif depth == list_depth then
-                last_comma = at
+                last_comma = pos
             elseif depth == 1 then
-                take(piece, at) -- a member that is not a list
+                consume(chunk, pos) -- a member that is not a list
             end
-            at = next_punctuation(scan, piece, at + 1)
+            pos = next_punctuation(scan, chunk, pos + 1)
         end
-        err = err or last_comma and emit_all(take(piece, last_comma))
-        return err or #pending > LONGEST_ITEM and TOO_LONG or nil
+        err = err or last_comma and emit_all(consume(chunk, last_comma))
+        return err or #pending > MAX_ITEM_BYTES and TOO_LONG or nil
     end
 
-    --- Programs in Go write null for an empty list.
+    --- A bare null is accepted too, because Go programs encode an empty list that way.
     function self.finish()
         local is_complete = find(pending:tostring(), ended and "^%s*$" or "^%s*null%s*$")
         return not (is_complete and depth == 0) and INVALID or nil

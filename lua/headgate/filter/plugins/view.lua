@@ -1,7 +1,11 @@
---- The request as plugins see it: a view of the r of filters that checks its arguments, and that
--- stays as it is when the PDK changes. It is a stable interface: see docs/reference/plugins.md.
--- A view holds only its state: r, entry (of the route), use (handler.lua), hook (the running one).
--- In the hook task there is no request, and r is pdk.background().
+--- The request API that Lua plugins get. This "view" wraps the internal request object and validates all arguments. It is a stable
+-- interface (docs/reference/plugins.md), even if the internal object changes.
+--
+-- A view holds only a `state` with these fields:
+--   r      the internal request; in a background task, a stand-in from pdk.background()
+--   entry  the plugin's entry in the route's configuration
+--   use    the configuration that the policy gives to the plugin
+--   hook   the name of the running hook, or false
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
 local cookies = require "headgate.pdk.cookies"
@@ -14,8 +18,8 @@ local whole_body = require("headgate.pdk.body").whole
 
 local _M = {}
 
-local MOST_BODY = 1024 * 1024
-local MOST_NAMES, LONGEST_KEY = 1000, 64
+local MAX_BODY = 1024 * 1024
+local MAX_CACHED_NAMES, MAX_KEY_BYTES = 1000, 64
 local LEVELS = { error = "ERR", warn = "WARN", info = "NOTICE" }
 
 local function set_of(words)
@@ -26,42 +30,45 @@ local function set_of(words)
     return set
 end
 
--- A method can be used in the hooks of a request, unless it names others.
+-- By default, a method is allowed in all hooks of a request.
 local REQUEST_HOOKS = "access header body log"
 local ALL_HOOKS = REQUEST_HOOKS .. " task"
 local TASK_FIELDS = set_of "policy ctx"
 
+-- Plugins may not set the following headers, because the gateway controls them.
 local FRAMING = "connection content-length keep-alive te trailer transfer-encoding upgrade "
 local FIXED_IN_RESPONSE = set_of(FRAMING)
 local FIXED_IN_REQUEST = set_of(FRAMING .. [[host expect proxy cdn-loop x-request-id x-real-ip
     x-forwarded-for x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme x-scheme
     x-original-forwarded-for x-original-forwarded-host]])
 
-local function must(holds, why)
-    if not holds then
+-- Like assert, but the error points to the plugin's line.
+local function must(condition, why)
+    if not condition then
         budget.blame(why)
     end
 end
 
--- What is known of valid names of headers. LuaJIT compiles neither patterns nor short loops well.
-local names, known = {}, 0
+-- Caches the header names that were validated, because LuaJIT compiles neither patterns nor short loops well.
+local names, name_count = {}, 0
 
---- @treturn string the name in lower case
-local function key_of(name)
+--- Validate a header name.
+-- @treturn string the name in lower case
+local function header_key(name)
     if not names[name] then
         must(type(name) == "string" and #name <= 256 and name:find("^[%w!#$%%&'*+.^_`|~-]+$"),
             "the name of the header is not valid")
-        if known == MOST_NAMES then
-            names, known = {}, 0
+        if name_count == MAX_CACHED_NAMES then
+            names, name_count = {}, 0
         end
-        names[name], known = { key = name:lower() }, known + 1
+        names[name], name_count = { key = name:lower() }, name_count + 1
     end
     return names[name].key
 end
 
---- Check a header that is to be written.
-local function value_for(name, value, fixed)
-    if fixed[key_of(name)] then
+--- Validate a header that a plugin sets, and return its value as a string or nil. `fixed` is the set of forbidden names.
+local function checked_value(name, value, fixed)
+    if fixed[header_key(name)] then
         budget.blame("the gateway writes " .. name .. " itself")
     end
     must(value == nil or type(value) == "string" or type(value) == "number",
@@ -87,70 +94,73 @@ end
 
 local FIELDS = {
     method = function() return ngx.req.get_method() end,
-    scheme = function(s) return s.r:scheme() end,
-    host = function(s) return s.r.get("host") end,
-    path = function(s) return tostring(s.r.path) end,
-    query = function(s) return s.r.get("args") or "" end,
-    client = function(s) return s.r.get("remote_addr") end,
-    id = function(s) return s.r.get("headgate_request_id") end,
-    policy = function(s) return s.entry.policy end,
-    status = function(s) return s.hook ~= "access" and ngx.status or nil end,
+    scheme = function(state) return state.r:scheme() end,
+    host = function(state) return state.r.get("host") end,
+    path = function(state) return tostring(state.r.path) end,
+    query = function(state) return state.r.get("args") or "" end,
+    client = function(state) return state.r.get("remote_addr") end,
+    id = function(state) return state.r.get("headgate_request_id") end,
+    policy = function(state) return state.entry.policy end,
+    status = function(state) return state.hook ~= "access" and ngx.status or nil end,
     duration = function() return ngx.now() - ngx.req.start_time() end,
 }
 
-function FIELDS.ctx(s)
-    s.ctx = s.ctx or {}
-    return s.ctx
+function FIELDS.ctx(state)
+    state.ctx = state.ctx or {}
+    return state.ctx
 end
 
 --- Other requests and checks share the claims, so each use of a plugin gets its own copy.
-function FIELDS.claims(s)
-    local claims, copies = s.r:claims_of(s.entry), s.use.claims
+function FIELDS.claims(state)
+    local claims, copies = state.r:claims_of(state.entry), state.use.claims
     if claims and not copies[claims] then
         copies[claims] = deep_copy(claims)
     end
     return claims and copies[claims]
 end
 
---- The plugin may verify a user by this header and leave it as it is, for the backend to read.
-local function decides_by(s, key)
-    if s.hook == "access" then
-        headers.add_to_key(s.r, key)
+--- Add a header that the plugin reads to the response cache's key. The plugin may authenticate the user by this header, so the response
+-- may depend on it.
+local function add_to_cache_key(state, key)
+    if state.hook == "access" then
+        headers.add_to_key(state.r, key)
     end
 end
 
-local function read_body(s)
-    if s.body == nil then
-        s.body = s.r.body_length() == 0 and ""
-            or budget.wait(s, whole_body, s.r, MOST_BODY) or false
+local function read_body(state)
+    if state.body == nil then
+        state.body = state.r.body_length() == 0 and ""
+            or budget.wait(state, whole_body, state.r, MAX_BODY) or false
     end
-    return s.body or nil, not s.body and "the body is larger than 1 MiB, or unreadable" or nil
+    return state.body or nil, not state.body and "the body is larger than 1 MiB, or unreadable" or nil
 end
 
-local function add_readers(method)
-    method("header", nil, function(s, name)
-        local key = key_of(name)
-        local value, count = s.r:header(key)
+-- The add_ functions register the API. In method(name, hooks, f), `hooks` lists where the method is allowed; nil means REQUEST_HOOKS.
+local function add_request_getters(method)
+    method("header", nil, function(state, name)
+        local key = header_key(name)
+        local value, count = state.r:header(key)
         if not value then
-            local disclosed = s.hook == "access" and s.r.withheld
-                and credentials.may_disclose(s.r, key)
-            return disclosed and headers.joined(key, s.r.withheld[key]) or nil
+            -- A credential that was removed from the request is visible only if its policy allows that.
+            local disclosed = state.hook == "access" and state.r.withheld
+                and credentials.may_disclose(state.r, key)
+            return disclosed and headers.joined(key, state.r.withheld[key]) or nil
         end
-        decides_by(s, key)
+        add_to_cache_key(state, key)
         if count > 1 then
             return headers.joined(key, ngx.req.get_headers(0)[key])
         end
         return value
     end)
 
-    method("headers", nil, function(s)
+    method("headers", nil, function(state)
         local all, keys = {}, {}
         for key, values in pairs((ngx.req.get_headers(0))) do
-            all[key], keys[#keys + 1] = headers.joined(key, values), s.r.cache and key
+            all[key], keys[#keys + 1] = headers.joined(key, values), state.r.cache and key
         end
         table.sort(keys)
         for _, key in ipairs(keys) do
-            decides_by(s, key)
+            add_to_cache_key(state, key)
         end
         return all
     end)
@@ -161,11 +171,11 @@ local function add_readers(method)
         return value == true and "" or value
     end)
 
-    method("cookie", nil, function(s, name)
+    method("cookie", nil, function(state, name)
         must(type(name) == "string", "the name of the cookie is not a string")
-        local value = cookies.values(s.r.get("http_cookie"), name)[1]
+        local value = cookies.values(state.r.get("http_cookie"), name)[1]
         if value then
-            decides_by(s, "cookie")
+            add_to_cache_key(state, "cookie")
         end
         return value
     end)
@@ -173,74 +183,74 @@ local function add_readers(method)
     method("body", "access", read_body)
 end
 
-local function add_changes(method, pdk)
-    method("set_header", "access", function(s, name, value)
-        headers.set(s.r, name, value_for(name, value, FIXED_IN_REQUEST))
+local function add_request_setters(method, pdk)
+    method("set_header", "access", function(state, name, value)
+        headers.set(state.r, name, checked_value(name, value, FIXED_IN_REQUEST))
         local header = names[name]
         if header.reserved == nil then
             header.reserved = pdk.reserved(header.key) or false
         end
         if header.reserved then
-            s.r.needs_profile = true
+            state.r.needs_profile = true -- the fast path would drop this header
         end
     end)
 
-    method("set_path", "access", function(s, path)
+    method("set_path", "access", function(state, path)
         must(type(path) == "string" and path:find("^/[^%c]*$")
             and not (path .. "/"):find("/%.%.?[/;]"),
             "the path must begin with /, and have neither control characters nor dot segments")
-        s.r:set_path(path)
-        s.r.path_set_by_plugin = true -- the checks of the new path do not apply
+        state.r:set_path(path)
+        state.r.path_set_by_plugin = true -- the checks of the new path do not apply
     end)
 
-    method("set_query", "access", function(s, query)
+    method("set_query", "access", function(state, query)
         must(type(query) == "string" and not query:find("[%c #]"),
             "the query is not a percent-encoded string")
-        s.r:set_query(query)
+        state.r:set_query(query)
     end)
 
-    -- It raises an error instead of returning one: the backend must not get the old body unnoticed.
-    method("set_body", "access", function(s, body)
+    -- set_body raises errors instead of returning them, so that the backend never gets the old body without the plugin noticing.
+    method("set_body", "access", function(state, body)
         must(type(body) == "string", "the body is not a string")
-        must(read_body(s))
-        if not s.replaces_body then -- nginx replaces only a body that it has read, even if empty
-            budget.wait(s, ngx.req.read_body)
+        must(read_body(state))
+        if not state.replaces_body then -- nginx replaces only a body that it has read, even if empty
+            budget.wait(state, ngx.req.read_body)
         end
         ngx.req.set_body_data(body)
-        s.body, s.replaces_body = body, true
-        s.r.needs_profile = true
+        state.body, state.replaces_body = body, true
+        state.r.needs_profile = true
     end)
 
-    method("respond", "access", function(s, status, body, fields)
+    method("respond", "access", function(state, status, body, fields)
         check_status(status)
         must(body == nil or type(body) == "string", "the body is not a string")
         must(fields == nil or type(fields) == "table", "the headers are not a table")
-        local answer = { status = status, body = body }
+        local response = { status = status, body = body }
         for name, value in pairs(fields or {}) do
-            answer[#answer + 1] = { "set", name, value_for(name, value, FIXED_IN_RESPONSE) }
-            answer.typed = answer.typed or key_of(name) == "content-type"
+            response[#response + 1] = { "set", name, checked_value(name, value, FIXED_IN_RESPONSE) }
+            response.typed = response.typed or header_key(name) == "content-type"
         end
-        s.answer = answer
+        state.answer = response
         budget.stop()
     end)
 end
 
-local function add_response(method)
+local function add_response_methods(method)
     method("response_header", "header body log", function(_, name)
-        local key = key_of(name)
+        local key = header_key(name)
         return headers.joined(key, ngx.header[key])
     end)
 
-    method("set_response_header", "header", function(s, name, value)
-        s.r.response.set(name, value_for(name, value, FIXED_IN_RESPONSE))
-        if key_of(name) == "strict-transport-security" then
-            s.r:replace_hsts()
+    method("set_response_header", "header", function(state, name, value)
+        state.r.response.set(name, checked_value(name, value, FIXED_IN_RESPONSE))
+        if header_key(name) == "strict-transport-security" then
+            state.r:replace_hsts()
         end
     end)
 
-    method("add_response_header", "header", function(s, name, value)
+    method("add_response_header", "header", function(state, name, value)
         must(value ~= nil, "the value is missing")
-        s.r.response.add(name, value_for(name, value, FIXED_IN_RESPONSE))
+        state.r.response.add(name, checked_value(name, value, FIXED_IN_RESPONSE))
     end)
 
     method("set_status", "header", function(_, status)
@@ -250,12 +260,12 @@ local function add_response(method)
         ngx.status = status
     end)
 
-    method("skip_body", "header", function(s) s.skips_body = true end)
+    method("skip_body", "header", function(state) state.skips_body = true end)
 end
 
-local function check_lifetime(seconds, of)
+local function check_lifetime(seconds, subject)
     if not (type(seconds) == "number" and seconds >= 0.001 and seconds <= shared.MOST_SECONDS) then
-        budget.blame("write the lifetime of the " .. of .. " in seconds, at most 31 days")
+        budget.blame("write the lifetime of the " .. subject .. " in seconds, at most 31 days")
     end
 end
 
@@ -270,36 +280,36 @@ local function check_shared_value(value, seconds)
 end
 
 local function add_shared(method, pdk)
-    local function shared_of(s, name)
+    local function shared_of(state, name)
         must(type(name) == "string", "the key, or the name of the set, is not a string")
-        s.entry.shared = s.entry.shared or shared.new(pdk, s.entry)
-        return s.entry.shared
+        state.entry.shared = state.entry.shared or shared.new(pdk, state.entry)
+        return state.entry.shared
     end
 
-    method("get_shared", ALL_HOOKS, function(s, key)
-        return shared_of(s, key):get(key)
+    method("get_shared", ALL_HOOKS, function(state, key)
+        return shared_of(state, key):get(key)
     end)
 
-    method("set_shared", ALL_HOOKS, function(s, key, value, seconds)
+    method("set_shared", ALL_HOOKS, function(state, key, value, seconds)
         check_shared_value(value, seconds)
-        return shared_of(s, key):set(key, value, seconds)
+        return shared_of(state, key):set(key, value, seconds)
     end)
 
-    method("get_network", ALL_HOOKS, function(s, set, network)
-        return shared_of(s, set):get_network(set, network)
+    method("get_network", ALL_HOOKS, function(state, set, network)
+        return shared_of(state, set):get_network(set, network)
     end)
 
-    method("set_network", ALL_HOOKS, function(s, set, network, value, seconds)
+    method("set_network", ALL_HOOKS, function(state, set, network, value, seconds)
         check_shared_value(value, seconds)
-        return shared_of(s, set):set_network(set, network, value, seconds)
+        return shared_of(state, set):set_network(set, network, value, seconds)
     end)
 
-    method("match_network", ALL_HOOKS, function(s, set, address)
+    method("match_network", ALL_HOOKS, function(state, set, address)
         if address ~= nil then
-            return shared_of(s, set):match_network(set, networks.parse_address(address))
+            return shared_of(state, set):match_network(set, networks.parse_address(address))
         end
-        must(s.hook ~= "task", "a task has no client; write the address")
-        return shared_of(s, set):match_network(set, unmapped(s.r.get("binary_remote_addr") or ""))
+        must(state.hook ~= "task", "a task has no client; write the address")
+        return shared_of(state, set):match_network(set, unmapped(state.r.get("binary_remote_addr") or ""))
     end)
 end
 
@@ -311,38 +321,38 @@ local function add_services(method, pdk)
     method("each_item", "task", http.each_item)
     method("each_line", "task", http.each_line)
 
-    method("count", ALL_HOOKS, function(s, key, amount, seconds)
+    method("count", ALL_HOOKS, function(state, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
-        key = s.entry.title .. (#key > LONGEST_KEY and "#" .. pdk.sign(key) or ":" .. key)
-        local counters = s.entry.store
+        key = state.entry.title .. (#key > MAX_KEY_BYTES and "#" .. pdk.sign(key) or ":" .. key)
+        local counters = state.entry.store
         if amount == nil then
             return counters:get(key) or 0
         end
-        must(type(amount) == "number" and amount - amount == 0, "the amount is not a number")
+        must(type(amount) == "number" and amount - amount == 0, "the amount is not a number") -- also rejects NaN and infinity
         check_lifetime(seconds, "counter")
         local value, err = counters:incr(key, amount, 0, seconds)
         must(value, err)
         return value
     end)
 
-    method("log", ALL_HOOKS, function(s, level, text)
+    method("log", ALL_HOOKS, function(state, level, text)
         must(LEVELS[level] and type(text) == "string", 'write "error", "warn" or "info" and a text')
-        ngx.log(ngx[LEVELS[level]], s.entry.title, ": ", (text:gsub("%c", " ")))
+        ngx.log(ngx[LEVELS[level]], state.entry.title, ": ", (text:gsub("%c", " ")))
     end)
 end
 
---- Make a method of a function that takes the state.
--- @tparam table hooks the set of those that may call it
-local function checked(name, hooks, f)
+--- Wrap f(state, ...) as a method of the view.
+-- @tparam table hooks the set of hooks in which the method may be called
+local function wrap_method(name, hooks, f)
     return function(view, a, b, c, d)
-        local s = type(view) == "table" and view[1]
-        if type(s) ~= "table" then
+        local state = type(view) == "table" and view[1]
+        if type(state) ~= "table" then
             error(("write r:%s with a colon"):format(name), 2)
-        elseif not hooks[s.hook] then
+        elseif not hooks[state.hook] then
             error(("r:%s cannot be used in %s"):format(name,
-                s.hook and "the hook " .. s.hook or "another request"), 2)
+                state.hook and "the hook " .. state.hook or "another request"), 2)
         end
-        local result, err = f(s, a, b, c, d)
+        local result, err = f(state, a, b, c, d)
         if err == nil then -- a second result would become an argument in table.insert(t, r:body())
             return result
         end
@@ -357,11 +367,11 @@ end
 function _M.metatable(pdk)
     local methods = {}
     local function method(name, hooks, f)
-        methods[name] = checked(name, set_of(hooks or REQUEST_HOOKS), f)
+        methods[name] = wrap_method(name, set_of(hooks or REQUEST_HOOKS), f)
     end
-    add_readers(method)
-    add_changes(method, pdk)
-    add_response(method)
+    add_request_getters(method)
+    add_request_setters(method, pdk)
+    add_response_methods(method)
     add_shared(method, pdk)
     add_services(method, pdk)
     return {

@@ -1,11 +1,13 @@
---- Limits each client address: requests per period, requests in flight, and the speed of each
--- response (ratelimit.Filter).
+--- Implements the limit-* annotations of Ingresses (ratelimit.Filter in Go). For each client IP, it limits the request rate and the
+-- number of concurrent requests. It also limits the bandwidth of each response. docs/internals/pdk.md describes the hooks and the
+-- request object `r`.
 local rate = require "headgate.pdk.rate"
 
 local _M = {}
 
---- The rate is part of the key, so a changed rate starts with empty buckets.
-local function bucket_of(conf, requests, seconds, group)
+--- Describe a token bucket, or return nil if this limit is not set. conf.burst is a multiple of the rate, and conf.group shares the
+-- limit among the gateway hosts. The rate is part of the key, so changing the rate resets the counts.
+local function new_bucket(conf, requests, seconds, group)
     if not requests then
         return nil
     end
@@ -29,13 +31,14 @@ end
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
-    local running = pdk.in_flight()
+    local in_flight = pdk.in_flight()
 
     local function build(conf, route)
+        -- The counters are stored under the route's Kubernetes namespace, made_by[2].
         conf.rates = pdk.store("rates", route.made_by[2])
         conf.requests = pdk.store("requests", route.made_by[2])
-        conf.second = bucket_of(conf, conf.perSecond, 1, pdk.group)
-        conf.minute = bucket_of(conf, conf.perMinute, 60, pdk.group)
+        conf.second = new_bucket(conf, conf.perSecond, 1, pdk.group)
+        conf.minute = new_bucket(conf, conf.perMinute, 60, pdk.group)
     end
 
     --- A request that one bucket refuses does not count in the other.
@@ -69,14 +72,14 @@ function _M.new(pdk)
             return r:answer(conf.rateStatus or 503, "rate-limited")
         end
         if conf.inFlight
-            and not running:enter(conf.requests, conf.zone .. " " .. client, conf.inFlight) then
+            and not in_flight:enter(conf.requests, conf.zone .. " " .. client, conf.inFlight) then
             return r:answer(conf.inFlightStatus or 503, "connection-limited")
         end
     end
 
     return {
-        build = build, limit = limit, log = function() running:leave() end,
-        early = function(conf) return not conf.inFlight end,
+        build = build, limit = limit, log = function() in_flight:leave() end,
+        early = function(conf) return not conf.inFlight end, -- the router's fast path runs no log hook
     }
 end
 

@@ -1,11 +1,12 @@
 local run = require "spec.support.filter"
 
 describe("redirect", function()
+    -- Return the Location header that a redirect filter with these settings sends for http://a.test/a/b.
     local function location(conf)
         return run({ redirect = conf }).header.Location
     end
 
-    it("leads to a template, to another host, or to a changed URL", function()
+    it("redirects to a URL template, to another host, or to a changed URL", function()
         assert.equal("http://a.test/new/a/b", location({ to = "/new${request_uri}" }))
         assert.equal("http://www.a.test:80/a/b", location({ host = "www.a.test" }))
         assert.equal("https://a.test/c/b",

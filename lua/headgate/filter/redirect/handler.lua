@@ -1,4 +1,7 @@
---- Answers every request with a redirect (redirect.Filter).
+--- Responds to every request `r` of a route with a redirect (redirect.Filter in Go). The settings have one of three forms:
+--   to    a URL template, such as "/new${request_uri}"
+--   host  another hostname, with the same path and query
+--   url   changes to the scheme, host, port or path, as in the Gateway API's RequestRedirect
 local target = require "headgate.pdk.target"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -7,7 +10,7 @@ local host_name, match, without_slash = text.host_name, string.match, text.witho
 
 local _M = {}
 
-local PORTS = { http = "80", https = "443" }
+local DEFAULT_PORTS = { http = "80", https = "443" }
 
 function _M.new(pdk)
     local get = pdk.get
@@ -18,22 +21,23 @@ function _M.new(pdk)
         conf.args = conf.url and conf.url.query and conf.url.query:sub(2)
     end
 
-    --- As in ingress-nginx, the port is always written and a trailing slash is dropped.
-    local function on_host(r, host)
+    --- Return the request's URL with another host. As in ingress-nginx, the port is always included, and a trailing slash is dropped.
+    local function url_with_host(r, host)
         local scheme = r:scheme()
-        local port = match(r:authority(), ":(%d+)$") or PORTS[scheme]
+        local port = match(r:authority(), ":(%d+)$") or DEFAULT_PORTS[scheme]
         local uri = without_slash(get("request_uri", text.in_place))
         return text.join(scheme .. "://" .. host .. ":" .. port, uri)
     end
 
-    --- The port of the listener, or that of a trusted proxy in front of it.
+    --- Return the port to which the client has connected: the listener's port, or the port of a trusted proxy in front of it.
     local function client_port(r)
         local port = r.explaining and get("proxy_protocol_server_port")
             or get("headgate_sent_x_forwarded_port")
         return match(port or "", "^%d+")
     end
 
-    --- A redirect.URL waits for access control. The URL is absolute, so no path can name a host.
+    --- Handle the form `url`. This hook runs after access control. Location is always absolute, so a path such as //other.test cannot
+    -- redirect to another host.
     function hooks.choose(conf, r)
         local change = conf.url
         local scheme, host = change.scheme or r:scheme(), change.host or host_name(r:authority())
@@ -41,7 +45,7 @@ function _M.new(pdk)
             return r:answer(400, "bad-request")
         end
         local port = change.port or not change.scheme and client_port(r)
-        if port and port ~= PORTS[scheme] then
+        if port and port ~= DEFAULT_PORTS[scheme] then
             host = host .. ":" .. port
         end
         local path = target.text(r, change.path, conf.args)
@@ -49,11 +53,12 @@ function _M.new(pdk)
         return r:redirect(location, conf.status)
     end
 
+    -- Handle the forms `to` and `host`. This hook runs before access control.
     function hooks.first(conf, r)
         if conf.url then
             return
         end
-        local location = conf.host and on_host(r, conf.host)
+        local location = conf.host and url_with_host(r, conf.host)
             or url.location(r, conf.target(r), conf.relative)
         return r:redirect(location, conf.status)
     end

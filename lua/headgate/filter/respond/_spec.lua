@@ -1,11 +1,11 @@
-local run = require "spec.support.filter"
+local run_filters = require "spec.support.filter"
 
 describe("respond", function()
-    local answer = { policy = "n/p", status = 418, body = "tea", contentType = "text/plain" }
+    local fixed_response = { policy = "n/p", status = 418, body = "tea", contentType = "text/plain" }
 
-    it("answers, but only behind the checks", function()
-        assert.same(418, run({ respond = answer }).status)
+    it("sends its response, unless a check such as maintenance rejects the request first", function()
+        assert.same(418, run_filters({ respond = fixed_response }).status)
         assert.same(503,
-            run({ respond = answer, maintenance = { list = { { policy = "n/p" } } } }).status)
+            run_filters({ respond = fixed_response, maintenance = { list = { { policy = "n/p" } } } }).status)
     end)
 end)

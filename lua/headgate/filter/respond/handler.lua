@@ -1,6 +1,7 @@
---- Gives every request the same answer, once all checks have passed (respond.Filter).
+--- Sends a fixed response instead of contacting a backend. This implements the `respond` block of an EdgePolicy (respond.Filter in Go).
 local _M = {}
 
+-- The hook `choose` runs after all access checks have passed. r:note adds a line to the output of `headgate explain`.
 local function choose(conf, r)
     r:note("EdgePolicy " .. conf.policy .. " has a fixed answer")
     return r:respond(conf.status, "fixed-response", conf.body, conf.contentType)

@@ -1,19 +1,21 @@
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 
+-- Each setting is a pair of the old prefix and the new one. The second argument of run_filter has the backend's response headers. The
+-- client has requested http://a.test.
 describe("responserewrite", function()
-    it("rewrites the cookies and the redirect of a peer", function()
-        local seen = run({ response_rewrite = {
+    it("rewrites the cookies and the redirect of a backend", function()
+        local result = run_filter({ response_rewrite = {
             path = { "/in", "/out" }, location = { "http://pod/", "/" },
         } }, { header = { ["Set-Cookie"] = "a=1; Path=/in/x", Location = "http://pod/y" } })
         assert.same({ ["Set-Cookie"] = { "a=1; Path=/out/x" }, Location = "http://a.test/y" },
-            seen.header)
+            result.header)
     end)
 
-    it("keeps the rest of a path out of the attributes that the new text adds", function()
-        local seen = run({ response_rewrite = { path = { "/", "/; Secure; SameSite=None" } } },
+    it("puts the rest of a path before the attributes that the replacement adds", function()
+        local result = run_filter({ response_rewrite = { path = { "/", "/; Secure; SameSite=None" } } },
             { header = { ["Set-Cookie"] = { "a=1; Path=/", "b=1; Path=/x; HttpOnly" } } })
         assert.same({
             "a=1; Path=/; Secure; SameSite=None", "b=1; Path=/x; Secure; SameSite=None; HttpOnly",
-        }, seen.header["Set-Cookie"])
+        }, result.header["Set-Cookie"])
     end)
 end)

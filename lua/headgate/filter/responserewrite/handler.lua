@@ -1,22 +1,23 @@
---- Rewrites the cookies and redirects of peers (responserewrite.Filter), as nginx's directives
--- proxy_cookie_domain, proxy_cookie_path and proxy_redirect do.
+--- Rewrites the cookies and redirects in a backend's response (responserewrite.Filter in Go), like nginx's directives
+-- proxy_cookie_domain, proxy_cookie_path and proxy_redirect.
 local url = require "headgate.pdk.url"
 
 local gsub, lower, match, sub = string.gsub, string.lower, string.match, string.sub
 
 local _M = {}
 
+-- Compile a { from, to } pair of templates into a rule. rule.from(r) and rule.to(r) expand the variables for the request `r`.
 local function compile(pair)
     return pair and { from = url.compile(pair[1]), to = url.compile(pair[2]) }
 end
 
---- @treturn string|nil nil if the text begins otherwise
+--- @treturn string|nil the rewritten text; nil if the text does not start with the rule's prefix
 local function replace_prefix(rule, r, text)
     local from = rule.from(r)
     return sub(text, 1, #from) == from and rule.to(r) .. sub(text, #from + 1) or nil
 end
 
---- The new text may add attributes, as in "/; Secure". The rest of the path belongs before them.
+--- Rewrite a cookie's path. The replacement may add cookie attributes, as in "/; Secure", so the rest of the path is inserted before them.
 local function replace_path(rule, r, path)
     local from, to = rule.from(r), rule.to(r)
     if sub(path, 1, #from) ~= from then
@@ -57,7 +58,7 @@ local function rewrite_redirects(conf, r, header)
     local location, refresh = header["Location"], header["Refresh"]
     location = type(location) == "string" and replace_prefix(conf.location, r, location)
     if location then
-        header["Location"] = nil -- nginx would complete a path with the port of the listener
+        header["Location"] = nil -- clear it first, or nginx would add the listener's port to a relative URL
         header["Location"] = url.location(r, location, conf.relative)
     end
     if type(refresh) == "string" then
@@ -80,7 +81,7 @@ function _M.new()
     end
 
     function hooks.header(conf, r)
-        if not r.forwarded then
+        if not r.forwarded then -- the gateway has generated this response itself
             return
         end
         if conf.domain or conf.path then

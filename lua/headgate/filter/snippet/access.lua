@@ -1,6 +1,10 @@
---- Checks the address lists and the limits of a model.Program.
+--- Enforces allow, deny, limit_except, limit_req and limit_conn from nginx configuration snippets. The daemon compiles a route's
+-- snippets into a program (model.Program in Go), which Lua interprets.
+--
+-- A `scope` is a block of that program. program.paths is the scope for the Ingress's own paths, and r.snippet.scope is the scope that
+-- the request `r` has ended up in. r.route.made_by[2] is the route's Kubernetes namespace.
 local by_address = require("headgate.filter.snippet.variables").by_address
-local claims = require "headgate.filter.snippet.claims"
+local original_headers = require "headgate.filter.snippet.claims"
 local rate = require "headgate.pdk.rate"
 
 local concat, max, min = table.concat, math.max, math.min
@@ -9,17 +13,18 @@ local _M = {}
 
 local NONE = {}
 local FORBIDDEN, UNAVAILABLE = 403, 503
--- Four for the paths, and four for a location.
+-- A request can count against this many limit_conn rules: four in program.paths, and four in a location block.
 local COUNTERS = 8
-local LONGEST_WAIT = 60
+local MAX_DELAY_SECONDS = 60
 
---- The list of limit_except, if that applies to the request.
+--- Return the allow/deny list of the scope's limit_except block, if it applies to the request's method.
 function _M.for_method(r, scope)
     return scope.methods and not scope.methods[r.get("request_method")]
         and scope.otherMethods or nil
 end
 
---- @treturn boolean|nil true if the list denies the client, who then got 403
+--- Respond with 403 if an allow/deny list denies the client.
+-- @treturn boolean|nil true if the response was sent
 function _M.refused(r, list)
     if list and by_address(r, list) == "deny" then
         r:note("a rule denies client " .. r.get("remote_addr"))
@@ -27,7 +32,7 @@ function _M.refused(r, list)
     end
 end
 
---- The hook access. With "satisfy any", the list of the paths only decides who need not sign in.
+--- The filter's `access` hook. With "satisfy any", the list of program.paths rejects nobody; it only decides who may skip authentication.
 function _M.check(conf, r)
     for _, list in ipairs(r.snippet.lists) do
         if _M.refused(r, list) then
@@ -43,8 +48,8 @@ function _M.check(conf, r)
     return _M.refused(r, list)
 end
 
---- @treturn function the hook limit
--- @treturn function the hook log
+--- @treturn function the filter's `limit` hook, which enforces limit_req and limit_conn
+-- @treturn function the filter's `log` hook, which releases the limit_conn slots
 function _M.limits(pdk)
     local ngx = ngx
     local counters = {}
@@ -52,31 +57,34 @@ function _M.limits(pdk)
         counters[i] = pdk.in_flight("in flight by rule " .. i)
     end
 
-    --- nil if the request is not counted, or already was in this zone.
-    local function key_of(r, limit, seen)
-        local value = not seen[limit.zone] and limit.key(r) or ""
-        if value == "" and r.snippet.claimed and not seen[limit.zone] then
-            value = claims.call(r, limit.key)
+    --- Return the counter key for a limit. Return false if the limit's key is empty, or if the request was already counted in its zone.
+    local function key_of(r, limit, seen_zones)
+        local value = not seen_zones[limit.zone] and limit.key(r) or ""
+        -- The key may refer to a header that the proxy has removed, so try again with the values that the client sent.
+        if value == "" and r.snippet.claimed and not seen_zones[limit.zone] then
+            value = original_headers.call(r, limit.key)
         end
-        seen[limit.zone] = true
-        local pace = limit.seconds and limit.requests / limit.seconds or 0
-        return value ~= "" and ngx.md5(concat({ r.route.made_by[2], limit.zone, pace, value }, " "))
+        seen_zones[limit.zone] = true
+        local per_second = limit.seconds and limit.requests / limit.seconds or 0
+        return value ~= "" and ngx.md5(concat({ r.route.made_by[2], limit.zone, per_second, value }, " "))
     end
 
-    --- @treturn number|nil seconds to wait; nil if the request is over the limit
+    --- Count a request against a limit_req rule. The burst is capped, so that no request is delayed by more than MAX_DELAY_SECONDS.
+    -- @treturn number|nil the seconds to delay the request; nil if it exceeds the limit
     local function take(r, key, limit)
-        local most = limit.undelayed + LONGEST_WAIT * limit.requests / limit.seconds
+        local max_burst = limit.undelayed + MAX_DELAY_SECONDS * limit.requests / limit.seconds
         limit.bucket = limit.bucket
-            or rate.bucket(limit.requests, limit.seconds, min(limit.burst, most))
+            or rate.bucket(limit.requests, limit.seconds, min(limit.burst, max_burst))
         limit.store = limit.store or pdk.store("rates", r.route.made_by[2])
-        local fits, ahead = rate.take(limit.store, key, limit.bucket, pdk.now())
-        return fits and (ahead - limit.undelayed) * limit.seconds / limit.requests or nil
+        local allowed, queued = rate.take(limit.store, key, limit.bucket, pdk.now())
+        return allowed and (queued - limit.undelayed) * limit.seconds / limit.requests or nil
     end
 
-    local function refused(r, scope, seen)
-        local s, wait = r.snippet, 0
+    -- Apply the limits of one scope. Return true if the request was rejected.
+    local function enforce_limits(r, scope, seen_zones)
+        local state, wait = r.snippet, 0
         for _, limit in ipairs(scope.rates or NONE) do
-            local key = key_of(r, limit, seen)
+            local key = key_of(r, limit, seen_zones)
             local seconds = not key and 0 or take(r, key, limit)
             if not seconds then
                 return r:answer(scope.rateStatus or UNAVAILABLE, "rate-limited")
@@ -88,10 +96,10 @@ function _M.limits(pdk)
             r:refresh()
         end
         for _, limit in ipairs(scope.inFlight or NONE) do
-            local key = key_of(r, limit, seen)
-            s.counted = (s.counted or 0) + 1
+            local key = key_of(r, limit, seen_zones)
+            state.counted = (state.counted or 0) + 1
             limit.store = limit.store or pdk.store("requests", r.route.made_by[2])
-            if key and not counters[s.counted]:enter(limit.store, key, limit.requests) then
+            if key and not counters[state.counted]:enter(limit.store, key, limit.requests) then
                 return r:answer(scope.inFlightStatus or UNAVAILABLE, "connection-limited")
             end
         end
@@ -100,8 +108,8 @@ function _M.limits(pdk)
     local function limit(conf, r)
         local scope = r.snippet.scope
         if (scope.rates or scope.inFlight) and not r.explaining then
-            local seen = {}
-            return refused(r, scope, seen) or refused(r, conf.program.paths, seen)
+            local seen_zones = {}
+            return enforce_limits(r, scope, seen_zones) or enforce_limits(r, conf.program.paths, seen_zones)
         end
     end
 

@@ -1,5 +1,10 @@
---- Runs set, if, return and rewrite (model.Action), as nginx's rewrite module does.
-local claims = require "headgate.filter.snippet.claims"
+--- Interprets the directives set, if, return, break and rewrite of nginx configuration snippets, like nginx's rewrite module. Each
+-- directive is an `action` (model.Action in Go), and a `scope` is a block of actions.
+--
+-- r.snippet is the state of the request `r`: its variables (values), regex captures (groups), current scope, and the allow/deny lists
+-- to check later (lists). If the proxy has removed headers that the snippet reads, r.snippet.claimed has a second set of variables
+-- with the values that the client sent.
+local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
 local variables = require "headgate.filter.snippet.variables"
@@ -17,16 +22,18 @@ local TYPES = {
     json = "application/json", svg = "image/svg+xml", txt = "text/plain", xml = "text/xml",
 }
 
---- What cannot stand in a URL.
+--- Matches the bytes that must be percent-encoded in a URL.
 _M.UNSAFE = "[^!-~]"
 
---- @treturn true
+--- Send a redirect.
+-- @treturn true
 function _M.redirect(r, target, status)
     local relative = r.route.steps.rules.program.relative
     return r:redirect(url.location(r, encode(target, _M.UNSAFE), relative), status)
 end
 
-local function holds(r, action, value)
+-- Evaluate the condition of an `if` for a value: a regex match, a comparison, or nginx's test for a true value.
+local function evaluate(r, action, value)
     local result
     if action.pattern then
         r.snippet.groups = variables.match(r, value, action.pattern)
@@ -40,18 +47,20 @@ local function holds(r, action, value)
     return result == not action.negated
 end
 
-local function holds_normalized(r, action, raw)
+-- Evaluate a condition on the raw URL again with the normalized path, so that an encoding such as /%61dmin cannot evade it.
+local function evaluate_normalized(r, action, raw)
     local path = r.snippet.asked
-    return holds(r, action, path .. (match(raw, "%?.*") or ""))
-        or action.pattern and not action.negated and holds(r, action, path)
+    return evaluate(r, action, path .. (match(raw, "%?.*") or ""))
+        or action.pattern and not action.negated and evaluate(r, action, path)
 end
 
-local verbs = {}
+-- The handlers by action type. They return the same results as _M.run.
+local handlers = {}
 
-local function test(r, action)
+local function test_condition(r, action)
     local value = action.value(r)
-    return holds(r, action, value) or action.normalized and holds_normalized(r, action, value)
-        or action.bans_host and holds(r, action, r.get("host")) or false
+    return evaluate(r, action, value) or action.normalized and evaluate_normalized(r, action, value)
+        or action.bans_host and evaluate(r, action, r.get("host")) or false
 end
 
 local function assign(r, action)
@@ -59,14 +68,15 @@ local function assign(r, action)
     r.snippet.values[action.name] = action.escape and ngx.escape_uri(value) or value
 end
 
-local function enter(r, scope)
-    local s = r.snippet
-    s.scope, s.lists[#s.lists + 1] = scope, scope.own_access
+local function enter_scope(r, scope)
+    local state = r.snippet
+    state.scope, state.lists[#state.lists + 1] = scope, scope.own_access
     return _M.run(r, scope)
 end
 
---- @treturn string|nil "answers" if a block ends the request, "reroutes" if it may reroute it
-local function effect(scope)
+--- @treturn string|nil "answers" if a block always sends a response, "reroutes" if it may reroute the request, or nil if it only sets
+-- variables
+local function effect_of(scope)
     for _, action in ipairs(scope.actions or NONE) do
         if action.verb ~= "set" then
             return action.status and (action.verb ~= "rewrite" or action.pattern == "^")
@@ -75,63 +85,68 @@ local function effect(scope)
     end
 end
 
---- Run an "if" that holds only with the headers that the client claims, or only without them.
-local function disputed(r, scope, claimed_holds)
-    local s, claimed, does = r.snippet, r.snippet.claimed, effect(scope)
-    if does == "reroutes" and claimed.doubted then
+--- Handle an `if` whose result depends on whether the removed headers are visible. claimed_holds is the result with those headers.
+-- claimed.doubted means that one of them may be forged, and claimed.secret that one is a credential. Neither kind may influence
+-- routing, so such a request is rejected.
+local function run_ambiguous_if(r, scope, claimed_holds)
+    local state, claimed, block_effect = r.snippet, r.snippet.claimed, effect_of(scope)
+    if block_effect == "reroutes" and claimed.doubted then
         r:note("a rule depends on a header that only trusted proxies may send")
         return r:answer(FORBIDDEN, "forbidden")
-    elseif does == "reroutes" and claimed.secret then
+    elseif block_effect == "reroutes" and claimed.secret then
         r:note("a rewrite depends on a credential that a policy withholds")
         return r:answer(FORBIDDEN, "forbidden")
-    elseif does then
-        return (claimed_holds or claimed.doubted) and enter(r, scope) or nil
+    elseif block_effect then
+        return (claimed_holds or claimed.doubted) and enter_scope(r, scope) or nil
     elseif not claimed_holds then
-        s.claimed = nil
-        enter(r, scope)
-        s.claimed = claimed
+        -- The block only sets variables, and applies only without the removed headers. Leave the second set of variables unchanged.
+        state.claimed = nil
+        enter_scope(r, scope)
+        state.claimed = claimed
         if scope.own_access and not claimed.doubted then
-            s.lists[#s.lists] = nil
+            state.lists[#state.lists] = nil
         end
         return nil
     end
-    s.lists[#s.lists + 1] = scope.own_access
+    -- The block only sets variables, and applies only with the removed headers. Change only the second set of variables.
+    state.lists[#state.lists + 1] = scope.own_access
     for _, action in ipairs(scope.actions or NONE) do
         if action.name ~= "args" then
-            claims.call(r, assign, action)
+            original_headers.call(r, assign, action)
         end
     end
 end
 
-verbs["if"] = function(r, action)
-    local claimed_holds = r.snippet.claimed and claims.call(r, test, action)
-    local result = test(r, action)
+handlers["if"] = function(r, action)
+    local claimed_holds = r.snippet.claimed and original_headers.call(r, test_condition, action)
+    local result = test_condition(r, action)
     if r.snippet.claimed and claimed_holds ~= result then
-        return disputed(r, action.scope, claimed_holds)
+        return run_ambiguous_if(r, action.scope, claimed_holds)
     elseif result then
-        return enter(r, action.scope)
+        return enter_scope(r, action.scope)
     end
 end
 
-verbs["break"] = function() return "break" end
+handlers["break"] = function() return "break" end
 
-function verbs.set(r, action)
-    local s = r.snippet
+function handlers.set(r, action)
+    local state = r.snippet
     assign(r, action)
     if action.name == "args" then
-        r:set_query(encode(s.values.args, _M.UNSAFE))
-        s.values.args = nil
-    elseif s.claimed then
-        claims.call(r, assign, action)
+        r:set_query(encode(state.values.args, _M.UNSAFE))
+        state.values.args = nil
+    elseif state.claimed then
+        original_headers.call(r, assign, action)
     end
 end
 
-function verbs.redirect(r, action)
+function handlers.redirect(r, action)
     return _M.redirect(r, action.value(r), action.status)
 end
 
-function verbs.answer(r, action)
-    local s, status, body = r.snippet, action.status, action.value(r)
+-- The directive `return` with a status that is not a redirect.
+function handlers.answer(r, action)
+    local state, status, body = r.snippet, action.status, action.value(r)
     if status == CLOSE and body == "" and r.explaining then
         r:note("a rule closes the connection without an answer (444)")
         return r:answer(FORBIDDEN, "fixed-response")
@@ -140,14 +155,14 @@ function verbs.answer(r, action)
     if status >= 400 and body == "" or status == NO_CONTENT or status == NOT_MODIFIED then
         return r:answer(status, "fixed-response")
     end
-    return r:respond(s.status or status, r.reason or "fixed-response", body,
-        TYPES[lower(match(r.path, "%.(%w+)$") or "")] or s.scope.contentType or "text/html")
+    return r:respond(state.status or status, r.reason or "fixed-response", body,
+        TYPES[lower(match(r.path, "%.(%w+)$") or "")] or state.scope.contentType or "text/html")
 end
 
-function verbs.rewrite(r, action)
-    local s = r.snippet
-    s.groups = variables.match(r, r.path, action.pattern)
-    if not s.groups then
+function handlers.rewrite(r, action)
+    local state = r.snippet
+    state.groups = variables.match(r, r.path, action.pattern)
+    if not state.groups then
         return nil
     end
     local path = action.value(r)
@@ -156,16 +171,17 @@ function verbs.rewrite(r, action)
     if action.status then
         return _M.redirect(r, query == "" and path or path .. "?" .. query, action.status)
     end
-    s.moved, s.internal = true, true
+    state.moved, state.internal = true, true
     r:set_path(sub(path, 1, 1) == "/" and path or "/" .. path)
     r:set_query(query)
     return action.stop
 end
 
---- @return true if the request was answered, "last" or "break" if the actions were ended, or nil
+--- Run the actions of a scope.
+-- @return true if a response was sent; "last" or "break" if an action has stopped the run; otherwise nil
 function _M.run(r, scope)
     for _, action in ipairs(scope.actions or NONE) do
-        local outcome = verbs[action.verb](r, action)
+        local outcome = handlers[action.verb](r, action)
         if outcome then
             return outcome
         end

@@ -1,9 +1,12 @@
---- Lets bans see the headers that were removed from a request: forged ones, and credentials.
--- Backends, authentication servers and responses must not see them. So a request with such a header
--- has a second set of variables, r.snippet.claimed, with the values that the client sent:
+--- Lets the blocking rules of nginx configuration snippets see request headers that the proxy has removed. For example, `if
+-- ($http_x_api_key = revoked) { return 403; }` must still work if a policy hides that header.
 --
---   doubted  a value is forged, so it may get the request refused, but never admitted
---   secret   a value is a credential, so no rewrite may reveal anything about it
+-- The proxy removes forged headers (r.removed) and credentials (r.withheld), and they must not leak to backends, authentication
+-- servers or responses. So the request gets a second set of snippet variables, r.snippet.claimed:
+--
+--   values   the variables, with the header values that the client sent
+--   doubted  true if a value may be forged, so it may cause a rejection but must never grant access
+--   secret   true if a value is a credential, so no rewrite may reveal anything about it
 local credentials = require "headgate.pdk.credentials"
 local header_variable = require("headgate.pdk.text").header_variable
 
@@ -11,15 +14,15 @@ local _M = {}
 
 local NONE = {}
 
---- Begin the second set of variables, if the program reads a header that was removed.
--- @tparam table program of scopes.prepare
--- @tparam boolean has_trusted_proxies only those may send the headers that describe a client
+--- Create the second set of variables, if the snippet reads a header that was removed.
+-- @tparam table program the compiled snippet; program.kept is the set of header variables that it reads
+-- @tparam boolean has_trusted_proxies if true, only those proxies may send headers that describe the client
 function _M.begin(r, program, has_trusted_proxies)
     local claimed = { values = {} }
 
     local function add(header, value, is_credential)
         local name = header_variable(header)
-        -- That filter writes these headers itself.
+        -- The client certificate filter sets the ssl-client-* headers itself, so ignore the client's values.
         local replaced = r.route.steps.client_certificate and name:find("^http_ssl_client_")
         if not program.kept[name] or replaced then
             return
@@ -44,14 +47,14 @@ function _M.begin(r, program, has_trusted_proxies)
     end
 end
 
---- Call f(r, argument) with the variables that the client claims.
+--- Call f(r, argument) with the second set of variables and its regex captures (groups) swapped in.
 function _M.call(r, f, argument)
-    local s, claimed = r.snippet, r.snippet.claimed
-    local values, groups = s.values, s.groups
-    s.values, s.groups = claimed.values, claimed.groups or groups
+    local state, claimed = r.snippet, r.snippet.claimed
+    local values, groups = state.values, state.groups
+    state.values, state.groups = claimed.values, claimed.groups or groups
     local result = f(r, argument)
-    claimed.groups = s.groups ~= groups and s.groups or nil
-    s.values, s.groups = values, groups
+    claimed.groups = state.groups ~= groups and state.groups or nil
+    state.values, state.groups = values, groups
     return result
 end
 
