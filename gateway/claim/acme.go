@@ -17,10 +17,11 @@ const ACMEAnnotation = snapshot.ServicePrefix + "acme"
 // ACMEField names that annotation in a problem.
 const ACMEField = "metadata.annotations[" + ACMEAnnotation + "]"
 
-// IssuedNamespace holds the certificates that ACME has brought, as Secrets of a snapshot. No object can name it.
+// IssuedNamespace is a pseudo-namespace in which the certificates obtained through ACME appear as Secrets.
+// It is not a valid Kubernetes name, so no object can reference it.
 const IssuedNamespace = "@acme"
 
-// IssuedKey is the Secret of a name.
+// IssuedKey returns the key of the Secret that holds the ACME certificate for a hostname.
 func IssuedKey(name model.HostName) snapshot.Key {
 	return snapshot.Key{Namespace: IssuedNamespace, Name: string(name)}
 }
@@ -29,21 +30,21 @@ func IssuedKey(name model.HostName) snapshot.Key {
 // CA, which no client trusts.
 const StagingMark = "staging"
 
-// ACME is what the administrator says about ordering certificates. The zero value orders none.
+// ACME holds the administrator's settings for ordering certificates. The zero value orders none.
 type ACME struct {
 	On bool `json:"On,omitempty"`
-	// Hosts below Domains, and those of Namespaces, get a certificate if they name no Secret.
+	// A host without a TLS Secret gets a certificate automatically if it is in one of Domains, or if its object is in one of Namespaces.
 	Domains    []string `json:"Domains,omitempty"`
 	Namespaces []string `json:"Namespaces,omitempty"`
-	// Wildcards may be ordered, and serve the hosts that they cover.
+	// Wildcards are the wildcard names that may be ordered. A host that a wildcard covers uses that wildcard's certificate.
 	Wildcards []string `json:"Wildcards,omitempty"`
 }
 
-// ACMEWish is what an object says in ACMEAnnotation.
+// ACMEPreference is the parsed value of an object's ACMEAnnotation.
 type ACMEWish uint8
 
-// With ACMEUnsaid, the administrator's lists decide. ACMEIneffective stands for an annotation that is mistyped, or that asks for ACME
-// while it is off. It orders nothing, like ACMERefused, but leaves the object the certificates that it already has.
+// With ACMEUnset, the object has no annotation, so ACME.Domains and ACME.Namespaces decide. ACMEIneffective means that the annotation
+// is invalid, or requests ACME while ACME is off. Like ACMERefused it orders nothing, but the object keeps its existing certificates.
 const (
 	ACMEUnsaid ACMEWish = iota
 	ACMEWanted
@@ -51,7 +52,7 @@ const (
 	ACMEIneffective
 )
 
-// Wish reads the annotation of an object, and reports to its claim why it has no effect.
+// ParseAnnotation reads an object's ACMEAnnotation. If the annotation can have no effect, it adds a warning to the object's claim c.
 func (a ACME) Wish(c *Claim, annotations map[string]string) ACMEWish {
 	text, said := annotations[ACMEAnnotation]
 	if !said {
@@ -71,17 +72,17 @@ func (a ACME) Wish(c *Claim, annotations map[string]string) ACMEWish {
 	return ACMERefused
 }
 
-// Lists reports whether the administrator's lists have a host.
+// AppliesByDefault reports whether a host gets a certificate without an annotation, because its namespace or domain is configured.
 func (a ACME) Lists(namespace string, host model.HostName) bool {
 	return a.On && host != model.AnyHost && (slices.Contains(a.Namespaces, namespace) || BelowAny(string(host), a.Domains))
 }
 
-// BelowAny reports whether a name is one of the domains, or below one.
+// InAnyDomain reports whether a name equals one of the domains or is a subdomain of one of them.
 func BelowAny(name string, domains []string) bool {
 	return slices.ContainsFunc(domains, func(d string) bool { return name == d || strings.HasSuffix(name, "."+d) })
 }
 
-// NameFor returns the name to order for a host, or why there is none.
+// NameFor returns the certificate name to order for a host, or the reason why no certificate can be ordered.
 func (a ACME) NameFor(host model.HostName) (name model.HostName, why string) {
 	for _, wildcard := range a.Wildcards {
 		if name = model.HostName(wildcard); name == host || !host.Wildcard() && name.Covers(string(host)) {

@@ -2,7 +2,7 @@ package claim
 
 import "strings"
 
-// Target is an object to which the configuration attaches a policy.
+// Target is a Kubernetes object, or a part of it, to which headgate.yaml attaches an EdgePolicy.
 type Target struct {
 	Object Key `json:"Object"`
 	// Section is the name of a listener, or the name or index of a rule. It is "" for the whole object.
@@ -30,7 +30,8 @@ func (t Target) String() string {
 	return text
 }
 
-// Replaced is access control of another product that a policy replaces: either an object or an annotation.
+// Replaced names an object or annotation that configures access control for another gateway product. The administrator has
+// declared that an EdgePolicy replaces it.
 type Replaced struct {
 	Object     Key    `json:"Object,omitzero"`
 	Annotation string `json:"Annotation,omitempty"`
@@ -38,10 +39,11 @@ type Replaced struct {
 	Fingerprint string `json:"Fingerprint,omitempty"`
 }
 
-// Fingerprints lists foreign objects with their confirmed fingerprints. It is a string so that a PolicyRef stays comparable.
+// Fingerprints encodes a list of Replaced objects as space-separated "Kind/namespace/name=fingerprint" entries.
+// It is a string so that PolicyRef stays comparable.
 type Fingerprints string
 
-// FingerprintsOf encodes the objects in a list. It leaves out annotations, which the sources check when they read them.
+// FingerprintsOf encodes the objects in a list. It leaves out annotations, which are verified when their object is translated.
 func FingerprintsOf(list []Replaced) Fingerprints {
 	var entries []string
 	for _, r := range list {

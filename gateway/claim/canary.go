@@ -1,23 +1,25 @@
 package claim
 
-// Canary marks a claim that serves no path itself. Its backends get some requests of the same paths of other claims in its namespace.
+// Canary holds the settings of a canary Ingress. Such an Ingress serves no path by itself. Its backends receive a part of the
+// requests for the same path (the "main path") of another Ingress in its namespace.
 type Canary struct {
 	CanaryRule
-	// IgnoreSessions neither inherits the sticky cookie of the main path nor keeps clients on the canary.
+	// IgnoreSessions is set if the canary neither inherits the sticky cookie of the main path nor keeps its clients on the canary.
 	IgnoreSessions bool
-	// Guarded is set if the object asks for access control, which only the main path can have.
+	// Guarded is set if the canary configures access control. Only the access control of the main path takes effect.
 	Guarded bool
-	// Restricted is set if a snippet asks for it. The canary then gets no requests of a path that is open to all.
+	// Restricted is set if an nginx snippet of the canary restricts access. The canary then gets no requests from a public main path.
 	Restricted bool
 }
 
-// CanaryRule says which requests a canary gets. It is pushed as a part of the filter of package canary.
+// CanaryRule says which requests a canary gets. The daemon sends it to nginx in the settings of the canary filter.
 type CanaryRule struct {
-	// Header selects the canary if it equals Value or matches Pattern, a PCRE. Without both it may say "always" or "never".
+	// Header names a request header. The canary is selected if the header equals Value or matches the PCRE Pattern.
+	// If both are empty, the header values "always" and "never" decide.
 	Header  string `json:"header,omitzero" show:"plain"`
 	Value   string `json:"value,omitzero" show:"value"`
 	Pattern string `json:"pattern,omitzero"`
-	// Cookie may say "always" or "never".
+	// Cookie names a cookie whose values "always" and "never" decide.
 	Cookie string `json:"cookie,omitzero" show:"plain"`
 	// Weight out of Total is the share of the remaining requests. Shares that add up to more than 1 are scaled down.
 	Weight int `json:"weight"`

@@ -21,18 +21,21 @@ type Key struct {
 // String gives "Kind namespace/name".
 func (k Key) String() string { return k.Kind + " " + k.Key.String() }
 
-// Claim is what one version of an object asks for. Unless it is Derived, it depends on nothing but that version and the
-// configuration of its source. It is never changed once it is made.
+// Claim is the routing that one version of a Kubernetes object requests. It is immutable. Unless Derived is set, it depends only on
+// that version and on the configuration of the Source that translated it.
+//
+// If an edit makes an object invalid, the gateway normally keeps serving its previous claim, the "last good version".
 type Claim struct {
-	// Kind and Meta say who asks, and since when.
+	// Kind and Meta identify the object and give its creation time.
 	Kind string
 	Meta *snapshot.Meta
 	// Object is the version that the claim was read from.
 	Object Object
-	// Derived is set if the claim also depends on what other objects permit. An earlier claim is never served in its place, because
-	// that could keep alive what they have withdrawn.
+	// Derived is set if the claim also depends on permissions from other objects, as an HTTPRoute depends on its Gateway.
+	// An earlier claim is never served instead, because it could rely on a permission that has been withdrawn.
 	Derived bool
-	// Newest is set if the source has made the claim of an earlier version, because the newest one cannot be served. It says what is protected.
+	// Newest is set if this claim was made from an earlier version, because the newest version cannot be served.
+	// It is the claim of the newest version, and determines which paths must be protected.
 	Newest *Claim
 
 	// ListedClass is the class of an Ingress, if the configuration lists it in ingressClasses. Class is the same name if that class
@@ -41,20 +44,20 @@ type Claim struct {
 	Class       model.ClassName
 
 	Listener Listener
-	// Hosts are sorted and hold each key once. Either all of them have a listener, or none.
+	// Hosts is sorted and has no duplicate keys. Either all hosts belong to a Gateway listener, or none does.
 	Hosts []Host
 	// Root serves exactly "/" of each host, ahead of the paths of all claims; may be nil.
 	Root *Path
 	// Rest are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
 	Rest    *Filters
 	Streams []Stream
-	// Addresses is nil for a claim that needs none of its own.
+	// Addresses requests IP addresses from a pool. It is nil if the object needs no address of its own.
 	Addresses *Addresses
-	// Gateway is nil for a claim without listeners of its own. It needs Addresses.
+	// Gateway is nil if the object has no listeners of its own. If it is set, Addresses must be set too.
 	Gateway *Gateway
-	// Clients are the only addresses that the paths and streams are open to; nil means all.
+	// Clients is the IP allow-list for the paths and streams. nil allows all clients.
 	Clients *model.Clients
-	// LosesClientIP is set if the trusted proxies of the object's class are not in force. Checks of the client IP then fail closed.
+	// LosesClientIP is set if the trusted proxies of the object's Ingress class are not applied. Checks of the client IP then fail closed.
 	LosesClientIP bool
 	// StringPrefixes is set if the object's checks were written for a gateway in which the prefix /admin also matches /admin.php.
 	StringPrefixes bool
@@ -62,28 +65,29 @@ type Claim struct {
 	OnlyDenyList bool
 	// BanGuards is the part of Guards that only refuses some paths, methods or user agents, and so is no substitute for a login.
 	BanGuards string
-	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.
+	// Guards is a fingerprint of all access control other than Clients, or "" if there is none.
+	// A last good version with a different fingerprint is not served.
 	Guards string
-	// Policies are those that the object names for all its paths.
+	// Policies are the EdgePolicies that the object references for all its paths.
 	Policies []PolicyRef
-	// Redirects is set if a redirect is to hide the backends. A last good version without one is not served.
+	// Redirects is set if a redirect keeps clients away from the backends. A last good version without a redirect is not served.
 	Redirects bool
-	// Patterns are the regular expressions of snippets.
+	// Patterns are the regular expressions in the object's nginx snippets.
 	Patterns []Pattern
-	// Unchecked are regular expressions of matches whose RegexVerdict the source waits for.
+	// Unchecked lists the regular expressions in matches that the proxy has not validated yet.
 	Unchecked []string
 
 	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths return 503.
 	Invalid string
 	// Withheld says why the paths return 503 even if there is a last good version: their access control is broken or not supported.
 	Withheld string
-	// IgnoresForeign is set if its Services get requests although other products restrict access to them.
+	// IgnoresForeign is set if the object's Services get requests even though another product's policy restricts access to them.
 	IgnoresForeign bool
 	// Shadow is set while another controller still owns the object. It is served, but nothing about it is written to the cluster.
 	Shadow bool
 	// Canary is nil for a claim that serves its paths itself.
 	Canary *Canary
-	// Problems are those that can be seen without looking at other objects.
+	// Problems lists the mistakes that can be found without looking at other objects.
 	Problems []problem.Problem
 }
 
@@ -95,7 +99,7 @@ type Pattern struct {
 // Key names the object.
 func (c *Claim) Key() Key { return Key{c.Kind, c.Meta.Key} }
 
-// Host returns what the claim asks for a host, or nil.
+// Host returns the claim's entry for a host, or nil.
 func (c *Claim) Host(key model.HostKey) *Host {
 	at, found := FindHost(c.Hosts, key)
 	if !found {
@@ -119,8 +123,8 @@ func (c *Claim) Warning(field string, reason problem.Reason, message string) pro
 	return c.Problem(field, reason, message).AsWarning()
 }
 
-// CompareAge puts the oldest claim first. Claims of the same age are ordered by kind, then by descending key, as ingress-nginx
-// orders Ingresses; derived ones by ascending "namespace/name", as Gateway API demands.
+// CompareAge sorts the oldest claim first. Claims of the same age are ordered by kind, and then by name. Ingresses use descending order,
+// as in ingress-nginx. Derived claims use ascending "namespace/name", as Gateway API requires.
 func CompareAge(a, b *Claim) int {
 	switch order := cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind)); {
 	case order != 0:

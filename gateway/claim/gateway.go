@@ -8,17 +8,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Gateway asks for listeners on the addresses of Claim.Addresses. If that names neither an address nor a pool, and no pool
-// offers one, they are opened on the hosts' addresses.
+// Gateway holds the listeners that a Gateway API Gateway requests. They are opened on the addresses from Claim.Addresses.
+// If the Gateway requests no specific address or pool, and no pool offers an address, they use the edge hosts' own addresses.
 type Gateway struct {
 	// Listeners are in the order of precedence.
 	Listeners []PortListener
 }
 
-// PortListener asks for a port, or for one host name on it.
+// PortListener is one listener of a Gateway. It requests a port, or one hostname on a port.
 type PortListener struct {
 	ID model.ListenerID
-	// Owner is the Gateway or ListenerSet, and Field the place in it: "spec.listeners[0]".
+	// Owner is the Gateway or ListenerSet that defines the listener, and Field is its field path, such as "spec.listeners[0]".
 	Owner problem.Object
 	Field string
 
@@ -27,18 +27,21 @@ type PortListener struct {
 	Host     model.HostName
 	// Certificates are Secrets. A listener of the protocol TLS passes TLS through if both this list and Stored are empty.
 	Certificates []snapshot.Key
-	// Stored are the certificates in ACME's store that may be served for Host, the preferred one first. They compete with Certificates.
+	// Stored lists the certificates in the ACME store that may be served for Host, the preferred first. They are alternatives to
+	// Certificates.
 	Stored []snapshot.Key
 	// Order is the name whose certificate ACME is to provide, or "".
 	Order model.HostName
-	// OrdersForRoutes is set if Host stands for many names. With OnlyListed, the administrator's lists say which get a certificate.
+	// OrdersForRoutes is set if Host matches many names, so certificates are ordered for the hostnames of the attached routes.
+	// OnlyListed restricts those orders to the domains and namespaces in the administrator's ACME settings.
 	OrdersForRoutes, OnlyListed bool
-	// OnlyStored is set if the listener orders nothing, not even for its routes. It still uses a stored certificate for a name for which
-	// its Secrets have no valid one.
+	// OnlyStored is set if the listener orders no certificates, not even for its routes. It still falls back to a stored certificate
+	// if its Secrets have no valid certificate for a name.
 	OnlyStored bool
-	// Clients is nil if they are not asked for a certificate.
+	// Clients configures mutual TLS. It is nil if clients are not asked for a certificate.
 	Clients *ClientAuthorities
-	// Closed is set if its references cannot be resolved. It opens no port, and keeps its host name from less specific listeners.
+	// Closed is set if the listener's references cannot be resolved. The listener then opens no port, but still reserves its hostname,
+	// so that a less specific listener does not serve it.
 	Closed bool
 }
 
@@ -54,43 +57,44 @@ const (
 	ListenUDP   ListenerProtocol = "UDP"
 )
 
-// ClientAuthorities asks clients for a certificate.
+// ClientAuthorities holds the CAs that verify client certificates.
 type ClientAuthorities struct {
 	Bundles []Bundle
-	// Optional also admits clients without a valid one.
+	// Optional also admits clients without a valid certificate.
 	Optional bool
 }
 
-// Bundle is the unchecked ca.crt of an object.
+// Bundle is the ca.crt entry of an object. It has not been validated yet.
 type Bundle struct {
 	From string // "ConfigMap shop/clients"
 	PEM  string
 }
 
-// Placement is what became of a Gateway. It keeps its pointer while it stays the same.
+// Placement is the result of assigning addresses and ports to a Gateway. An unchanged result keeps the same pointer across builds.
 type Placement struct {
-	// Addresses belong into the status. With OnHosts there are none: the status gets what that of an Ingress gets.
+	// Addresses are written to the Gateway's status. If OnHosts is set, the Gateway uses the edge hosts' addresses.
+	// Addresses is then empty, and the status gets the same addresses as the status of an Ingress.
 	Addresses []netip.Addr
 	OnHosts   bool
-	// Pending is set while Addresses are not served, because they do not stand in the status yet.
+	// Pending is set while Addresses are not served, because they have not been written to the status yet.
 	Pending bool
 	// AddressError says why the Gateway does not have the addresses that it asks for.
 	AddressError string
 	// Faults has the listeners that are not served as written.
 	Faults map[model.ListenerID]ListenerFaults
-	// Overlapping are the listeners whose certificates have a name in common with those of another one on their port.
+	// Overlapping has the listeners whose certificate shares a name with the certificate of another listener on the same port.
 	Overlapping map[model.ListenerID]bool
 }
 
-// ListenerFaults are messages, or "". Each has also been reported as a problem.
+// ListenerFaults says what is wrong with a listener. Each string is an error message or "". Each message was also reported as a problem.
 type ListenerFaults struct {
 	// Closed is set if the listener is not served at all.
 	Closed bool
-	// Port says why the port is unavailable. Protocol and Host name the listener of another Gateway that it conflicts with.
+	// Port says why the port is unavailable. Protocol and Host describe a conflict with a listener of another Gateway.
 	Port, Protocol, Host string
 	// PortInPart says why the port is unavailable on some addresses, while the listener serves on others.
 	PortInPart string
-	// Certificate and Authority name a reference that cannot be used. NoAuthority is set if none of the bundles can.
+	// Certificate and Authority describe an unusable reference to a certificate or a CA. NoAuthority is set if no CA bundle is usable.
 	Certificate, Authority string
 	NoAuthority            bool
 	// MissingSecret is set if Certificate is about a Secret that does not exist, or has no certificate yet.

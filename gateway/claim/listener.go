@@ -7,30 +7,31 @@ import (
 	"headgate/gateway/model"
 )
 
-// Listener is what a claim asks of the listeners that serve its hosts. All configured listeners serve all hosts.
+// Listener holds the TLS settings that an Ingress requests for its hosts. They apply on all listeners of headgate.yaml,
+// because each of those listeners serves all hosts.
 type Listener struct {
-	// TLS is in the order of the object. SetTLS sets it.
+	// TLS has the entries of spec.tls in their original order. Set it with SetTLS.
 	TLS []TLS
-	// Spare are the entries that name only other hosts. The certificate of one may still be valid for a host of the claim.
+	// Spare has the entries of spec.tls that name none of the object's hosts. Their certificates may still be valid for those hosts.
 	Spare []TLS
 	// ClientCertificates is nil if clients are not asked for a certificate.
 	ClientCertificates *ClientCertificates
 	Ciphers            model.Ciphers
-	// Passthrough leaves TLS to the backend of the path "/" of each host.
+	// Passthrough forwards TLS connections undecrypted to the backend of each host's path "/".
 	Passthrough bool
 	ACME        ACMEWish
 
 	names []tlsName // sorted by host, then by index
 }
 
-// TLS asks for a certificate.
+// TLS is one entry of an Ingress's spec.tls.
 type TLS struct {
 	Index  int              // position in the object, for messages
 	Hosts  []model.HostName // empty means all hosts of the claim
 	Secret string           // in the namespace of the claim; "" means the default certificate
 }
 
-// tlsName leads from a host to an entry of Listener.TLS that names it.
+// tlsName maps a host to the index of an entry of Listener.TLS that names it.
 type tlsName struct {
 	host  model.HostName
 	index int
@@ -59,13 +60,13 @@ func (l *Listener) TLSNaming(host model.HostName) *TLS {
 
 // ClientCertificates asks the clients of a host for a certificate. See package clientcertificate.
 type ClientCertificates struct {
-	// Secret holds the authorities. It has no name if the settings cannot be read.
+	// Secret holds the CA certificates. Its name is empty if the settings are invalid.
 	Secret    Ref
 	Verify    model.ClientVerification
-	Depth     int
-	Subject   string
+	Depth     int    // the maximum length of the certificate chain
+	Subject   string // a pattern that the certificate's subject must match
 	ErrorPage string
-	Pass      bool
+	Pass      bool // forward the certificate to the backend
 }
 
 // Required reports whether clients without a certificate are refused.

@@ -7,24 +7,24 @@ import (
 	"headgate/gateway/model"
 )
 
-// Host holds the paths that one claim has for a host name.
+// Host holds the paths that one object, such as an Ingress or an HTTPRoute, requests (claims) for a hostname.
 type Host struct {
 	model.HostKey
 	Paths []Path
-	// Fallback serves what no path of the host matches, in any claim; may be nil.
+	// Fallback serves the requests that match no path of any object on this host. It may be nil.
 	Fallback *Path
 	// Aliases are further names of the host. A claim has each name once, as a host or as an alias.
 	Aliases []Alias
-	// Policies are those of the Gateway of its listener.
+	// Policies are the EdgePolicies of the Gateway to whose listener the host belongs.
 	Policies []PolicyRef
 }
 
-// Alias is a name that serves the paths of all claims for a host, unless some claim has it as a host.
+// Alias is an additional hostname that serves all paths of a host. It is ignored if some object uses that name as a regular host.
 type Alias struct {
 	Name model.HostName
 	// Redirect sends clients to the host instead.
 	Redirect bool
-	// Withdrawn is as in Path.
+	// Withdrawn is set if the alias exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
 }
 
@@ -40,15 +40,15 @@ type Path struct {
 	Variant model.Variant
 	// Broken says why a rule of Gateway API cannot be served as it is written. Its requests get 500.
 	Broken string
-	// Guards identifies the access control of a rule of Gateway API, whether it is valid or not.
+	// Guards is a fingerprint of the access control of a Gateway API rule, whether that access control is valid or not.
 	Guards string
-	// Withdrawn is set by gateway/compose on the paths of a last good version that the newest one lacks.
+	// Withdrawn is set by gateway/compose if the path exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
-	// Yields is set by gateway/compose, and becomes model.Route.Yields.
+	// Yields lists the prefixes below this path that are delegated to other namespaces. gateway/compose sets it.
 	Yields *model.Prefixes
 }
 
-// Position says where a path stands in its object. It orders the paths of one claim, and Object turns it into a field name.
+// Position locates a path within its object. It orders the object's paths, and Object.PathFields turns it into a field name.
 type Position struct {
 	Rule, Index int
 }
@@ -62,13 +62,13 @@ func (p Position) IsFallback() bool { return p.Rule == FallbackRule }
 // Match is the condition on the path of a request. By default Value is a prefix of whole path elements.
 type Match struct {
 	Value string
-	// Unreadable says why the path cannot be compared. Value is then its beginning, and requests that begin with it get 503.
+	// Unreadable says why the path is invalid. Value then holds only the start of the path, and requests that start with it get 503.
 	Unreadable string
 	Exact      bool
 	Regex      bool // Value is a PCRE
 	// GRPC marks the match of a GRPCRoute.
 	GRPC bool
-	// When is nil if the path is all.
+	// When holds conditions on the method, headers and query. It is nil if only the path counts.
 	When *model.Conditions
 }
 
@@ -76,7 +76,7 @@ type Match struct {
 func (m *Match) Plain() bool {
 	for i := range len(m.Value) {
 		c := m.Value[i]
-		letter := c|0x20 >= 'a' && c|0x20 <= 'z'
+		letter := c|0x20 >= 'a' && c|0x20 <= 'z' // 0x20 makes a letter lower case
 		if !letter && (c < '0' || c > '9') && strings.IndexByte("/.-_~%,:;@&=!", c) < 0 {
 			return false
 		}
@@ -84,24 +84,24 @@ func (m *Match) Plain() bool {
 	return true
 }
 
-// Filters answer or change a request before it reaches the backend. The zero value does nothing.
+// Filters respond to a request, or change it, before it reaches the backend. The zero value does nothing.
 type Filters struct {
 	ToHTTPS           Redirect
-	KeepTrailingSlash bool // in the redirect to https
-	RedirectWithPort  bool // likewise
+	KeepTrailingSlash bool // keep a trailing slash in the redirect to HTTPS
+	RedirectWithPort  bool // include the port in the redirect to HTTPS
 	// Rewrite applies to matches by regular expression only.
 	Rewrite Rewrite
 	// List has at most one filter of each kind. gateway/compose resolves those that depend on other objects.
 	List []model.Filter
-	// Checks are those of List that keep clients out of an Ingress.
+	// Checks are the filters of List that restrict access to an Ingress.
 	Checks []model.Filter
-	// Policies are those that the rule or its backend names.
+	// Policies are the EdgePolicies that the rule or its backend references.
 	Policies []PolicyRef
 	// Attached are the resolved filters of all policies of the path. Only gateway/compose sets them.
 	Attached *Attached
-	// Callees are the backends that those of List send requests of their own to.
+	// Callees are the backends to which the filters in List send their own requests.
 	Callees []Callee
-	// Bytes is an upper bound of what List adds to a route in the memory of the proxy.
+	// Bytes is an upper bound for the proxy memory that List needs per route.
 	Bytes int
 	// Invalid says why a filter cannot be applied. The requests get 500.
 	Invalid string
@@ -109,10 +109,10 @@ type Filters struct {
 	Unserved string
 }
 
-// Callee is a backend that the proxy sends requests of its own to.
+// Callee is a backend to which a filter sends its own requests, such as an authentication server.
 type Callee struct {
 	Backend Backend
-	// Settings give protocol and TLS. HTTP2 asks for that version whatever they say.
+	// Settings give the protocol and TLS settings. HTTP2 forces HTTP/2 regardless of Settings.
 	Settings *Settings
 	HTTP2    bool
 }
@@ -130,18 +130,18 @@ const (
 // Rewrite replaces the path of a request. The zero value leaves it as it is.
 type Rewrite struct {
 	Text string // as written
-	// Origin is set for a URL, which clients are redirected to: "https://shop.example:8443". Parts are the rest of it.
+	// Origin is set if Text is a full URL, to which clients are redirected. An example is "https://shop.example:8443". Parts hold the rest.
 	Origin string
 	Parts  []model.RewritePart
 }
 
 // Backend is a port of a Service.
 type Backend struct {
-	Namespace  string // "" for that of the claim; the source has checked that it may be named
+	Namespace  string // "" means the object's own namespace; a cross-namespace reference has already been authorized
 	Service    string
 	PortName   string
 	PortNumber uint16
-	// Invalid says why there is no such backend; the path returns 503, that of an HTTPRoute 500.
+	// Invalid says why the backend is unusable. The path then returns 503 on an Ingress, and 500 on an HTTPRoute.
 	Invalid string
 }
 
@@ -153,7 +153,7 @@ func (b Backend) Port() string {
 	return strconv.Itoa(int(b.PortNumber))
 }
 
-// Regexes lists the regular expressions of the match of a rule. Only its first variant has any.
+// Regexes lists the regular expressions in the path's match. If a rule has several backends, only its first Path reports them.
 func (p *Path) Regexes() []string {
 	if p.Variant.Follows() {
 		return nil

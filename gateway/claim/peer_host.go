@@ -6,13 +6,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// PeerHost is a template of the Host header for peers. Empty means that it is not set.
+// PeerHost is a template for the Host header that is sent to a backend, such as "$service_name.$namespace.svc". Empty means not set.
 type PeerHost []PeerHostPart
 
-// PeerHostPart is a literal, or what stands in its place for each route.
+// PeerHostPart is either literal text or a variable.
 type PeerHostPart struct {
 	Literal string
-	Field   PeerHostField // "": Literal
+	Field   PeerHostField // if it is "", the part is Literal
 }
 
 // PeerHostField is a variable of a PeerHost, named as in ingress-nginx.
@@ -29,12 +29,12 @@ const (
 	RoutePort      PeerHostField = "service_port"
 )
 
-// Of gives the host of a route, whose fields value returns. The error says why it is not a valid host.
+// Resolve expands the template and validates the result as a host. value returns the value of each variable.
 func (h PeerHost) Of(value func(PeerHostField) string) (string, error) {
 	return model.ParsePeerHost(h.Text(value))
 }
 
-// Text is what Of looks at.
+// Expand fills in the variables without validating the result.
 func (h PeerHost) Text(value func(PeerHostField) string) string {
 	var b strings.Builder
 	for _, part := range h {

@@ -7,33 +7,34 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// PolicyRef names an EdgePolicy. In a list, the nearest one comes last.
+// PolicyRef is a reference to an EdgePolicy. In a list of references, the most specific reference comes last.
+// If a reference cannot be resolved, the routes that use it fail closed.
 type PolicyRef struct {
 	snapshot.Key
-	// By is the object that names it, and Field the place in that object. By is the zero value for the configuration.
+	// By is the object that has the reference, and Field is its field path. By is the zero value for a reference in headgate.yaml.
 	By    Key
 	Field string
-	// Invalid says why the name cannot be read. The reference then closes like that to a missing policy.
+	// Invalid says why the reference cannot be parsed. It is then treated like a reference to a missing policy.
 	Invalid string
-	// Replaces are the foreign objects in whose place the configuration attaches the policy. The reference closes if they have changed.
-	// Key is the zero value if they are left out without a replacement.
+	// Replaces lists the access rules of another gateway product that this policy replaces. The routes fail closed if those rules change.
+	// Key is the zero value if the administrator has dropped the rules without a replacement.
 	Replaces Fingerprints
-	// Unfollowed is set in a reference without a policy, which only closes. It names an edit of the old gateway's objects that headgate
-	// cannot follow. If that edit has deleted an object, By is that object.
+	// Unfollowed describes an edit to the previous gateway's objects that headgate cannot apply. Such a reference names no policy,
+	// and exists only to make the routes fail closed. If the edit deleted an object, By is that object.
 	Unfollowed string
 }
 
-// Attached is what the policies of a path come to. Paths with the same policies share it.
+// Attached is the combined result of all policies of a path. Paths with the same policies share one value.
 type Attached struct {
 	// Policies are in the order in which they were combined.
 	Policies []snapshot.Key
-	// Names are the same as model.Route.Policies has them.
+	// Names has the same policies in the text form of model.Route.Policies.
 	Names []string
-	// Mentions are like Names, but have a policy wherever it is named.
+	// Mentions is like Names, but lists a policy once for every reference to it.
 	Mentions []string
-	// Filters has at most one of each kind.
+	// Filters has at most one filter of each kind.
 	Filters []model.Filter
-	// Guards identifies the policies that keep clients out, or may do so. It is "" if none does.
+	// Guards is a fingerprint of the policies that restrict access, or might do so. It is "" if there are none.
 	Guards string
 	// Closed says why the path cannot be served.
 	Closed string
@@ -47,15 +48,21 @@ func (f *Filters) OfPolicies() Attached {
 	return *f.Attached
 }
 
-// NamesPolicies reports whether the object, one of its rules or one of its Gateways names a policy.
+// ReferencesPolicies reports whether the object, one of its rules or one of its Gateways references a policy.
 func (c *Claim) NamesPolicies() bool {
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
 		if len(host.Policies) > 0 {
 			return true
 		}
-		// Only rules name their own, and the hosts of a route share them.
-		for k := 0; c.Derived && k < len(host.Paths) && (i == 0 || len(c.Hosts[i-1].Paths) == 0 || &host.Paths[0] != &c.Hosts[i-1].Paths[0]); k++ {
+		// Only Gateway API rules (Derived) can reference policies. The hosts of one route share their paths, so scan those only once.
+		if !c.Derived || len(host.Paths) == 0 {
+			continue
+		}
+		if i > 0 && len(c.Hosts[i-1].Paths) > 0 && &host.Paths[0] == &c.Hosts[i-1].Paths[0] {
+			continue
+		}
+		for k := range host.Paths {
 			if len(host.Paths[k].Filters.Policies) > 0 {
 				return true
 			}

@@ -21,12 +21,12 @@ const (
 	Selects
 )
 
-// Protects reports whether one of the paths has a check. Naming a policy counts as one, because nobody knows what it will contain.
+// Protects reports whether a path of the object has an access check. Any reference to a policy counts, because its content can change.
 func (c *Claim) Protects(p *Path) bool {
 	return len(c.Policies) > 0 || p.Filters.OfPolicies().Guards != "" || c.ProtectsItself(p)
 }
 
-// ProtectsItself leaves out the policies of the whole object, of its Gateway and of the configuration.
+// ProtectsItself is like Protects, but ignores the policies of the whole object, of its Gateway and of the configuration.
 func (c *Claim) ProtectsItself(p *Path) bool {
 	f := p.Filters
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
@@ -59,13 +59,14 @@ func (c *Claim) ProtectsAny() bool {
 	})
 }
 
-// MatchKey is equal for matches that are written alike.
+// MatchKey is a comparable form of a path's match conditions.
 type MatchKey struct {
 	value, when        string
 	exact, regex, grpc bool
 }
 
-// KeyOf identifies a match among the versions of the object. An annotation of an Ingress makes no other match of a plain path.
+// KeyOf identifies a match across versions of the object. On an Ingress, a path without regex metacharacters keeps its key
+// even if an annotation turns it into a regex.
 func (c *Claim) KeyOf(p *Path) MatchKey {
 	key := MatchKey{p.Value, p.When.String(), p.Exact, p.Regex && (c.Derived || !p.Plain()), p.GRPC}
 	if !key.exact && !key.regex {
@@ -74,7 +75,7 @@ func (c *Claim) KeyOf(p *Path) MatchKey {
 	return key
 }
 
-// ByMatch indexes paths. Of several with one match, the first counts.
+// ByMatch indexes paths by their MatchKey. If several paths have the same key, the first wins.
 func (c *Claim) ByMatch(paths []Path) map[MatchKey]*Path {
 	index := make(map[MatchKey]*Path, len(paths))
 	for i := range slices.Backward(paths) {

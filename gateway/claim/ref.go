@@ -6,16 +6,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// MaxConfigMapBytes bounds the entries of a ConfigMap that a path names.
+// MaxConfigMapBytes limits the size of the data in a ConfigMap that a route references.
 const MaxConfigMapBytes = 8 << 10
 
 // Ref names another object, such as a ConfigMap. The zero value names none.
 type Ref struct {
-	Namespace string // "" for the namespace of the claim
+	Namespace string // "" means the namespace of the referring object
 	Name      string
 }
 
-// In returns the key of the object for a claim in the given namespace.
+// In returns the key of the referenced object, given the namespace of the referring object.
 func (r Ref) In(namespace string) snapshot.Key {
 	return snapshot.Key{Namespace: cmp.Or(r.Namespace, namespace), Name: r.Name}
 }

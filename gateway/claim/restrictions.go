@@ -6,14 +6,14 @@ import "headgate/gateway/model"
 type Restrictions struct {
 	Clients *model.Clients
 	Checks  []model.Filter
-	// Guards is as in Claim.
+	// Guards is a fingerprint of the checks, or "" if there are none.
 	Guards string
-	// Withheld says why they cannot be enforced. Routes then answer 503.
+	// Withheld says why the restrictions cannot be enforced. Routes then fail closed with 503.
 	Withheld string
 }
 
 // Restricter is a Source whose configuration also restricts the routes on listeners of Gateways.
 type Restricter interface {
-	// Restrictions returns those of an Ingress class with addresses of its own. For "", it returns those of all other routes.
+	// Restrictions returns the restrictions for an Ingress class that has its own addresses. The class "" stands for all other routes.
 	Restrictions(class model.ClassName) Restrictions
 }

@@ -10,31 +10,31 @@ import (
 type Settings struct {
 	NoAccessLog bool
 	Trace       *model.RouteTrace
-	// PeerHost is empty when it is not set.
+	// PeerHost is the Host header for the backend. It is empty when it is not set.
 	PeerHost PeerHost
 	// FastCGIIndex is "" when it is not set.
 	FastCGIIndex string
 	// FastCGIParams names a ConfigMap of parameters.
 	FastCGIParams Ref
-	// Each of these is nil when nothing of it is set: most objects set nothing, and 10,000 are kept.
+	// Each of these groups is nil if none of its fields is set. That saves memory with 10,000 objects, most of which set nothing.
 	Proxying  *Proxying
 	Balancing *Balancing
 	PeerTLS   *PeerTLS
 	Delivery  *model.Delivery
-	// Patient lets a peer be silent for as long as Delivery allows, or for ever.
+	// Patient lifts the idle timeout, so that only the timeouts in Delivery, if any, limit the wait for the backend.
 	Patient bool
-	// OwnBuffering and OwnBuffers are set if the object itself, and not a default of the configuration, has set
-	// Proxying.RequestBuffering, and the buffers for responses. A policy replaces only a default.
+	// OwnBuffering is set if the object itself has set Proxying.RequestBuffering, and OwnBuffers if it has set the response buffers.
+	// Otherwise the values are defaults from the configuration, which a policy may override.
 	OwnBuffering, OwnBuffers bool
 }
 
-// Proxying is how one request is sent to a peer. The zero value of a field, or nil, means that it is not set.
+// Proxying holds the timeouts, retries and buffers for a request to a backend. A zero or nil field is not set.
 type Proxying struct {
 	Protocol            model.Protocol
 	AutoHTTP            bool // see model.Profile
 	Connect, Send, Read time.Duration
 	RetryOn             model.RetryOn
-	NonIdempotent       bool // said together with RetryOn
+	NonIdempotent       bool // also retry methods such as POST; set together with RetryOn
 	Tries               int
 	RetryTotal          *time.Duration
 	Buffering           *bool
@@ -48,8 +48,8 @@ type Proxying struct {
 	BodyBuffer          uint16 // KiB
 }
 
-// Balancing is how requests are shared among the peers of a service, and how these are watched. The zero value of
-// a field, or nil, means that it is not set. A path sets the first block, a Service all but Hash and Cookie.
+// Balancing configures load balancing and health checking for the endpoints of a Service. A zero or nil field is not set.
+// A route can set the fields from Algorithm to ServiceUpstream. A Service can set all fields except Hash and Cookie.
 type Balancing struct {
 	Algorithm       model.Algorithm  `json:"Algorithm,omitzero"`
 	Hash            []model.HashPart `json:"Hash,omitzero"`
@@ -76,13 +76,13 @@ type Balancing struct {
 // ClusterScope says which of several clusters may serve a Service.
 type ClusterScope string
 
-// The scopes.
+// HomeCluster is the cluster from which the gateway reads its routes.
 const (
 	AllClusters ClusterScope = "all"
 	HomeCluster ClusterScope = "home"
 )
 
-// PeerTLS is how the proxy speaks TLS to peers. It counts only with a Secret, as in ingress-nginx.
+// PeerTLS configures TLS from the proxy to a backend. As in ingress-nginx, it takes effect only if Secret is set.
 type PeerTLS struct {
 	SecretNamespace string // "" for the namespace of the claim
 	Secret          string
@@ -91,8 +91,8 @@ type PeerTLS struct {
 	Name            model.HostName // "": not set
 	ServerName      bool
 	Protocols       []string
-	Ciphers         string // passed model.ParseCiphers; "": not set
-	// WithoutSecret makes the rest count even so. NameOfHost replaces Name with the host of each rule.
+	Ciphers         string // validated by model.ParseCiphers; "": not set
+	// WithoutSecret makes the settings take effect even without a Secret. NameOfHost replaces Name with the host of each rule.
 	WithoutSecret, NameOfHost bool
 }
 

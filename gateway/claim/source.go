@@ -5,27 +5,28 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Source is a kind of object that makes claims, together with its configuration. It has no state.
+// Source translates one kind of Kubernetes object, such as Ingress, into claims. A Claim describes the hosts, paths and backends that
+// an object requests. A Source holds only configuration; its Reader holds the state.
 type Source interface {
-	// Kind is the kind of its objects, or the main one of several. No two sources share a kind.
+	// Kind is the kind of the translated objects, or the main kind if there are several. No two sources share a kind.
 	Kind() string
 	NewReader() Reader
 }
 
 // Reader follows the objects of one Source from snapshot to snapshot. It is not safe for concurrent use.
 type Reader interface {
-	// Read calls change for each object that differs from the previous snapshot; the claim of a deleted object is nil. It reports
-	// whether Owns may now answer differently for unchanged objects.
+	// Read calls change for each object that differs from the previous snapshot. The claim of a deleted object is nil.
+	// ownersChanged is true if Owns may now return a different result even for unchanged objects.
 	Read(s *snapshot.Snapshot, change func(Key, *Claim)) (ownersChanged bool)
-	// Owns reports whether the object is meant for this gateway. lastGood is the version that was served of it, or nil.
+	// Owns reports whether the object is meant for this gateway. lastGood is the version of the object that was last served, or nil.
 	Owns(c, lastGood *Claim) (bool, []problem.Problem)
-	// Keep stores the objects behind its own claims, and whatever else the Reader must remember over a restart.
+	// Keep saves the objects from which this Reader made the given claims, and any other state that must survive a restart.
 	Keep(versions []*Claim, into *snapshot.Kept)
-	// Restore takes back what Keep stored and reads the objects again. It is called before the first Read.
+	// Restore loads the state that Keep saved, and translates those objects again. It is called before the first Read.
 	Restore(snapshot.Kept) []*Claim
 }
 
-// Object is the object behind a claim. Other packages use it only to word problems in the terms that its author wrote.
+// Object is the Kubernetes object from which a claim was made. Other packages use it only to name its fields in error messages.
 type Object interface {
 	// Plural is the plural of the kind: "Ingresses".
 	Plural() string
@@ -33,16 +34,16 @@ type Object interface {
 	RulesField() string
 	PathFields(Position) PathFields
 	TLSFields(index int) TLSFields
-	// Setting takes the name of the annotation that sets it on an Ingress, without the prefix.
+	// Setting says how this object names a setting. name is the equivalent Ingress annotation, without its prefix.
 	Setting(name string) Setting
 }
 
-// PathFields name the fields behind a Path, such as "spec.rules[0].http.paths[1].path".
+// PathFields name the object's fields that define a Path, such as "spec.rules[0].http.paths[1].path".
 type PathFields struct {
 	Whole, Match, Service, Port string
 }
 
-// TLSFields name the fields behind a TLS.
+// TLSFields name the object's fields that define a TLS entry.
 type TLSFields struct {
 	Whole, Secret string
 }

@@ -9,7 +9,7 @@ import (
 
 // Stream asks for the TCP connections or UDP datagrams of a port to be sent to a backend.
 type Stream struct {
-	// Field is the place in the object, for messages.
+	// Field is the field path in the Kubernetes object, for error messages.
 	Field     string
 	On        Place
 	Port      uint16 // not used with OnHTTPS
@@ -18,60 +18,60 @@ type Stream struct {
 	ServerName model.HostName
 
 	Backend Backend
-	// Namespace is that of the backend; "" means that of the claim.
+	// Namespace is the namespace of the backend. "" means the namespace of the requesting object.
 	Namespace string
-	// Options add to those of the backend's Service.
+	// Options are combined with the options that the backend's Service sets.
 	Options StreamOptions
 	// OnlyWithPeers keeps the port closed while the backend has no endpoints.
 	OnlyWithPeers bool
 
-	// With OnGateway, Listener stands in place of Port, and Backends in place of Backend.
+	// With OnGateway, Listener is used instead of Port, and Backends instead of Backend.
 	Listener model.ListenerID
 	Backends []StreamBackend
 	// ServerNames are for a TLS listener, and sorted. See model.ServerNamePatterns.
 	ServerNames []model.HostName
-	// Policies are those of the Gateway of Listener.
+	// Policies are the EdgePolicies of the Gateway to which Listener belongs.
 	Policies []PolicyRef
 	// Class narrows OnHTTPS and OnListeners to the addresses of one Ingress class.
 	Class model.ClassName
 }
 
-// StreamBackend asks for a share of the connections. That of an invalid backend is refused.
+// StreamBackend is a backend that gets a weighted share of the connections. If it is invalid, that share is rejected.
 type StreamBackend struct {
 	Backend
 	Field  string
 	Weight uint32 // ≥ 1
-	// TLS is nil if the gateway speaks none to the peers.
+	// TLS is nil if the gateway does not use TLS to the backend.
 	TLS *model.BackendTLS
 }
 
 // Place says on which addresses a stream is served.
 type Place uint8
 
-// The places.
+// The values of StreamBinding.
 const (
-	OnAllocated Place = iota // those that Claim.Addresses gets
-	OnListeners              // those of the proxy's listeners
+	OnAllocated Place = iota // the addresses allocated for Claim.Addresses
+	OnListeners              // the addresses of the proxy's listeners
 	OnHTTPS                  // the https listeners themselves, by SNI; gateway/compose makes these from Listener.Passthrough
-	OnGateway                // those of a listener of a Gateway
+	OnGateway                // the addresses of a Gateway's listener
 )
 
 // StreamOptions say how the connections of a stream are carried. See model.Stream.
 type StreamOptions struct {
-	AcceptProxy bool  `json:"AcceptProxy"`
-	SendProxy   uint8 `json:"SendProxy"`
+	AcceptProxy bool  `json:"AcceptProxy"` // expect a PROXY protocol header from the client
+	SendProxy   uint8 `json:"SendProxy"`   // the PROXY protocol version to send to the backend; 0 for none
 	Retry       bool  `json:"Retry"`
 	AccessLog   bool  `json:"AccessLog"`
-	// DirectReturn overrides the configuration.
+	// DirectReturn overrides the configuration's setting for direct server return.
 	DirectReturn Choice `json:"DirectReturn,omitzero"`
 }
 
-// NeedProcess reports whether a feature needs to see the bytes of a TCP connection.
+// NeedProcess reports whether the connections must pass through the headgate-stream process, instead of only through the kernel.
 func (o StreamOptions) NeedProcess() bool {
 	return o.AcceptProxy || o.SendProxy != 0 || o.Retry || o.AccessLog
 }
 
-// Choice is what an object says about a setting that has a default.
+// Choice is an optional boolean. Unset means that the default applies.
 type Choice uint8
 
 // The choices.
@@ -81,19 +81,19 @@ const (
 	Yes
 )
 
-// Addresses asks for one address of each family from the pools.
+// Addresses requests one IP address of each family (IPv4, IPv6) from the address pools.
 type Addresses struct {
 	AddressWish
-	// Field is where the object has its wish, for messages.
+	// Field is the field path of the request in the object, for error messages.
 	Field string
-	// Unreadable is set if the wish cannot be read: the object keeps what it has, and gets nothing new.
+	// Unreadable is set if the request is invalid. The object then keeps its current addresses, and gets no new ones.
 	Unreadable bool
-	// Families are at least one. With AnyFamily, an address of one of them is enough.
+	// Families is never empty. With AnyFamily, an address of one of the families is enough.
 	Families  []snapshot.Family
 	AnyFamily bool
-	// Labels are what pools select by.
+	// Labels are the object's labels, which the selectors of pools match against.
 	Labels map[string]string
-	// Status is what the object's status says, whoever wrote it.
+	// Status holds the addresses in the object's current status, even if another controller wrote them.
 	Status snapshot.AddressStatus
 }
 

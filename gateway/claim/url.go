@@ -2,10 +2,10 @@ package claim
 
 import "headgate/gateway/model"
 
-// URL names a server that the proxy sends requests of its own to.
+// URL names a server to which the proxy sends its own requests, such as an authentication server.
 type URL struct {
 	TLS bool
-	// Host is an IP address or a DNS name in lower case. model.HostOfRequest may stand in the name.
+	// Host is an IP address or a lower-case DNS name. It may contain the placeholder model.HostOfRequest.
 	Host string
 	Port uint16
 	// Target is the path and query; it may be empty.

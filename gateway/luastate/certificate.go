@@ -5,8 +5,8 @@ import (
 	"headgate/gateway/pki"
 )
 
-// encodeCertificate writes PEM, the form that every version of ngx.ssl parses; a worker parses a
-// certificate once and keeps the result: {"chain", "key"}.
+// encodeCertificate returns the JSON {"chain": ..., "key": ...} for the proxy's Lua code. Both values are PEM, because every version of
+// ngx.ssl can parse that. Parsing speed does not matter, since a worker parses each certificate only once.
 func encodeCertificate(c *model.Certificate) []byte {
 	chain := pki.CertificatesPEM(c.Chain)
 	key := pki.KeyPEM(c.Key)

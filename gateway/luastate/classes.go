@@ -10,7 +10,7 @@ import (
 
 const fieldClasses = "classes"
 
-// encodeClasses adds the Ingress classes that have addresses of their own to the object at PortsPointer:
+// encodeClasses writes the Ingress classes that have their own IP addresses into the JSON object that tells the proxy about its ports:
 //
 //	"classes": [{"name", "addresses": [address], "defaultCertificate": id}]
 func encodeClasses(j *jsonWriter, classes model.Classes) {
@@ -29,6 +29,7 @@ func encodeClasses(j *jsonWriter, classes model.Classes) {
 	})
 }
 
+// readClasses decodes the JSON that encodeClasses writes.
 func readClasses(ports fields) model.Classes {
 	var classes model.Classes
 	for _, f := range read[[]fields](ports, fieldClasses) {
@@ -41,6 +42,7 @@ func readClasses(ports fields) model.Classes {
 	return classes
 }
 
+// describeClasses appends a human-readable description of the classes to settings.
 func describeClasses(w filter.Settings, ports fields) filter.Settings {
 	for _, f := range read[[]fields](ports, fieldClasses) {
 		class := " of class " + read[string](f, fieldName)

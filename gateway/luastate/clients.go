@@ -9,22 +9,23 @@ import (
 	"headgate/gateway/model"
 )
 
-// clientsPointer begins the pointers of lists of client addresses. They are settings because a proxy whose Lua is older than
-// the lists refuses a push with any other kind.
+// clientsPointer is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind "setting",
+// because an older proxy rejects an update that contains an unknown kind.
 const clientsPointer = "setting/" + model.ClientsPrefix
 
-// ClientsName is what routes and filters call a list; "" for none.
+// ClientsName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.
 func ClientsName(id model.ClientsID) string {
 	return filter.Either(id == "", "", id.Name())
 }
 
 func clientsBefore(a, b *model.Clients) bool { return a.ID < b.ID }
 
-// clientsObject writes the bounds of the ranges, rising:
+// clientsObject encodes an allow-list as the ascending bounds of its ranges. Each range contributes its first address and the
+// address after its end. IPv4 bounds are numbers, and IPv6 bounds are hexadecimal. For 10.0.0.0/8 and 2001:db8::/32, the result is:
 //
-//	{"ipv4": [first, first behind the range, …], "ipv6": [the same in hexadecimal, without the zeros at the end]}
+//	{"ipv4": [167772160, 184549376], "ipv6": ["20010db8", "20010db9"]}
 //
-// An address is let in when an odd number of bounds of its family is not above it.
+// An address is allowed if an odd number of its family's bounds is less than or equal to it.
 func clientsObject(c *model.Clients) *Object {
 	var j jsonWriter
 	j.clients(c)
@@ -54,7 +55,7 @@ func numberOf(a netip.Addr) int64 {
 	return n
 }
 
-// boundsOf leaves out what would be behind the last address of all.
+// ipv6Bounds returns the bounds of the ranges. A range that ends at the highest address has no upper bound.
 func boundsOf(ranges []model.AddressRange) []string {
 	var bounds []string
 	for _, r := range ranges {
@@ -66,7 +67,7 @@ func boundsOf(ranges []model.AddressRange) []string {
 	return bounds
 }
 
-// digits writes whole bytes: what follows them is zero.
+// trimmedHex returns the address in hexadecimal, without trailing zero bytes.
 func digits(a netip.Addr) string {
 	return hex.EncodeToString([]byte(strings.TrimRight(string(a.AsSlice()), "\x00")))
 }

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// The fields of model.Route.Closings.
+// The JSON fields of a route's closings. A closing (deny prefix) makes a route reject requests that another rule protects.
+// For example, a public route "/" must not serve "/admin" without the login of the rule for "/admin".
 const (
 	fieldClosings      = "closings"
 	fieldClosingHost   = "host"
@@ -16,7 +17,7 @@ const (
 	fieldClosingExcept = "except"
 )
 
-// encodeClosings writes, with the fields of a match as in rulesBody:
+// encodeClosings writes the closings for the proxy's Lua code. "match" stands for the fields of a path and its conditions:
 //
 //	"closings": [{match, "host", "port", "except": [{match}], "source"}]
 func encodeClosings(j *jsonWriter, closings []model.Closing) {
@@ -41,6 +42,7 @@ func encodeClosings(j *jsonWriter, closings []model.Closing) {
 	})
 }
 
+// describeClosings turns the encoded closings of a route into a human-readable setting.
 func describeClosings(route fields) filter.Settings {
 	var texts []string
 	for _, f := range read[[]fields](route, fieldClosings) {
@@ -48,7 +50,7 @@ func describeClosings(route fields) filter.Settings {
 		for _, except := range read[[]fields](f, fieldClosingExcept) {
 			c.Except = append(c.Except, readMatch(except))
 		}
-		by := read[[]string](f, fieldSource)
+		by := read[[]string](f, fieldSource) // kind, namespace, name
 		texts = append(texts, fmt.Sprintf("%s (protected by %s %s/%s)", &c, at(by, 0), at(by, 1), at(by, 2)))
 	}
 	return filter.Settings{}.Add("answers 503 for", strings.Join(texts, "; "), "")

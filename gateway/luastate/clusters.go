@@ -9,10 +9,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeClusters writes the field "clusters" of an upstream. Each share names its part of the upstream's ready and draining peers.
+// encodeClusters writes the field "clusters" of an upstream whose endpoints (peers) are in several Kubernetes clusters.
+// Each share gives one cluster's weight and its ready and draining endpoints. "first" names the oldest cluster.
 //
 //	{"shares": [{"name": "blue", "weight": 90, "standby": true, "peers": ["10.0.0.1:80"]}], "first": "blue",
-//	 "testClients": {as in clientsObject}}
+//	 "testClients": {an IP allow-list, as in clientsObject}}
 func encodeClusters(j *jsonWriter, u *model.Upstream) {
 	c := u.Clusters
 	if c == nil {
@@ -41,6 +42,7 @@ func encodeShare(j *jsonWriter, share model.ClusterShare, peers []model.Peer) {
 	})
 }
 
+// testClients returns the allow-list for the setting clusterTestNetworks.
 func testClients(c *model.Clusters) *model.Clients {
 	if clients := model.NewClients(c.TestNetworks, nil); clients != nil {
 		return clients
@@ -51,7 +53,8 @@ func testClients(c *model.Clusters) *model.Clients {
 	}
 }
 
-// readClusters reads the shares of a pushed upstream, and the index of each peer's share by its address. Both are nil with one cluster.
+// readClusters decodes the JSON that encodeClusters writes. The map gives the index of the share for each endpoint address.
+// Both results are nil if there is only one cluster.
 func readClusters(upstream fields) (*model.Clusters, map[string]uint8) {
 	pushed := read[fields](upstream, fieldClusters)
 	if pushed == nil {

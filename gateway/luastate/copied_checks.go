@@ -7,10 +7,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// A large check is usually pushed once, and routes refer to it (filter.StoreIfLarge). Workers of release 0.3 return 503 for such a route.
-// While they finish their requests after an upgrade, the encoder therefore copies the checks into the routes, as 0.3 did.
+// A large access check is normally sent to nginx once, and routes only reference it (filter.StoreIfLarge). Workers of release 0.3 return
+// 503 for such a route. While they finish their requests after an upgrade, the encoder therefore copies the checks into the routes.
 
-// checkCopies tracks the memory of the hosts that have such copies.
+// checkCopies tracks the memory budget, in bytes, of the virtual hosts that have such copies.
 type checkCopies struct {
 	free   int64
 	byHost map[model.HostKey]int64
@@ -22,10 +22,10 @@ func (e *Encoder) CopyChecks(maxBytes int64) {
 	e.copies = &checkCopies{free: maxBytes, byHost: map[model.HostKey]int64{}}
 }
 
-// HasCopiedChecks reports whether CopyChecks has made a difference.
+// HasCopiedChecks reports whether any host currently has copied checks.
 func (e *Encoder) HasCopiedChecks() bool { return e.copies != nil && len(e.copies.byHost) > 0 }
 
-// withCopies returns the host itself if it needs no copies, or if they would not fit.
+// withCopies returns a copy of the host with its checks inlined. It returns h itself if there is nothing to inline, or no room for it.
 func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *model.Host {
 	c.free += c.byHost[h.Key()]
 	delete(c.byHost, h.Key())
@@ -44,7 +44,7 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 		total += paths[i] + rests[i]
 	}
 	largestBody := total
-	if h.Listener != "" { // such a host is split into pages, but the variants of one rule stay together
+	if h.Listener != "" { // a Gateway's host is split into pages, so only its largest rule must fit into one
 		largestBody = largestRule(routes, rests)
 	}
 	if total > c.free || largestBody > HostRoom {
@@ -61,7 +61,7 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 	return &copied
 }
 
-// largestRule is an upper bound for the size of one rule with all its variants.
+// largestRule returns an upper bound for the size of one rule. A rule has one route (variant) per weighted backend.
 func largestRule(routes []*model.Route, sizes []int64) int64 {
 	mostVariants := 1
 	for i := range routes {
@@ -74,7 +74,7 @@ func hasStoredChecks(filters []model.Filter) bool {
 	return slices.ContainsFunc(filters, func(f model.Filter) bool { return filter.HasStored(f) })
 }
 
-// WithChecksInlined copies routes so that they hold even those checks that are pushed once for all routes.
+// WithChecksInlined returns copies of the routes in which each reference to a stored check is replaced by the check itself.
 func WithChecksInlined(routes []*model.Route) []*model.Route {
 	copies := make([]*model.Route, len(routes))
 	for i, r := range routes {

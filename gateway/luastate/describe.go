@@ -10,27 +10,28 @@ import (
 	"headgate/gateway/filter"
 )
 
-// Part is a piece of an object with settings of its own, such as a path of a host or a peer of an upstream. The one without a
-// name is the object itself.
+// Part is one section in the description of an object, such as a path of a host or an endpoint of an upstream.
+// The part with an empty Name describes the object itself.
 type Part struct {
 	Name     string
 	Settings filter.Settings
-	// Ordered parts are tried one after the other.
+	// Ordered is set if the order of such parts matters, as it does for regex paths.
 	Ordered bool
 }
 
-// References look up what an object only names.
+// References let Describe resolve the things that an object references only by name.
 type References struct {
-	// Profile gives the settings of a profile; "" names the default one.
+	// Profile returns the proxy settings of a profile, such as its buffer sizes. "" names the default profile.
 	Profile func(name string) filter.Settings
-	// Clients gives the body of a list of client addresses or of a page of rules, nil where it is not known.
+	// Clients returns the JSON of an IP allow-list or of a page of rules, or nil if it is unknown.
 	Clients func(pointer string) []byte
 	// MaxBody limits request bodies, in bytes, on routes of the default profile that name no limit. DefaultBody is the limit
 	// where no annotation sets one. 0 means no limit.
 	MaxBody, DefaultBody int64
 }
 
-// Describe says what a body sets, as Redacted shows it. It gives nil for a body that it cannot read.
+// Describe turns an object that was encoded for nginx into human-readable settings, with secrets redacted.
+// pointer is the object's key, such as "host/shop.example", and body is its JSON. The result is nil if the body cannot be parsed.
 func Describe(pointer string, body []byte, o References) []Part {
 	var f fields
 	if json.Unmarshal(body, &f) != nil || f == nil {
@@ -65,7 +66,7 @@ func Describe(pointer string, body []byte, o References) []Part {
 
 func timeText(d time.Duration) string { return filter.Milliseconds(d.Milliseconds()) }
 
-// sizeText writes a number of bytes as annotations take it.
+// sizeText formats a number of bytes in the syntax of annotations, such as "8m".
 func sizeText(n int64) string {
 	for _, unit := range []struct {
 		bytes int64

@@ -11,10 +11,11 @@ import (
 	"headgate/gateway/filter"
 )
 
-// shownDigits is how much of a fingerprint tells certificates apart.
+// shownDigits is the number of hex digits of a fingerprint that are shown, which is enough to tell certificates apart.
 const shownDigits = 16
 
-// describeCertificate show the public part, and of the key only whether it is another one.
+// describeCertificate turns an encoded certificate into human-readable settings. The private key is added as a secret,
+// so that a comparison reveals only whether it has changed.
 func describeCertificate(f fields) filter.Settings {
 	var w filter.Settings
 	var fingerprints []string
@@ -34,7 +35,7 @@ func describeCertificate(f fields) filter.Settings {
 	return w.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").Secret("private key", read[string](f, fieldKey))
 }
 
-// describeSettings name keys of the configuration.
+// describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml.
 func describeSettings(f fields) filter.Settings {
 	w := filter.Settings{}.Add("publish.httpsPort", filter.Number(read[int64](f, fieldRedirectPort), "443"), "443")
 	w = describeGlobalRules(w, f)

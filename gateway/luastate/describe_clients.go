@@ -12,10 +12,10 @@ import (
 	"headgate/gateway/filter"
 )
 
-// mostRanges is how many ranges of a list are reported.
+// maxShownRanges limits how many ranges of an IP allow-list appear in its description.
 const mostRanges = 10
 
-// describeClientsOfRoute says who is let in by a list that a route names.
+// describeClientsOfRoute describes the IP allow-list that a route references. If the list cannot be found, it shows only the name.
 func describeClientsOfRoute(name string, o References) filter.Settings {
 	if o.Clients != nil {
 		var f fields
@@ -26,8 +26,9 @@ func describeClientsOfRoute(name string, o References) filter.Settings {
 	return filter.Settings{}.Add("allowlist-source-range", name, "")
 }
 
-// describeClients reads what clientsObject writes, and lists the addresses as inside. If it holds the first addresses of all, it lists
-// the others as outside.
+// describeClients describes an encoded allow-list, whose bounds alternate between the first address of a range and the address after it.
+// Normally it shows the allowed ranges under allowedLabel. If the list allows both 0.0.0.0 and ::, it is really a deny-list,
+// so the gaps are shown under deniedLabel.
 func describeClients(name string, f fields, inside, outside string) filter.Settings {
 	v4 := read[[]uint64](f, fieldIPv4)
 	v6 := read[[]string](f, fieldIPv6)
@@ -61,7 +62,7 @@ func describeClients(name string, f fields, inside, outside string) filter.Setti
 	return filter.Settings{}.Add(label, value, "")
 }
 
-// rangeTexts writes ranges that are known by their bounds, as networks where they are some.
+// rangeTexts formats each pair of bounds. A final bound without a partner starts a range that ends at the highest address.
 func rangeTexts(bounds []netip.Addr) []string {
 	var all []string
 	for pair := range slices.Chunk(bounds, 2) {
@@ -79,10 +80,11 @@ func lastOf(a netip.Addr) netip.Addr {
 	for i := range bytes {
 		bytes[i] = 0xff
 	}
-	last, _ := netip.AddrFromSlice(bytes) // of the length of an address
+	last, _ := netip.AddrFromSlice(bytes) // cannot fail, because the length is unchanged
 	return last
 }
 
+// rangeText formats a range as a single address or a CIDR if possible, and otherwise as "first-last".
 func rangeText(first, last netip.Addr) string {
 	if first == last {
 		return first.String()

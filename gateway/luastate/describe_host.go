@@ -11,10 +11,13 @@ import (
 	"headgate/gateway/filter"
 )
 
+// describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host,
+// and each further part describes one path. Most settings are named after the annotations that set them.
 func describeHost(f fields, o References) []Part {
 	h := hostReader{routes: read[[]fields](f, fieldRoutes), known: map[int]filter.Settings{}, seen: map[string]bool{}, references: o}
 	h.parts = []Part{{Settings: filter.Settings{}.Add("Strict-Transport-Security", filter.OnOff(read[bool](f, fieldHSTS)), "off")}}
 	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough", strconv.FormatBool(read[bool](f, fieldPassed)), "false")
+	// "elder" holds the paths that are older than the host's regexes. A regex outranks them only if its literal prefix is longer.
 	elder := read[fields](f, fieldElder)
 	for _, paths := range []fields{f, elder} {
 		h.plain("exact", read[map[string]int](paths, fieldExact))
@@ -38,7 +41,7 @@ func describeHost(f fields, o References) []Part {
 // hostReader collects the paths of a host.
 type hostReader struct {
 	routes     []fields
-	known      map[int]filter.Settings // by the number of the route: many paths share one
+	known      map[int]filter.Settings // cached descriptions by route number, because many paths share a route
 	seen       map[string]bool
 	references References
 	parts      []Part
@@ -54,7 +57,7 @@ func (h *hostReader) plain(kind string, paths map[string]int) {
 	}
 }
 
-// add takes a path and the number of its route: the first of those that have one path, as the router does.
+// addPath adds a path with the settings of its route. Route numbers start at 1. As in the router, the first of two equal paths wins.
 func (h *hostReader) add(path Part, n int) {
 	if n < 1 || n > len(h.routes) || h.seen[path.Name] {
 		return
@@ -70,8 +73,9 @@ func (h *hostReader) add(path Part, n int) {
 }
 
 func describeRoute(f fields, o References) filter.Settings {
-	source := read[[]string](f, fieldSource)
+	source := read[[]string](f, fieldSource) // kind, namespace, name, Service, port
 	closings := describeClosings(f)
+	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
 		if inner := read[fields](f, wrapper); inner != nil {
 			f = inner
@@ -111,7 +115,7 @@ func describeRoute(f fields, o References) filter.Settings {
 	return w.Add("from", fmt.Sprintf("%s %s/%s", at(source, 0), at(source, 1), at(source, 2)), "")
 }
 
-// describeBackend says where requests go. The name of an upstream holds that of the Service.
+// describeBackend says where requests go. The Service is listed separately only without an upstream, whose name would contain it.
 func describeBackend(f fields, source []string) filter.Settings {
 	to := read[[]string](f, fieldBackends)
 	weights := read[[]int64](f, fieldWeights)
@@ -137,7 +141,7 @@ func describeBackend(f fields, source []string) filter.Settings {
 	return filter.Settings{}.Add("backend", value, "").Add("service", service, "")
 }
 
-// describePolicy reads what policy writes.
+// describePolicy decodes a route's comma-separated timeouts and retry limits. A missing value has its default.
 func describePolicy(text string) filter.Settings {
 	values := []int64{defaultConnect.Milliseconds(), defaultSend.Milliseconds(), defaultRead.Milliseconds(), defaultTries, 0}
 	defaults := slices.Clone(values)

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// What lua/headgate does where an upstream sets nothing (model.Limits, model.Ejection, model.RetryBudget).
+// The defaults that the Lua code applies if an upstream sets nothing (see model.Limits, model.Ejection and model.RetryBudget).
 const (
 	defaultQueue         = time.Second
 	defaultEjectFailures = 3
@@ -20,6 +20,8 @@ const (
 	defaultRetries       = 3
 )
 
+// describeUpstream turns the JSON that nginx gets for an upstream (a Service port) into human-readable settings.
+// Most are named after their annotations. Settings.Add takes the name, the value and the default value.
 func describeUpstream(f fields) []Part {
 	var w filter.Settings
 	algorithm := or(f, fieldAlgorithm, string(model.RoundRobin))
@@ -48,7 +50,7 @@ func describeUpstream(f fields) []Part {
 	return slices.Concat([]Part{{Settings: w}}, describeClusters(f), describePeers(f))
 }
 
-// hashBy writes what is hashed as the annotation has it.
+// formatHashKey formats the parts of a hash key in the syntax of the annotation upstream-hash-by, such as "$http_x_user".
 func hashBy(parts [][]string) string {
 	var b strings.Builder
 	for _, part := range parts {

@@ -5,9 +5,9 @@ import (
 	"math/bits"
 )
 
-// What an entry of an nginx shared dict costs (ngx_http_lua_shdict.c, ngx_slab.c): a red-black tree
-// node and the entry's own header stand before key and value; the slab rounds up to a power of two
-// below half a page, and to whole pages above.
+// These constants model the memory that an entry takes in an nginx shared dict (see ngx_http_lua_shdict.c and ngx_slab.c).
+// Each entry has a red-black tree node and a header, followed by the key and the value. The slab allocator rounds the size up to
+// a power of two, or to whole pages if it exceeds half a page.
 const (
 	// SlabPageBytes is the size of a page of the slab.
 	SlabPageBytes    = 4096
@@ -18,10 +18,10 @@ const (
 	bodyKeyBytes     = len("body/") + hashBytes
 )
 
-// PointerBytes is what a pointer takes in the dict.
+// PointerBytes returns the dict memory of a pointer, which is an entry that maps a key such as "host/shop.example" to the hash of a body.
 func PointerBytes(pointer string) int64 { return entryBytes(len(pointer), hashBytes) }
 
-// BodyBytes is what a body of that length takes in the dict.
+// BodyBytes returns the dict memory of a body, which is an entry that maps "body/" plus a hash to JSON of the given length.
 func BodyBytes(length int) int64 { return entryBytes(bodyKeyBytes, length) }
 
 func (o *Object) dictBytes() int64 {
@@ -39,8 +39,8 @@ func entryBytes(key, value int) int64 {
 	return int64(max(slabLeastBytes, 1<<bits.Len(uint(n-1)))) //nolint:gosec // n is at least the header
 }
 
-// Checksum is that of a dict with these pointers and bodies, as lua/headgate/control/checksum.lua keeps it: the sum of the CRC-32 of each
-// pointer with its hash, and of the hash of each body.
+// Checksum computes the same checksum of a dict's contents as lua/headgate/control/checksum.lua. It is the sum of the CRC-32 of each
+// pointer followed by its hash, and the CRC-32 of each body's hash.
 func Checksum(pointers map[string]string, bodies map[string]int) (sum uint32) {
 	var text []byte
 	add := func(pointer, hash string) {
