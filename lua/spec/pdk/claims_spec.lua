@@ -1,11 +1,13 @@
 local claims = require "headgate.pdk.claims"
 
-local function holds(condition, known)
-    return claims.matcher({ condition }, {})(known)
+-- Report whether a user's claims satisfy a condition. A condition is a claim name followed by the accepted values.
+local function satisfies(condition, user_claims)
+    return claims.matcher({ condition }, {})(user_claims)
 end
 
 describe("conditions on claims", function()
-    it("take texts, lists, numbers, scopes and members of objects", function()
+    it("match strings, lists, numbers, scopes and nested objects", function()
+        -- Each case is { expected result, condition, the user's claims }.
         for _, case in ipairs({
             { true, { "groups", "a", "b" }, { groups = { "c", "b" } } },
             { true, { "groups", "a" }, { groups = "a" } },
@@ -28,14 +30,15 @@ describe("conditions on claims", function()
             { false, { "roles", "a" }, { roles = { a = false, b = true } } },
             { false, { "roles", "a" }, { roles = { a = "no", b = { a = true } } } },
         }) do
-            assert.equal(case[1], holds(case[2], case[3]), table.concat(case[2], " "))
+            assert.equal(case[1], satisfies(case[2], case[3]), table.concat(case[2], " "))
         end
+        -- With several conditions, all of them must match.
         assert.is_false(claims.matcher({ { "a", "1" }, { "b", "1" } }, {})({ a = "0", b = "1" }))
     end)
 
-    it("take only a verified email address with one @", function()
+    it("accept only a verified email address with one @", function()
         local function admitted(email, verified)
-            return holds({ "email", "Ann@a.test", "*@b.test" },
+            return satisfies({ "email", "Ann@a.test", "*@b.test" },
                 { email = email, email_verified = verified })
         end
         assert.same({ true, true }, { admitted("ann@A.test", true), admitted("x@b.test", "true") })
@@ -49,16 +52,16 @@ describe("conditions on claims", function()
         assert.is_nil(claims.reader("email", {})({ email = "a@a.test", email_verified = false }))
     end)
 
-    it("hold for what a login keeps of an object with dots in its name", function()
-        local route, all = {}, { ["a.test"] = { roles = { x = {}, y = {}, z = false } } }
+    it("still match after a claim with dots in its name is reduced for the session", function()
+        local route, all_claims = {}, { ["a.test"] = { roles = { x = {}, y = {}, z = false } } }
         local matches = claims.matcher({ { "a.test.roles", "x", "z" } }, route)
-        local kept = claims.keep(all, claims.named(route))
+        local kept = claims.keep(all_claims, claims.named(route))
         assert.same({ ["a.test.roles"] = { "x" } }, kept)
         assert.is_true(matches(kept))
-        assert.equal("a.test", claims.outermost(all, "a.test.roles"))
+        assert.equal("a.test", claims.outermost(all_claims, "a.test.roles"))
     end)
 
-    it("say which claims a login must keep", function()
+    it("record on the route which claims and values the session must store", function()
         local route = {}
         local matches = claims.matcher({ { "groups", "a" }, { "realm.roles", "r" } }, route)
         claims.matcher({ { "groups", "b" } }, route)

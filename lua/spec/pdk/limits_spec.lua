@@ -8,10 +8,12 @@ describe("the rate limit", function()
     local dict
     before_each(function()
         dict = fixture.dict()
-        dict.expire = function() end -- as if the wall clock had been set back
+        dict.expire = function() end -- keys never expire, as if the wall clock had been set back
     end)
 
-    local function admitted(bucket, now, requests)
+    -- Send a number of requests at the time `now` (in seconds), and return how many were allowed.
+    -- A bucket is created with rate.bucket(requests, period in seconds, burst).
+    local function count_allowed(bucket, now, requests)
         local n = 0
         for _ = 1, requests do
             n = n + (rate.take(dict, "client", bucket, now) and 1 or 0)
@@ -23,45 +25,48 @@ describe("the rate limit", function()
         for _, per_second in ipairs({ 1, 3, 7, 300 }) do
             local bucket = rate.bucket(per_second, 1, 5 * per_second)
             dict:flush_all()
-            assert.equal(5 * per_second + 1, admitted(bucket, 4e7, 2000))
-            assert.equal(2 * per_second, admitted(bucket, 4e7 + 2, 2000))
+            assert.equal(5 * per_second + 1, count_allowed(bucket, 4e7, 2000))
+            assert.equal(2 * per_second, count_allowed(bucket, 4e7 + 2, 2000))
         end
     end)
 
     it("does not save up idle time", function()
         local bucket = rate.bucket(60, 60, 2)
-        assert.equal(3, admitted(bucket, 100, 10))
-        assert.equal(3, admitted(bucket, 5000, 10))
+        assert.equal(3, count_allowed(bucket, 100, 10))
+        assert.equal(3, count_allowed(bucket, 5000, 10))
     end)
 end)
 
 describe("the limit of requests in flight", function()
-    it("counts over workers, and forgets only what a dead one held", function()
+    it("is shared by all workers, and releases only the requests of a dead worker", function()
         local store = stores.new():open("requests", "shop")
-        local place = 0
+        local request_id = 0
         local shared = { dict = fixture.dict(), home = fixture.dict(), now = os.time }
         shared.dict.expire = function() end
-        local function worker(pid)
+        local function new_worker(pid)
             local counters = assert(shared_counters.open(shared))
             counters:claim(pid, function() return true end)
             return in_flight.new({
                 counters = counters, now = os.time,
-                place = function() return place end,
+                place = function() return request_id end,
             })
         end
-        local function enter(w)
-            place = place + 1
-            return w:enter(store, "client", 2)
+        -- Start a new request of a client that may have two requests in flight. Report whether it is allowed.
+        local function start_request(limiter)
+            request_id = request_id + 1
+            return limiter:enter(store, "client", 2)
         end
-        local a, b = worker(1), worker(2)
-        assert.same({ true, true, false }, { enter(a), enter(b), enter(a) })
+        local a, b = new_worker(1), new_worker(2)
+        assert.same({ true, true, false }, { start_request(a), start_request(b), start_request(a) })
         a:leave() -- the refused request holds nothing
-        assert.is_false(enter(a))
+        assert.is_false(start_request(a))
+        -- Worker b dies, which frees its slot.
         a.counters:reap(1, function(pid) return pid == 1 end)
-        assert.same({ true, false }, { enter(a), enter(a) })
-        place = 1
+        assert.same({ true, false }, { start_request(a), start_request(a) })
+        -- The first request ends, which frees another slot.
+        request_id = 1
         a:leave()
-        place = 100
-        assert.same({ true, false }, { enter(a), enter(a) })
+        request_id = 100
+        assert.same({ true, false }, { start_request(a), start_request(a) })
     end)
 end)

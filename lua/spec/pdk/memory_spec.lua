@@ -1,35 +1,37 @@
 local memory = require "headgate.pdk.memory"
 
-describe("the memory of a worker", function()
-    local now, recent
+-- The calls are set(key, configuration version, value, TTL in seconds, size in bytes) and get(key, configuration version).
+describe("the per-worker cache of check results", function()
+    local now, cache
     before_each(function()
-        now, recent = 0, memory.new(function() return now end)
+        now, cache = 0, memory.new(function() return now end)
     end)
 
-    it("holds a value until its time ends", function()
-        recent:set("a", 1, "value", 2, 0)
+    it("holds a value until it expires", function()
+        cache:set("a", 1, "value", 2, 0)
         now = 1.999
-        assert.equal("value", recent:get("a", 1))
+        assert.equal("value", cache:get("a", 1))
         now = 2
-        assert.is_nil(recent:get("a", 1))
+        assert.is_nil(cache:get("a", 1))
     end)
 
-    it("holds nothing beyond a push, not even the result of a check that has waited", function()
-        recent:set("a", 1, "old", 9, 0)
-        assert.is_nil(recent:get("a", 2))
-        recent:set("b", 2, "new", 9, 0)
-        assert.is_nil(recent:get("a", 2))
-        recent:set("c", 1, "late", 9, 0)
-        assert.is_nil(recent:get("c", 2))
+    it("returns no value from an older configuration version, even if it was stored late", function()
+        cache:set("a", 1, "old", 9, 0)
+        assert.is_nil(cache:get("a", 2))
+        cache:set("b", 2, "new", 9, 0)
+        assert.is_nil(cache:get("a", 2))
+        cache:set("c", 1, "late", 9, 0)
+        assert.is_nil(cache:get("c", 2))
     end)
 
     it("is bounded by number and size", function()
-        for bytes, most in pairs({ [0] = 4096, [16384] = 63 }) do
-            for i = 1, most + 1 do
-                assert(i == 1 or recent:get("1", bytes))
-                recent:set(tostring(i), bytes, true, 9, bytes)
+        -- One entry too many clears the cache. The size also serves as the version, so that each case starts with an empty cache.
+        for bytes, max_entries in pairs({ [0] = 4096, [16384] = 63 }) do
+            for i = 1, max_entries + 1 do
+                assert(i == 1 or cache:get("1", bytes))
+                cache:set(tostring(i), bytes, true, 9, bytes)
             end
-            assert.is_nil(recent:get("1", bytes))
+            assert.is_nil(cache:get("1", bytes))
         end
     end)
 end)

@@ -1,7 +1,7 @@
 local user = require "headgate.pdk.user"
 
 describe("the name of a user", function()
-    it("is a verified email address in logs, or else sub", function()
+    it("is the verified email address, or else the sub claim", function()
         local claims = { sub = "4711", email = "ann@example.com", preferred_username = "admin" }
         assert.equal("4711", user.name(claims))
         claims.email_verified = true
@@ -16,16 +16,16 @@ describe("the name of a user", function()
         assert.equal(256, #user.name({ sub = ("a"):rep(5000) }))
     end)
 
-    it("stays the same in a session", function()
-        for shown, claims in pairs({
+    it("can still be derived from the reduced claims that a session stores", function()
+        for display_name, claims in pairs({
             ["ann@example.com"] = { sub = "1", email = "ann@example.com", email_verified = true },
             bob = { sub = "2", preferred_username = "bob" },
             ["3"] = { sub = "3", email = {} },
         }) do
-            local kept = { sub = claims.sub }
-            user.keep(claims, kept)
-            assert.equal(shown, user.display_name(kept))
-            assert.equal(user.name(claims), user.name(kept))
+            local session_claims = { sub = claims.sub }
+            user.keep(claims, session_claims)
+            assert.equal(display_name, user.display_name(session_claims))
+            assert.equal(user.name(claims), user.name(session_claims))
         end
     end)
 end)

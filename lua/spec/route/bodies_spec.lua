@@ -4,106 +4,109 @@ local peers_fixture = require "spec.support.peers_fixture"
 
 local MIB = 1024 * 1024
 
-describe("bodies", function()
-    local place, free, own
+-- nginx buffers large request and response bodies in temporary files. bodies.lua shares that disk space (100 MiB here) fairly
+-- between hostnames and namespaces. enter() reserves space for the current request, and leave() releases it.
+-- The tests switch between requests by setting request_id.
+describe("the disk space for bodies", function()
+    local request_id, free_disk_bytes, space
 
     before_each(function()
-        place, free = 0, 1000 * MIB
+        request_id, free_disk_bytes = 0, 1000 * MIB
         local clock = peers_fixture.clock()
         local shared = assert(shared_counters.open({
             dict = peers_fixture.dict(clock), home = peers_fixture.dict(clock), now = clock.now,
             random = math.random,
         }))
         assert.is_true(shared:claim(1, function() return true end))
-        own = bodies.new({
-            space = 100 * MIB, most = 0, counters = shared, free = function() return free end,
-            place = function() return place end, ends = true, meta = peers_fixture.dict(clock),
+        space = bodies.new({
+            space = 100 * MIB, most = 0, counters = shared, free = function() return free_disk_bytes end,
+            place = function() return request_id end, ends = true, meta = peers_fixture.dict(clock),
             file_limit = function() return 1000 end,
         })
     end)
 
-    --- A request with a body of so many MiB begins.
-    local function enter(host, size, most)
-        place = place + 1
-        return own:enter(host, size < 0 and size or size * MIB, most)
+    --- Start a new request with a body of size_mib, or of unknown length for -1. Report whether it is accepted.
+    local function start_upload(host, size_mib, max_body_bytes)
+        request_id = request_id + 1
+        return space:enter(host, size_mib < 0 and size_mib or size_mib * MIB, max_body_bytes)
     end
 
-    --- @treturn number the MiB that a response of so many MiB may buffer
-    local function respond(namespace, size)
-        place = place + 1
-        return own:reserve_response(namespace, 20 * MIB, size and size * MIB) / MIB
+    --- Start a new response, of unknown length if size_mib is nil. Return how many MiB of it may be buffered, at most 20.
+    local function start_response(namespace, size_mib)
+        request_id = request_id + 1
+        return space:reserve_response(namespace, 20 * MIB, size_mib and size_mib * MIB) / MIB
     end
 
     it("divides the temporary files among the hosts, and frees them", function()
         local function fill(host)
             local admitted = 0
-            while admitted < 1000 and enter(host, 1 / 32) do
+            while admitted < 1000 and start_upload(host, 1 / 32) do
                 admitted = admitted + 1
             end
             return admitted
         end
         assert.equal(400, fill("a"))
         assert.equal(80, fill("b"))
-        for request = 1, place do
-            place = request
-            own:leave()
+        for request = 1, request_id do
+            request_id = request
+            space:leave()
         end
         assert.equal(400, fill("b"))
     end)
 
     it("leaves room for uploads and other namespaces beside buffered responses", function()
-        assert.same({ 20, 5, 0 }, { respond("a", 500), respond("a", 500), respond("a", 500) })
-        assert.equal(10, respond("b", 10))
-        assert.same({ ["responses of namespace a"] = 25 * MIB }, own:usage().users)
-        assert.is_true(enter("c.test", 50))
-        assert.same({ ["uploads to c.test"] = 50 * MIB }, own:usage().users)
-        for ended = 1, place do
-            place = ended
-            own:leave()
+        assert.same({ 20, 5, 0 }, { start_response("a", 500), start_response("a", 500), start_response("a", 500) })
+        assert.equal(10, start_response("b", 10))
+        assert.same({ ["responses of namespace a"] = 25 * MIB }, space:usage().users)
+        assert.is_true(start_upload("c.test", 50))
+        assert.same({ ["uploads to c.test"] = 50 * MIB }, space:usage().users)
+        for ended = 1, request_id do
+            request_id = ended
+            space:leave()
         end
-        assert.same({ used = 0, limit = 100 * MIB, users = {} }, own:usage())
-        assert.near(0.8, respond("a", nil), 0.1)
+        assert.same({ used = 0, limit = 100 * MIB, users = {} }, space:usage())
+        assert.near(0.8, start_response("a", nil), 0.1)
     end)
 
     it("buffers no response on a full disk, and reports it once an upload fails", function()
-        free = 0
-        assert.equal(0, respond("a", 10))
-        assert.is_false(own:disk_is_full())
-        assert.is_false(enter("a.test", 1))
-        assert.is_true(own:disk_is_full())
-        free = 100 * MIB
-        assert.is_false(own:disk_is_full())
+        free_disk_bytes = 0
+        assert.equal(0, start_response("a", 10))
+        assert.is_false(space:disk_is_full())
+        assert.is_false(start_upload("a.test", 1))
+        assert.is_true(space:disk_is_full())
+        free_disk_bytes = 100 * MIB
+        assert.is_false(space:disk_is_full())
     end)
 
-    it("gives room until all is taken, and takes it back", function()
-        assert.is_true(enter("a", 60))
-        assert.is_false(enter("b", 60))
-        assert.is_true(enter("b", 0.01))
-        own:leave()
-        place = 1
-        own:leave()
-        own:leave()
-        assert.is_true(enter("b", 60))
+    it("rejects an upload that does not fit, and accepts it after space is released", function()
+        assert.is_true(start_upload("a", 60))
+        assert.is_false(start_upload("b", 60))
+        assert.is_true(start_upload("b", 0.01))
+        space:leave()
+        request_id = 1
+        space:leave()
+        space:leave()
+        assert.is_true(start_upload("b", 60))
     end)
 
-    it("keeps room for bodies that must be buffered beside those that can be streamed", function()
-        assert.is_false(own:fits("a", 51 * MIB))
-        assert.is_true(own:fits("a", 50 * MIB))
-        assert.is_true(own:enter("a", 50 * MIB))
-        assert.equal(50 * MIB, own:usage().used)
-        place = place + 1
-        assert.is_false(own:fits("a", MIB))
-        assert.is_true(enter("a", 20))
-        assert.is_true(enter("b", 20))
+    it("gives streamable bodies at most half of the space, and keeps the rest for the others", function()
+        assert.is_false(space:fits("a", 51 * MIB))
+        assert.is_true(space:fits("a", 50 * MIB))
+        assert.is_true(space:enter("a", 50 * MIB))
+        assert.equal(50 * MIB, space:usage().used)
+        request_id = request_id + 1
+        assert.is_false(space:fits("a", MIB))
+        assert.is_true(start_upload("a", 20))
+        assert.is_true(start_upload("b", 20))
     end)
 
     it("leaves room to other hosts", function()
-        local got = 0
-        while enter("a", 10) do
-            got = got + 1
+        local accepted = 0
+        while start_upload("a", 10) do
+            accepted = accepted + 1
         end
-        assert.equal(8, got)
-        assert.is_true(enter("b", 10))
+        assert.equal(8, accepted)
+        assert.is_true(start_upload("b", 10))
     end)
 
     it("leaves room to other namespaces, however many hosts a namespace has", function()
@@ -112,8 +115,8 @@ describe("bodies", function()
             local route = { backend = namespace .. "/web/80" }
             local admitted = 0
             for i = 1, 200 do
-                place = place + 1
-                if own:enter(namespace .. i % 10, MIB, nil, nil, route) then
+                request_id = request_id + 1
+                if space:enter(namespace .. i % 10, MIB, nil, nil, route) then
                     admitted = admitted + 1
                 end
             end
@@ -121,41 +124,41 @@ describe("bodies", function()
         end
         assert.equal(90, fill("a"))
         assert.equal(9, fill("b"))
-        for request = 1, place do
-            place = request
-            own:leave()
+        for request = 1, request_id do
+            request_id = request
+            space:leave()
         end
         assert.equal(90, fill("a"))
     end)
 
-    it("sets little aside for a body of unknown length", function()
-        assert.is_true(enter("a", -1))
-        assert.equal(MIB, own:usage().used)
-        assert.is_true(enter("b", 79))
-        assert.is_true(enter("d", 16))
-        assert.is_true(enter("e", 3))
-        assert.is_false(enter("c", -1, 90 * MIB))
-        assert.is_true(enter("c", -1, 1024))
+    it("initially reserves at most 1 MiB for a body of unknown length", function()
+        assert.is_true(start_upload("a", -1))
+        assert.equal(MIB, space:usage().used)
+        assert.is_true(start_upload("b", 79))
+        assert.is_true(start_upload("d", 16))
+        assert.is_true(start_upload("e", 3))
+        assert.is_false(start_upload("c", -1, 90 * MIB))
+        assert.is_true(start_upload("c", -1, 1024))
     end)
 
-    it("leaves to nginx what is too large for its path", function()
-        assert.is_false(enter("a", 101))
-        assert.is_true(enter("a", 101, 50 * MIB))
-        own.most = MIB
-        assert.is_true(enter("a", 101))
-        assert.is_false(own:enter("a", 101 * MIB, nil, "large"))
+    it("passes a body that exceeds its route's size limit, so that nginx rejects it", function()
+        assert.is_false(start_upload("a", 101))
+        assert.is_true(start_upload("a", 101, 50 * MIB))
+        space.most = MIB -- the default size limit
+        assert.is_true(start_upload("a", 101))
+        assert.is_false(space:enter("a", 101 * MIB, nil, "large"))
     end)
 
-    it("leaves the disk to others", function()
-        free = 5 * MIB
-        assert.is_true(enter("a", 4))
-        assert.is_false(enter("a", 6))
+    it("rejects a body that exceeds the free disk space", function()
+        free_disk_bytes = 5 * MIB
+        assert.is_true(start_upload("a", 4))
+        assert.is_false(start_upload("a", 6))
     end)
 
-    it("counts nothing where nobody would tell of the end", function()
-        own.ends = false
-        assert.is_true(enter("a", 79))
-        assert.is_true(enter("a", 79))
+    it("reserves nothing if there is no log phase that would release it", function()
+        space.ends = false
+        assert.is_true(start_upload("a", 79))
+        assert.is_true(start_upload("a", 79))
     end)
 
     it("reads how much of a disk is free", function()

@@ -1,9 +1,11 @@
 local explain = require "headgate.route.explain"
 local router = require "headgate.route.router"
 
-local function watch(host, upstreams)
-    local told = {}
-    local real = router.new({
+-- `headgate explain` wraps the router and the upstreams to record each routing decision. This helper builds those wrappers
+-- for one host, and also returns a function that gives the latest record. The hostname "broken" simulates an undecodable host.
+local function new_recorder(host, upstreams)
+    local published = {}
+    local real_router = router.new({
         hosts = { get = function(_, name)
             if name == "broken" then
                 return nil, true
@@ -12,14 +14,15 @@ local function watch(host, upstreams)
         end, held = function() end },
         re_find = function(path, pattern) return path:find(pattern) end,
     })
-    local watched = explain.watch({
-        router = real,
+    local recorder = explain.watch({
+        router = real_router,
         upstreams = { get = function(_, id) return upstreams[id] end },
-        publish = function(seen) told[#told + 1] = seen end, revision = function() return 7 end,
+        publish = function(record) published[#published + 1] = record end, revision = function() return 7 end,
     })
-    return watched, function() return told[#told] end
+    return recorder, function() return published[#published] end
 end
 
+-- The exact path /e leads to route 1, and all other paths lead to route 2. A source is { kind, namespace, name, service, port }.
 local HOST = router.build_whole_host({
     name = "h", exact = { ["/e"] = 1 }, prefix = { [""] = 2 }, lengths = { 0 },
     routes = {
@@ -30,66 +33,66 @@ local HOST = router.build_whole_host({
 })
 
 describe("explain", function()
-    it("passes calls on and notes what came of them", function()
-        local watched, last = watch(HOST, { u = { count = 2, kind = "round_robin" } })
-        assert.equal(HOST, watched.router:host("h", 7))
-        assert.same({ revision = 7, name = "h", host = "h" }, last())
-        assert.equal(HOST[1], watched.router:match(HOST, "/e"))
+    it("forwards each lookup and records its result", function()
+        local recorder, last_record = new_recorder(HOST, { u = { count = 2, kind = "round_robin" } })
+        assert.equal(HOST, recorder.router:host("h", 7))
+        assert.same({ revision = 7, name = "h", host = "h" }, last_record())
+        assert.equal(HOST[1], recorder.router:match(HOST, "/e"))
         assert.same({
             type = "exact", path = "/e", source = { "Ingress", "n", "i", "s", "80" },
             maxBody = 5, policy = "1,2,3,4", profile = "p", redirects = true, rewrites = false,
             backends = { "u" },
-        }, last().route)
-        assert.equal("/e", last().path)
-        assert.equal(2, watched.upstreams:get("u", 7).count)
+        }, last_record().route)
+        assert.equal("/e", last_record().path)
+        assert.equal(2, recorder.upstreams:get("u", 7).count)
         assert.same({ id = "u", count = 2, known = true, algorithm = "round_robin" },
-            last().upstream)
-        assert.is_nil(watched.upstreams:get("gone", 7))
-        assert.same({ id = "gone", count = 0, known = false }, last().upstream)
+            last_record().upstream)
+        assert.is_nil(recorder.upstreams:get("gone", 7))
+        assert.same({ id = "gone", count = 0, known = false }, last_record().upstream)
     end)
 
-    it("starts anew with each request", function()
-        local watched, last = watch(HOST, {})
-        watched.router:host("h", 1)
-        watched.router:match(HOST, "/other")
-        assert.equal("prefix", last().route.type)
-        assert.is_true(last().route.unavailable)
-        local host, broken = watched.router:host("broken", 2)
+    it("starts a new record for each request", function()
+        local recorder, last_record = new_recorder(HOST, {})
+        recorder.router:host("h", 1)
+        recorder.router:match(HOST, "/other")
+        assert.equal("prefix", last_record().route.type)
+        assert.is_true(last_record().route.unavailable)
+        local host, broken = recorder.router:host("broken", 2)
         assert.is_nil(host)
         assert.is_true(broken)
-        assert.same({ revision = 7, name = "broken", broken = true }, last())
-        assert.is_nil(watched.router:host("nobody", 2))
-        assert.same({ revision = 7, name = "nobody" }, last())
+        assert.same({ revision = 7, name = "broken", broken = true }, last_record())
+        assert.is_nil(recorder.router:host("nobody", 2))
+        assert.same({ revision = 7, name = "nobody" }, last_record())
     end)
 
-    it("notes regular expressions", function()
+    it("records the regular expression that matched", function()
         local host = router.build_host({
             name = "r", regex = { { "^/a", 1 } },
             routes = { { backends = { "u" }, source = {} } },
         })
-        local watched, last = watch(host, {})
-        watched.router:host("r", 1)
-        assert.equal(host[1], watched.router:match(host, "/a"))
-        assert.equal("regex", last().route.type)
-        assert.equal("^/a", last().route.path)
-        assert.is_nil(watched.router:match(host, "/b"))
-        assert.is_nil(last().route)
+        local recorder, last_record = new_recorder(host, {})
+        recorder.router:host("r", 1)
+        assert.equal(host[1], recorder.router:match(host, "/a"))
+        assert.equal("regex", last_record().route.type)
+        assert.equal("^/a", last_record().route.path)
+        assert.is_nil(recorder.router:match(host, "/b"))
+        assert.is_nil(last_record().route)
     end)
 
     it("tells why a regular expression could not be run", function()
-        local told
-        local watched = explain.watch({
+        local published
+        local recorder = explain.watch({
             router = {
                 host = function() return HOST end,
                 match = function() return nil, nil, "match limit" end,
             },
-            upstreams = {}, publish = function(seen) told = seen end,
+            upstreams = {}, publish = function(record) published = record end,
             revision = function() return 1 end,
         })
-        watched.router:host("h", 1)
-        local _, _, err = watched.router:match(HOST, "/x")
+        recorder.router:host("h", 1)
+        local _, _, err = recorder.router:match(HOST, "/x")
         assert.equal("match limit", err)
-        assert.equal("match limit", told.error)
+        assert.equal("match limit", published.error)
     end)
 
     it("takes addresses from the PROXY protocol", function()
@@ -98,10 +101,10 @@ describe("explain", function()
                 proxy_protocol_server_addr = address, headgate_trusted = "0",
                 headgate_explain_trusted = "1",
             }
-            local given
-            local phase = explain.phase({ var = var, route = function(s) given = s end })
+            local routed_scheme
+            local phase = explain.phase({ var = var, route = function(s) routed_scheme = s end })
             phase(scheme)
-            assert.equal(scheme, given)
+            assert.equal(scheme, routed_scheme)
             return var
         end
         assert.equal("10.0.0.1", run("http", "10.0.0.1").headgate_server_addr)
@@ -114,10 +117,10 @@ describe("explain", function()
     it("echoes the request", function()
         local sent
         local ngx = { var = { request = "GET / HTTP/1.1", http_host = "h" }, header = {} }
-        ngx.exit = function(status) ngx.left = status end
+        ngx.exit = function(status) ngx.exit_status = status end
         explain.echo({ ngx = ngx, encode = function(v) sent = v return "json" end })()
         assert.same({ request = "GET / HTTP/1.1", host = "h" }, sent)
         assert.equal("json", ngx.header["X-Headgate-Sent"])
-        assert.equal(200, ngx.left)
+        assert.equal(200, ngx.exit_status)
     end)
 end)

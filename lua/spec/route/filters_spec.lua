@@ -2,16 +2,17 @@ local filters = require "headgate.route.filters"
 local redirect = require "headgate.http.redirect"
 local request = require "headgate.pdk.request"
 
---- Run a request through the steps "a" and "b"; a step ends it in the hook that conf.stop names.
--- @treturn string what was called, in order
+--- Run a request through two fake filters, "a" and "b". route.steps holds the configuration of the filters that the route uses.
+-- { stop = "limit" } makes a filter end the request in its limit hook. { early = true } lets it run during routing, without a log hook.
+-- @treturn string the calls in order, where "forward" means that the request was passed to the backend
 local function run(route)
     local calls, kinds = {}, {}
-    local function note(what) calls[#calls + 1] = what end
+    local function record_call(what) calls[#calls + 1] = what end
     for i, name in ipairs({ "a", "b" }) do
         kinds[i] = { name = name, hooks = { early = function(conf) return conf.early end } }
         for _, hook in ipairs({ "first", "limit", "access", "choose", "send", "log" }) do
             kinds[i].hooks[hook] = function(conf)
-                note(name .. "." .. hook)
+                record_call(name .. "." .. hook)
                 return conf.stop == hook
             end
         end
@@ -19,18 +20,18 @@ local function run(route)
     local runner = filters.new({
         metatable = request.metatable({}),
         kinds = kinds, place = function() return 1 end, state = { stamp = function() end },
-        report = { failed = function(_, _, why) note(why) end },
+        report = { failed = function(_, _, why) record_call(why) end },
     })
     local phase = {
         write_head = function() end,
-        answer = note, forward = function() note("forward") end, clients = { get = function() end },
+        answer = record_call, forward = function() record_call("forward") end, clients = { get = function() end },
     }
     local r = { host = { name = "h" }, route = route, phase = phase }
     if runner.begin(r) and not runner.run_early(r) then
         runner.run()
     end
     runner.log()
-    runner.log()
+    runner.log() -- a second call must do nothing
     return table.concat(calls, " ")
 end
 
@@ -40,23 +41,23 @@ describe("filters", function()
             run({ steps = { b = {} } }))
     end)
 
-    it("ends in the router's phase only if every step allows that", function()
+    it("runs during routing only if all filters are early", function()
         assert.equal("a.first a.limit a.access a.choose forward a.send",
             run({ steps = { a = { early = true } } }))
         assert.equal("a.first a.log b.log",
             run({ steps = { a = { stop = "first" }, b = { early = true } } }))
     end)
 
-    it("stops at the step that answers, but logs for all", function()
+    it("stops at the filter that responds, but calls all log hooks", function()
         assert.equal("a.first b.first a.limit a.log b.log",
             run({ steps = { a = { stop = "limit" }, b = {} } }))
     end)
 
-    it("serves nobody if a step is unknown", function()
+    it("fails closed if a filter is unknown", function()
         assert.equal("unknown step c", run({ steps = { a = {}, c = {} } }))
     end)
 
-    it("serves nobody if the list of clients is missing", function()
+    it("fails closed if the IP allow-list is missing", function()
         assert.equal("a.first a.limit 503 a.log", run({ steps = { a = {} }, clients = "gone" }))
     end)
 end)

@@ -4,14 +4,16 @@ local exit = require "headgate.route.exit"
 local fixture = require "spec.support.fixture"
 local login_hosts = require "headgate.route.protection.login_hosts"
 local plans = require "headgate.route.plan"
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 local services = require "headgate.pdk.services"
 local stored_checks = require "headgate.route.stored_checks"
 
 describe("the checks of a route", function()
-    local function order_on(kind_of_route)
+    -- Run a route's access checks, and return their order as "<policy>.<filter>". The `owner` is the level at which a policy is attached:
+    -- 1 is the host's configuration, 2 is the Gateway, and the default is the route. "auth" is authentication by annotation or globalAuth.
+    local function check_order(kind_of_route)
         local calls = {}
-        local function kind(name)
+        local function fake_filter(name)
             local function check(conf)
                 calls[#calls + 1] = conf.list and conf.list[1].policy .. "." .. name or name
             end
@@ -22,22 +24,24 @@ describe("the checks of a route", function()
             a = { list = { { policy = "gateway", owner = 2 }, { policy = "route" } } },
             b = { list = { { policy = "config", owner = 1 }, { policy = "gateway", owner = 2 } } },
         } }
-        route.plan = plans.build({ kind("auth"), kind("a"), kind("b") }, route)
+        route.plan = plans.build({ fake_filter("auth"), fake_filter("a"), fake_filter("b") }, route)
         access.run({ route = route }, access.ROUTE)
         return table.concat(calls, " ")
     end
 
-    it("run in the order of their owners", function()
-        assert.equal("config.b gateway.a gateway.b auth route.a", order_on("Ingress"))
+    it("run from the host's configuration over the Gateway to the route", function()
+        assert.equal("config.b gateway.a gateway.b auth route.a", check_order("Ingress"))
     end)
 
     it("begin with globalAuth where the route cannot opt out of it", function()
-        assert.equal("auth config.b gateway.a gateway.b route.a", order_on("HTTPRoute"))
+        assert.equal("auth config.b gateway.a gateway.b route.a", check_order("HTTPRoute"))
     end)
 end)
 
-describe("the exit", function()
-    local function permitted(step)
+-- route/exit.lua decides for which purposes a request may be sent to another server, for example to the backend or to a mirror ("copy").
+-- r.step is the access check that is running. It is nil before the first check, and PASSED after the last.
+describe("the permission to send a request on", function()
+    local function permitted_purposes(step)
         local purposes = {}
         for _, purpose in ipairs({ "backend", "copy", "error_page", "restart", "check" }) do
             purposes[#purposes + 1] = exit.permits({ step = step }, purpose, {}) and purpose or nil
@@ -45,11 +49,11 @@ describe("the exit", function()
         return table.concat(purposes, " ")
     end
 
-    it("permits a send by how far the checks have come", function()
-        assert.equal("restart", permitted(nil))
-        assert.equal("check", permitted({ owner = access.CONFIGURATION }))
-        assert.equal("error_page restart check", permitted({ owner = access.ROUTE }))
-        assert.equal("backend copy error_page restart", permitted(access.PASSED))
+    it("depends on which access checks have run", function()
+        assert.equal("restart", permitted_purposes(nil))
+        assert.equal("check", permitted_purposes({ owner = access.CONFIGURATION }))
+        assert.equal("error_page restart check", permitted_purposes({ owner = access.ROUTE }))
+        assert.equal("backend copy error_page restart", permitted_purposes(access.PASSED))
     end)
 
     it("lets the administrator's Service make any error page, unless it is protected", function()
@@ -60,7 +64,7 @@ describe("the exit", function()
     end)
 
     it("cannot be skipped by a filter that calls a server", function()
-        run({}) -- it leaves a fake ngx
+        run_filter({}) -- installs a fake ngx as a side effect
         local pdk = services.new({ ngx = _G.ngx, config = {}, send = error })
         local response, err = pdk.call({}, {})
         assert.is_nil(response)
@@ -69,7 +73,7 @@ describe("the exit", function()
 end)
 
 describe("the hosts with a login", function()
-    it("include those whose names overlap", function()
+    it("include every hostname that overlaps with one of them through a wildcard", function()
         local settings = { loginHosts = { "a.one.test", "*.two.test" } }
         for name, want in pairs({
             ["a.one.test"] = true, ["*.one.test"] = true, ["*.test"] = true, [""] = true,
@@ -82,8 +86,9 @@ describe("the hosts with a login", function()
     end)
 end)
 
+-- The configuration of a large check is stored once under its own name, and routes refer to it with { stored = name }.
 describe("a stored check", function()
-    local function resolved(name)
+    local function route_with_stored_check(name)
         local dict = fixture.dict()
         dict:safe_set("setting/large", "hash")
         dict:safe_set("body/hash", '{"list":[{"rules":[{"claims":[["sub","ann"]]}]}]}')
@@ -93,14 +98,14 @@ describe("a stored check", function()
         return route
     end
 
-    it("has its values once in a worker, however many routes use it", function()
-        local first = resolved("large")
+    it("shares one set of values between all routes that use it", function()
+        local first = route_with_stored_check("large")
         collectgarbage()
         assert.same({ ann = true }, claims.named(first).sub)
-        assert.equal(claims.named(first).sub, claims.named(resolved("large")).sub)
+        assert.equal(claims.named(first).sub, claims.named(route_with_stored_check("large")).sub)
     end)
 
-    it("is never taken for an empty one", function()
-        assert.error_matches(function() resolved("gone") end, "a policy is missing")
+    it("raises an error if it is missing, instead of counting as empty", function()
+        assert.error_matches(function() route_with_stored_check("gone") end, "a policy is missing")
     end)
 end)

@@ -1,26 +1,28 @@
 local ffi = require "ffi"
 local handover = require "headgate.route.handover"
 
+-- The handover carries the chosen upstream (give) and the metrics label from routing to a request's later phases.
+-- It identifies a request by the address of nginx's request struct, so the test switches between two requests by changing that address.
 describe("handover", function()
-    it("tells each request its own, until it is forgotten", function()
-        local at = 0x7f0000001000
-        local handed = handover.new({
-            get_request = function() return ffi.cast("void *", at) end,
+    it("keeps separate values for each request until forget() is called", function()
+        local request_address = 0x7f0000001000
+        local store = handover.new({
+            get_request = function() return ffi.cast("void *", request_address) end,
         })
-        assert.is_nil(handed.upstream())
-        handed.give("u")
-        handed.set_label("l")
-        at = 0x7f0000001008
-        assert.is_nil(handed.upstream())
-        assert.is_nil(handed.label())
-        handed.give("v")
-        at = 0x7f0000001000
-        assert.equal("u", handed.upstream())
-        assert.equal("l", handed.label())
-        handed.forget()
-        assert.is_nil(handed.upstream())
-        assert.is_nil(handed.label())
-        at = 0x7f0000001008
-        assert.equal("v", handed.upstream())
+        assert.is_nil(store.upstream())
+        store.give("u")
+        store.set_label("l")
+        request_address = 0x7f0000001008
+        assert.is_nil(store.upstream())
+        assert.is_nil(store.label())
+        store.give("v")
+        request_address = 0x7f0000001000
+        assert.equal("u", store.upstream())
+        assert.equal("l", store.label())
+        store.forget()
+        assert.is_nil(store.upstream())
+        assert.is_nil(store.label())
+        request_address = 0x7f0000001008
+        assert.equal("v", store.upstream())
     end)
 end)

@@ -1,4 +1,6 @@
-local closings = require "headgate.route.protection.deny_prefixes"
+-- From 128 bytes on, the proxy does not copy a path into a Lua string, but reads it in place through a "span" (fixture.text makes one).
+-- These randomized tests check that a span is always routed like the equal string.
+local deny_prefixes = require "headgate.route.protection.deny_prefixes"
 local fixture = require "spec.support.fixture"
 local router = require "headgate.route.router"
 local rule_hosts = require "headgate.route.matching.hosts"
@@ -8,7 +10,7 @@ local random = require("spec.support.crowd").random()
 local SOURCE = { "HTTPRoute", "shop", "web", "web", "80" }
 local SEGMENTS = { "/a", "/b", "/" .. ("c"):rep(123), "/" .. ("c"):rep(140), "/" .. ("C"):rep(140) }
 
-local function draw_path()
+local function random_path()
     local path = ""
     for _ = 1, random(3) do
         path = path .. SEGMENTS[random(#SEGMENTS)]
@@ -16,15 +18,16 @@ local function draw_path()
     return path
 end
 
---- The patterns are literal beginnings.
+--- A fake ngx.re.find that treats each pattern as a case-insensitive literal prefix.
 local function re_find(subject, pattern)
     return tostring(subject):lower():sub(1, #pattern) == pattern:lower() and 1 or nil
 end
 
-local function draw_index(decoded)
+-- Add eight routes to a host. Return an index that maps exact paths and prefixes to route numbers, and lists the path lengths.
+local function random_path_index(decoded)
     local index = { exact = {}, prefix = {}, lengths = {} }
     for n = 1, 8 do
-        local path = draw_path()
+        local path = random_path()
         decoded.routes[#decoded.routes + 1] = { backends = { "u" .. #decoded.routes } }
         index[n % 2 == 0 and "exact" or "prefix"][path] = #decoded.routes
         index.lengths[n] = #path
@@ -33,16 +36,17 @@ local function draw_index(decoded)
     return index
 end
 
-local function draw_ingress_host(with_regexes)
+local function random_ingress_host(with_regexes)
     local decoded = { name = "h", routes = {} }
-    local index = draw_index(decoded)
+    local index = random_path_index(decoded)
     if not with_regexes then
         decoded.exact, decoded.prefix, decoded.lengths = index.exact, index.prefix, index.lengths
         return router.build_host(decoded)
     end
+    -- On a host with regexes, the index of literal paths is stored in the field `elder`.
     decoded.elder, decoded.regex, index.under = index, {}, {}
     for n = 1, random(8) do
-        local path = draw_path()
+        local path = random_path()
         decoded.routes[#decoded.routes + 1] = { backends = { "r" .. n } }
         decoded.regex[n] = { path, #decoded.routes, #path }
         index.under[n] = path:lower() .. (random(2) == 1 and "/" or "")
@@ -50,10 +54,10 @@ local function draw_ingress_host(with_regexes)
     return router.build_host(decoded)
 end
 
-local function draw_gateway_host()
+local function random_gateway_host()
     local decoded = { rules = {}, routes = {} }
     for n = 1, 12 do
-        local path, kind = draw_path(), ({ "exact", "prefix", "prefix", "regex" })[random(4)]
+        local path, kind = random_path(), ({ "exact", "prefix", "prefix", "regex" })[random(4)]
         local vague = kind ~= "regex" and random(6) == 1 or nil
         decoded.rules[n] = { type = kind, path = path, regex = { path }, to = { n }, vague = vague }
         decoded.routes[n] = { backends = { "u" .. n }, source = SOURCE }
@@ -61,43 +65,43 @@ local function draw_gateway_host()
     return rule_hosts.builder({ route = router.build_route })(decoded, "/listener")
 end
 
-local function draw_closed_route()
-    local function draw_rule()
+local function random_route_with_denied_paths()
+    local function random_rule()
         local kind = ({ "exact", "prefix", "beginning", "regex" })[random(4)]
-        return { type = kind, path = draw_path(), except = {} }
+        return { type = kind, path = random_path(), except = {} }
     end
-    local closing = draw_rule()
-    closing.except[1] = draw_rule()
-    return { closings = closings.build({ closing, draw_rule() }) }
+    local denied = random_rule()
+    denied.except[1] = random_rule()
+    return { closings = deny_prefixes.build({ denied, random_rule() }) }
 end
 
-describe("a long path in place", function()
-    local own = router.new({ re_find = re_find })
+describe("a long path in a span", function()
+    local test_router = router.new({ re_find = re_find })
 
-    local function compare(draw, ask)
-        local found = 0
+    local function assert_span_matches_string(generate, look_up)
+        local long_matches = 0
         for _ = 1, 40 do
-            local subject = draw()
+            local subject = generate()
             for _ = 1, 40 do
-                local path = draw_path() .. ({ "", "", "/", "x" })[random(4)]
-                local route = ask(own, subject, path)
-                assert.is_true(route == ask(own, subject, fixture.text(path)), path)
-                found = found + (route and #path >= 128 and 1 or 0)
+                local path = random_path() .. ({ "", "", "/", "x" })[random(4)]
+                local route = look_up(test_router, subject, path)
+                assert.is_true(route == look_up(test_router, subject, fixture.text(path)), path)
+                long_matches = long_matches + (route and #path >= 128 and 1 or 0)
             end
         end
-        assert.is_true(found > 50)
+        assert.is_true(long_matches > 50) -- enough long paths must have matched for the test to be meaningful
     end
 
-    it("gets the route of its string on the host of Ingresses", function()
-        compare(draw_ingress_host, own.match)
-        compare(function() return draw_ingress_host(true) end, own.match)
+    it("matches the same Ingress route as the string", function()
+        assert_span_matches_string(random_ingress_host, test_router.match)
+        assert_span_matches_string(function() return random_ingress_host(true) end, test_router.match)
     end)
 
-    it("gets the route of its string on a listener", function()
-        compare(draw_gateway_host, own.match)
+    it("matches the same Gateway API route as the string", function()
+        assert_span_matches_string(random_gateway_host, test_router.match)
     end)
 
-    it("is closed where its string is", function()
-        compare(draw_closed_route, own.closing)
+    it("is denied whenever the string is", function()
+        assert_span_matches_string(random_route_with_denied_paths, test_router.closing)
     end)
 end)

@@ -5,12 +5,14 @@ local rule_hosts = require "headgate.route.matching.hosts"
 local state = require "headgate.shared.state"
 
 local LISTENER = "shop/edge/http"
-local POINTER = "host/a.test/" .. LISTENER
+local HOST_KEY = "host/a.test/" .. LISTENER
 
 local function source(service)
     return { "HTTPRoute", "shop", "web", service, "80" }
 end
 
+-- A host's rules are split into "pages", which are stored separately so that an update decodes only the changed pages.
+-- This builds a page with one rule that leads to a Service.
 local function page(kind, path, service)
     return {
         rules = { { type = kind, path = path, regex = { path }, to = { 1 } } },
@@ -19,116 +21,117 @@ local function page(kind, path, service)
 end
 
 describe("the hosts of a Gateway's listener", function()
-    local dict, report, view, hosts, own, stamp, decoded
+    local dict, report, worker_state, hosts, test_router, config_version, decode_count
 
-    local function store(hash, body)
+    local function store_object(hash, body)
         dict:safe_set("body/" .. hash, fixture.encode(body))
     end
 
-    local function push(hash, pages)
-        store(hash, { routes = {}, pages = pages })
-        dict:safe_set(POINTER, hash)
-        stamp = stamp + 1
+    -- Replace the host by a version that consists of the listed pages. Plain names serve as content hashes here.
+    local function update_host(hash, pages)
+        store_object(hash, { routes = {}, pages = pages })
+        dict:safe_set(HOST_KEY, hash)
+        config_version = config_version + 1
     end
 
-    local function ask(path)
-        local route, _, err = own:match(own:host_on(LISTENER, "a.test", stamp), path)
+    local function backend_for(path)
+        local route, _, err = test_router:match(test_router:host_on(LISTENER, "a.test", config_version), path)
         return route and route.backend or err
     end
 
     before_each(function()
-        dict, report, stamp, decoded = fixture.dict(), fixture.report(), 0, 0
-        view = state.new({
+        dict, report, config_version, decode_count = fixture.dict(), fixture.report(), 0, 0
+        worker_state = state.new({
             dict = dict, meta = fixture.dict(), counters = fixture.counters(), report = report,
             decode = fixture.decode,
         })
-        hosts = view:kind("host", rule_hosts.builder({
+        hosts = worker_state:kind("host", rule_hosts.builder({
             route = router.build_route, dict = dict, decode = function(text)
-                decoded = decoded + 1
+                decode_count = decode_count + 1
                 return fixture.decode(text)
             end,
         }))
-        own = router.new({ hosts = hosts, re_find = function() return nil, nil, "match limit" end })
-        store("old", page("prefix", "/a", "old"))
-        store("new", page("prefix", "/a", "new"))
-        store("root", page("prefix", "", "root"))
-        push("1", { "old", "root" })
+        test_router = router.new({ hosts = hosts, re_find = function() return nil, nil, "match limit" end })
+        store_object("old", page("prefix", "/a", "old"))
+        store_object("new", page("prefix", "/a", "new"))
+        store_object("root", page("prefix", "", "root"))
+        update_host("1", { "old", "root" })
     end)
 
     it("decode only the page that has changed", function()
-        assert.equal("old", ask("/a"))
-        push("2", { "new", "root" })
-        assert.same({ "new", "root" }, { ask("/a"), ask("/b") })
-        assert.equal(3, decoded)
+        assert.equal("old", backend_for("/a"))
+        update_host("2", { "new", "root" })
+        assert.same({ "new", "root" }, { backend_for("/a"), backend_for("/b") })
+        assert.equal(3, decode_count)
     end)
 
-    it("put a changed page in its place", function()
-        assert.equal("root", ask("/b"))
-        store("other", page("prefix", "", "other"))
-        push("2", { "old", "other" })
-        assert.same({ "old", "other" }, { ask("/a"), ask("/b") })
-        push("3", { "new", "other" })
-        assert.same({ "new", "other" }, { ask("/a"), ask("/b") })
+    it("keep the order of their pages when one changes", function()
+        assert.equal("root", backend_for("/b"))
+        store_object("other", page("prefix", "", "other"))
+        update_host("2", { "old", "other" })
+        assert.same({ "old", "other" }, { backend_for("/a"), backend_for("/b") })
+        update_host("3", { "new", "other" })
+        assert.same({ "new", "other" }, { backend_for("/a"), backend_for("/b") })
     end)
 
     it("keep their indexes only while no path changes", function()
-        local function index() return own:host_on(LISTENER, "a.test", stamp).prefix end
+        local function index() return test_router:host_on(LISTENER, "a.test", config_version).prefix end
         local first = index()
-        push("2", { "new", "root" })
+        update_host("2", { "new", "root" })
         assert.equal(first, index())
-        store("moved", page("prefix", "/b", "moved"))
-        push("3", { "moved", "root" })
-        assert.same({ "root", "moved" }, { ask("/a"), ask("/b/c") })
-        store("exact", page("exact", "/b", "exact"))
-        push("4", { "exact", "root" })
-        assert.same({ "exact", "root" }, { ask("/b"), ask("/b/c") })
+        store_object("moved", page("prefix", "/b", "moved"))
+        update_host("3", { "moved", "root" })
+        assert.same({ "root", "moved" }, { backend_for("/a"), backend_for("/b/c") })
+        store_object("exact", page("exact", "/b", "exact"))
+        update_host("4", { "exact", "root" })
+        assert.same({ "exact", "root" }, { backend_for("/b"), backend_for("/b/c") })
     end)
 
-    it("follow a push that drops a page while they are read", function()
+    it("switch to the new version if an update removes a page during decoding", function()
         function dict:get(key)
             if key == "body/old" then
-                push("2", { "new", "root" })
+                update_host("2", { "new", "root" })
                 return nil
             end
             return self.values[key]
         end
-        assert.equal("new", ask("/a"))
+        assert.equal("new", backend_for("/a"))
         assert.same({}, report.errors)
     end)
 
-    it("are known to requests on their way until the sweep after their deletion", function()
+    it("stay available to requests in flight after deletion, until the next sweep", function()
         local id = "a.test/" .. LISTENER
-        local host = hosts:get(id, stamp)
-        dict:delete(POINTER)
-        view.meta:safe_set("deletes", 1)
-        assert.is_nil(hosts:get(id, stamp + 1) or hosts:get(id, stamp + 2))
+        local host = hosts:get(id, config_version)
+        dict:delete(HOST_KEY)
+        worker_state.meta:safe_set("deletes", 1)
+        assert.is_nil(hosts:get(id, config_version + 1) or hosts:get(id, config_version + 2))
         assert.equal(host, hosts:last(id))
-        view:sweep()
+        worker_state:sweep()
         assert.is_nil(hosts:last(id))
     end)
 
-    it("are never served without one of their pages", function()
+    it("are reported as broken if a page is missing", function()
         dict:delete("body/old")
-        assert.same({ nil, true }, { own:host_on(LISTENER, "a.test", stamp) })
+        assert.same({ nil, true }, { test_router:host_on(LISTENER, "a.test", config_version) })
     end)
 
-    it("give a request to no other rule when a regex fails on it", function()
-        store("regex", page("regex", "/(a+)+", "regex"))
-        push("2", { "regex", "root" })
-        assert.equal("match limit", ask("/aaa"))
+    it("do not fall through to the next rule when a regex fails", function()
+        store_object("regex", page("regex", "/(a+)+", "regex"))
+        update_host("2", { "regex", "root" })
+        assert.equal("match limit", backend_for("/aaa"))
     end)
 
-    it("have no path for Lua that knows only Ingresses", function()
-        assert.is_nil(own:match(router.build_host(page("prefix", "", "root")), "/"))
+    it("match nothing if an older release decodes them as Ingress hosts", function()
+        assert.is_nil(test_router:match(router.build_host(page("prefix", "", "root")), "/"))
     end)
 
-    it("keep the series of their routes in the metrics", function()
+    it("report which metrics labels still exist, without scanning the dict", function()
         function dict.get_keys() error("listing all keys stalls the workers of a large site") end
         local listeners = { covering = function() return { [LISTENER] = true } end }
-        local has = rule_hosts.label_finder({ state = view, hosts = hosts, listeners = listeners })
-        assert.is_true(has("a.test", label("a.test", source("old"))))
-        assert.is_true(has("a.test", label("a.test")))
-        assert.is_false(has("a.test", label("a.test", source("new"))))
-        assert.is_false(has("b.test", label("b.test", source("old"))))
+        local has_label = rule_hosts.label_finder({ state = worker_state, hosts = hosts, listeners = listeners })
+        assert.is_true(has_label("a.test", label("a.test", source("old"))))
+        assert.is_true(has_label("a.test", label("a.test")))
+        assert.is_false(has_label("a.test", label("a.test", source("new"))))
+        assert.is_false(has_label("b.test", label("b.test", source("old"))))
     end)
 end)

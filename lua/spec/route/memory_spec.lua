@@ -4,19 +4,19 @@ local peers_fixture = require "spec.support.peers_fixture"
 local router = require "headgate.route.router"
 local state = require "headgate.shared.state"
 
--- What a large site takes of each worker (docs/performance.md): a table of LuaJIT is 64 bytes, 24
--- for each field in powers of two, and 8 for each element. The bounds leave room for one field more
--- here and there, not for a table.
+-- Limits the Lua heap that each host and upstream takes in a worker (docs/performance.md). A LuaJIT table takes 64 bytes,
+-- plus 24 per hash slot (allocated in powers of two) and 8 per array element. The limits allow an extra field, but no extra table.
 describe("memory", function()
     local N = 2000
     local PATHS = { "", "/api", "/api/v2", "/login", "/static" }
-    local bodies, hosts, upstreams, view, own_peers
+    local dict_entries, hosts, upstreams, worker_state, peer_registry
 
-    local function put(pointer, body)
-        local n = (bodies.n or 0) + 1
-        bodies.n = n
-        bodies[pointer] = fixture.hash(n)
-        bodies["body/" .. fixture.hash(n)] = body
+    -- Store an object as the daemon does: its name points to a hash, and "body/<hash>" holds its JSON.
+    local function store_object(pointer, body)
+        local n = (dict_entries.n or 0) + 1
+        dict_entries.n = n
+        dict_entries[pointer] = fixture.hash(n)
+        dict_entries["body/" .. fixture.hash(n)] = body
     end
 
     local function route(i)
@@ -44,23 +44,23 @@ describe("memory", function()
     end
 
     before_each(function()
-        bodies = {}
+        dict_entries = {}
         local proxy = peers_fixture.proxy()
-        own_peers = peers_fixture.worker(proxy)
-        view = state.new({
-            dict = { get = function(_, key) return bodies[key] end }, meta = fixture.dict(),
+        peer_registry = peers_fixture.worker(proxy)
+        worker_state = state.new({
+            dict = { get = function(_, key) return dict_entries[key] end }, meta = fixture.dict(),
             counters = fixture.counters(), decode = fixture.decode, report = fixture.report(),
             yield = function() end,
         })
-        hosts = view:kind("host", router.build_host)
-        upstreams = view:kind("upstream", balancer.builder({
+        hosts = worker_state:kind("host", router.build_host)
+        upstreams = worker_state:kind("upstream", balancer.builder({
             crc32 = function() return 1 end, random = math.random, now = proxy.clock.now,
-            peers = own_peers, ngx = {}, dict = {},
+            peers = peer_registry, ngx = {}, dict = {},
         }))
     end)
 
-    --- Bytes that each of N calls leaves behind, beside what was pushed.
-    local function each(make)
+    --- Call make(i) N times, and return the average growth of the live heap in bytes.
+    local function retained_bytes_per_call(make)
         collectgarbage()
         collectgarbage()
         local before = collectgarbage("count")
@@ -72,47 +72,48 @@ describe("memory", function()
         return (collectgarbage("count") - before) * 1024 / N
     end
 
-    local function bytes_of_hosts(paths_of)
+    local function bytes_per_host(paths_of)
         for i = 1, N do
-            put("host/h" .. i .. ".test", fixture.encode(host(i, paths_of(i))))
+            store_object("host/h" .. i .. ".test", fixture.encode(host(i, paths_of(i))))
         end
-        return each(function(i)
+        return retained_bytes_per_call(function(i)
             assert(hosts:get("h" .. i .. ".test", 1))
         end)
     end
 
-    it("is little for a host whose paths others have, too", function()
-        local bytes = bytes_of_hosts(function() return PATHS end)
+    it("stays below 700 bytes for a host that has the same paths as other hosts", function()
+        local bytes = bytes_per_host(function() return PATHS end)
         assert.is_true(bytes < 700, bytes .. " bytes a host")
     end)
 
-    it("is bounded for a host that has paths of its own", function()
-        local bytes = bytes_of_hosts(function(i)
+    it("stays below 1,500 bytes for a host with unique paths", function()
+        local bytes = bytes_per_host(function(i)
             return { "", "/a" .. i, "/b" .. i, "/c" .. i, "/d" .. i }
         end)
         assert.is_true(bytes < 1500, bytes .. " bytes a host")
     end)
 
-    local function bytes_of_upstreams(count)
+    local function bytes_per_upstream(endpoint_count)
         for i = 1, N do
-            put("upstream/shop/s" .. i .. "/80", fixture.encode(upstream(i, count)))
+            store_object("upstream/shop/s" .. i .. "/80", fixture.encode(upstream(i, endpoint_count)))
         end
-        return each(function(i)
-            local one = assert(upstreams:get("shop/s" .. i .. "/80", 1))
-            one.runtime:look()
-            assert(one.runtime:began())
-            assert(balancer.pick(one, {}))
-            own_peers:finished("shop/s" .. i .. "/80", 200, function() end)
+        return retained_bytes_per_call(function(i)
+            local loaded = assert(upstreams:get("shop/s" .. i .. "/80", 1))
+            -- Serve one request, so that the upstream allocates its runtime state.
+            loaded.runtime:look()
+            assert(loaded.runtime:began())
+            assert(balancer.pick(loaded, {}))
+            peer_registry:finished("shop/s" .. i .. "/80", 200, function() end)
         end)
     end
 
-    it("is little for an upstream that serves, and for each of its peers", function()
-        local two = bytes_of_upstreams(2)
-        assert.is_true(two < 1300, two .. " bytes an upstream of two peers")
+    it("stays below 1,300 bytes for an active upstream with two endpoints", function()
+        local bytes_with_two = bytes_per_upstream(2)
+        assert.is_true(bytes_with_two < 1300, bytes_with_two .. " bytes an upstream of two peers")
     end)
 
-    it("is little for a peer", function()
-        local ten = bytes_of_upstreams(10)
-        assert.is_true(ten < 1300 + 8 * 200, ten .. " bytes an upstream of ten peers")
+    it("grows by about 200 bytes for each further endpoint", function()
+        local bytes_with_ten = bytes_per_upstream(10)
+        assert.is_true(bytes_with_ten < 1300 + 8 * 200, bytes_with_ten .. " bytes an upstream of ten peers")
     end)
 end)

@@ -1,44 +1,48 @@
 local own_route = require "headgate.route.own_route"
 
+-- If a filter calls a URL that this gateway serves itself, such as an auth-url, the call can go straight to that route's backend.
+-- own_route.find must not take this shortcut if it would bypass the route's access checks. route.steps holds a route's filters.
 describe("a URL that leads to the gateway", function()
-    local function certified(authority)
+    local function route_with_client_ca(authority)
         return { steps = { client_certificate = { authority = authority, subjects = {} } } }
     end
 
-    local function find(route, host, target)
-        local function same(text) return text end
+    -- Resolve a call to auth.test that matches `route`, for a client that the CA "ours" has verified. `host` is the matched hostname,
+    -- where "" is the catch-all. Return the upstream, or nil if there is no shortcut, and the possibly rewritten call.
+    local function resolve_call(route, host, target)
+        local function identity(text) return text end
         local r = {
-            host = {}, route = certified("ours"), get = same,
+            host = {}, route = route_with_client_ca("ours"), get = identity,
             client_in = function() return false end,
         }
         local request = { target = target or "/auth?a=1" }
         route.backend = "server"
         return own_route.find({
-            ngx = { escape_uri = same, unescape_uri = same },
+            ngx = { escape_uri = identity, unescape_uri = identity },
             router = {
                 host = function() return { name = host or "auth.test" } end,
-                in_class = same,
+                in_class = identity,
                 match = function() return route, { "x" } end,
             },
         }, "auth.test", request, r), request
     end
 
-    it("is sent as its route would send it", function()
+    it("goes to the route's backend, with the route's rewrite, Host header and TLS", function()
         assert.same({ "server", { target = "/v1/x?a=1", host = "auth.test.inner", tls = true } },
-            { find({ rewrite = { "/v1/", 1 }, peerHost = "$host.inner", pool = "_https" }) })
-        assert.equal("server", (find(certified("ours"))))
-        assert.equal("server", (find({ steps = { inspection = {}, error_pages = {} } })))
+            { resolve_call({ rewrite = { "/v1/", 1 }, peerHost = "$host.inner", pool = "_https" }) })
+        assert.equal("server", (resolve_call(route_with_client_ca("ours"))))
+        assert.equal("server", (resolve_call({ steps = { inspection = {}, error_pages = {} } })))
     end)
 
-    it("passes no guard, and reaches no catch-all", function()
+    it("takes no shortcut past access checks, to a catch-all host, or with dot segments", function()
         for _, route in ipairs({
             { unavailable = true }, { clients = "nobody" }, { pool = "headgate_https_1" },
-            { steps = { auth = {} } }, { steps = { unknown = {} } }, certified("theirs"),
+            { steps = { auth = {} } }, { steps = { unknown = {} } }, route_with_client_ca("theirs"),
             { steps = { error_pages = { missing = true } } },
         }) do
-            assert.is_nil((find(route)))
+            assert.is_nil((resolve_call(route)))
         end
-        assert.is_nil((find({}, "")))
-        assert.is_nil((find({}, nil, "/auth/%2e/../open")))
+        assert.is_nil((resolve_call({}, "")))
+        assert.is_nil((resolve_call({}, nil, "/auth/%2e/../open")))
     end)
 end)

@@ -1,6 +1,8 @@
 local previous_load = require "headgate.route.previous_load"
 
-describe("a host that a later load came over", function()
+-- After a reload, old workers still receive configuration updates. An updated route may need a profile (an nginx location)
+-- that only the new nginx.conf has. So an old worker keeps each host's previous version in `before`, and uses it where that is safe.
+describe("the previous version of a host in an old worker", function()
     local function build(decoded)
         if decoded.bad then
             return nil, decoded.bad
@@ -8,54 +10,53 @@ describe("a host that a later load came over", function()
         return { name = decoded.name }
     end
 
-    it("is kept as it was, through all that is pushed later", function()
-        local over = false
-        local keeping = previous_load.keeping(build, function() return over end)
-        local first = keeping({ name = 1 }, "h", nil)
-        local second = keeping({ name = 2 }, "h", first)
+    it("is the last version before the reload, however many updates follow", function()
+        local reloaded = false
+        local build_host = previous_load.keeping(build, function() return reloaded end)
+        local first = build_host({ name = 1 }, "h", nil)
+        local second = build_host({ name = 2 }, "h", first)
         assert.is_nil(second.before)
-        over = true
-        local third = keeping({ name = 3 }, "h", second)
+        reloaded = true
+        local third = build_host({ name = 3 }, "h", second)
         assert.equal(second, third.before)
-        assert.equal(second, keeping({ name = 4 }, "h", third).before)
-        assert.is_nil(keeping({ name = 5 }, "h", nil).before)
-        assert.same({ nil, "no" }, { keeping({ bad = "no" }, "h", third) })
+        assert.equal(second, build_host({ name = 4 }, "h", third).before)
+        assert.is_nil(build_host({ name = 5 }, "h", nil).before)
+        assert.same({ nil, "no" }, { build_host({ bad = "no" }, "h", third) })
     end)
 
     local PLAIN, HTTPS, OTHER_HTTPS = nil, "_https", "headgate_https_0123"
-    for name, c in pairs({
-        ["other limits"] = { was = PLAIN, is = PLAIN, profile = "known", goes = true },
-        ["the default profile"] = { was = PLAIN, is = PLAIN, goes = true },
-        ["another certificate"] = { was = HTTPS, is = OTHER_HTTPS, profile = "known", goes = true },
-        ["TLS before"] = { was = "_grpcs", is = "_grpc", profile = "known", goes = true },
-        ["TLS now"] = { was = PLAIN, is = HTTPS, profile = "known" },
-        ["TLS for gRPC now"] = { was = "_grpc", is = "headgate_grpcs_0123", profile = "known" },
-        ["open to all before"] = { was = PLAIN, is = PLAIN, now_for = "clients-1" },
-        ["for others before"] = {
-            was = PLAIN, is = PLAIN, for_whom = "clients-2", now_for = "clients-1",
-        },
-        ["for some before"] = { was = PLAIN, is = PLAIN, for_whom = "clients-1" },
-        ["for the same before"] = {
-            was = PLAIN, is = PLAIN, for_whom = "clients-1", now_for = "clients-1", goes = true,
-        },
-        ["a profile that is not there either"] = { was = PLAIN, is = PLAIN, profile = "lost" },
+    -- `old` and `new` are the connection pools of the two route versions, and old_ips and new_ips their IP allow-lists.
+    -- `profile` belongs to the old version. This worker has the profile "known", but never the new version's profile.
+    for name, case in pairs({
+        ["only limits changed"] = { old = PLAIN, new = PLAIN, profile = "known", uses_old = true },
+        ["it had the default profile"] = { old = PLAIN, new = PLAIN, uses_old = true },
+        ["the certificate changed"] = { old = HTTPS, new = OTHER_HTTPS, profile = "known", uses_old = true },
+        ["TLS was removed"] = { old = "_grpcs", new = "_grpc", profile = "known", uses_old = true },
+        ["TLS was added"] = { old = PLAIN, new = HTTPS, profile = "known" },
+        ["TLS was added for gRPC"] = { old = "_grpc", new = "headgate_grpcs_0123", profile = "known" },
+        ["an allow-list was added"] = { old = PLAIN, new = PLAIN, new_ips = "clients-1" },
+        ["the allow-list changed"] = { old = PLAIN, new = PLAIN, old_ips = "clients-2", new_ips = "clients-1" },
+        ["the allow-list was removed"] = { old = PLAIN, new = PLAIN, old_ips = "clients-1" },
+        ["the allow-list is the same"] = { old = PLAIN, new = PLAIN, old_ips = "clients-1", new_ips = "clients-1", uses_old = true },
+        ["its profile is missing too"] = { old = PLAIN, new = PLAIN, profile = "lost" },
     }) do
-        it("is gone to, or not: " .. name, function()
-            local was = { pool = c.was, profile = c.profile, clients = c.for_whom }
-            local now = { pool = c.is, profile = "new", clients = c.now_for }
-            local before = {}
-            local o = { profiles = { known = true }, router = { match = function(_, host, path)
-                assert.equal(before, host)
+        it((case.uses_old and "is used if " or "is not used if ") .. name, function()
+            local old_route = { pool = case.old, profile = case.profile, clients = case.old_ips }
+            local new_route = { pool = case.new, profile = "new", clients = case.new_ips }
+            local old_host = {}
+            local deps = { profiles = { known = true }, router = { match = function(_, host, path)
+                assert.equal(old_host, host)
                 assert.equal("/p", path)
-                return was, "caught"
+                return old_route, "old captures"
             end } }
-            local route, captures = previous_load.route(o, before, "/p", now, "new ones")
-            assert.equal(c.goes and was or now, route)
-            assert.equal(c.goes and "caught" or "new ones", captures)
-            o.profiles.new = true
-            assert.equal(now, (previous_load.route(o, before, "/p", now)))
-            o.profiles.new, o.router.match = nil, function() end
-            assert.equal(now, (previous_load.route(o, before, "/p", now)))
+            local route, captures = previous_load.route(deps, old_host, "/p", new_route, "new captures")
+            assert.equal(case.uses_old and old_route or new_route, route)
+            assert.equal(case.uses_old and "old captures" or "new captures", captures)
+            -- The new route is always used if the worker has its profile, or if the old host has no matching route.
+            deps.profiles.new = true
+            assert.equal(new_route, (previous_load.route(deps, old_host, "/p", new_route)))
+            deps.profiles.new, deps.router.match = nil, function() end
+            assert.equal(new_route, (previous_load.route(deps, old_host, "/p", new_route)))
         end)
     end
 end)

@@ -1,33 +1,36 @@
+-- Backends normalize paths differently, so one request can have several interpretations, called "readings".
+-- For example, "/a/..;/b" may mean "/b". No reading may bypass the access checks of the route that it would match.
 local ambiguity = require "headgate.route.protection.ambiguity"
 local checks = require "headgate.route.protection.checks"
 local readings = require "headgate.http.readings"
 local router = require "headgate.route.router"
 
-local function of(target)
+-- Return all readings of a request target, sorted and separated by spaces.
+local function readings_of(target)
     local list = readings.of_path(target)
     table.sort(list)
     return table.concat(list, " ")
 end
 
 describe("readings", function()
-    it("are one for a path that only encodes text", function()
-        assert.equal("/a b/caf\195\169:1", of("/a%20b/caf%c3%A9%3A1?/../%2F"))
-        assert.equal("/", of("?a"))
+    it("are unambiguous if a path only encodes ordinary characters", function()
+        assert.equal("/a b/caf\195\169:1", readings_of("/a%20b/caf%c3%A9%3A1?/../%2F"))
+        assert.equal("/", readings_of("?a"))
     end)
 
-    it("combine the steps of backends in every order", function()
-        assert.equal("/a/../b /a//../b /a/b /b", of("/a//../b"))
-        assert.equal("/ /a/.. /a/../b /a/..;/b /b", of("/a/..;/b"))
-        assert.equal("/a%252Fb /a%2Fb /a/b", of("/a%252Fb"))
-        assert.equal("/a /a%0ab", of("/a%0ab"))
-        assert.equal("/a /a/ /a/.", of("/a/."))
+    it("cover every order of the backends' normalization steps", function()
+        assert.equal("/a/../b /a//../b /a/b /b", readings_of("/a//../b"))
+        assert.equal("/ /a/.. /a/../b /a/..;/b /b", readings_of("/a/..;/b"))
+        assert.equal("/a%252Fb /a%2Fb /a/b", readings_of("/a%252Fb"))
+        assert.equal("/a /a%0ab", readings_of("/a%0ab"))
+        assert.equal("/a /a/ /a/.", readings_of("/a/."))
     end)
 
     it("are bounded", function()
         assert.is_nil(readings.of_path("/%" .. ("25"):rep(300)))
     end)
 
-    it("of a name leave out what a URL would", function()
+    it("of a hostname include the parts that a URL parser would split it into", function()
         assert.is_true(readings.is_plain_name("[::1]"))
         assert.is_false(readings.is_plain_name("a.test."))
         assert.same({ { "x", "a.test" } }, { readings.of_name("x@a.test.") })
@@ -35,47 +38,50 @@ describe("readings", function()
 end)
 
 describe("checks", function()
-    local function cover(passed, wanted)
+    -- Report whether passing the access checks of the route `passed` also satisfies those of `wanted`. route.steps holds the filters.
+    local function implies(passed, wanted)
         local function set(route) return checks.of({ checks = checks.build(route) }) end
         return checks.cover(set(passed), set(wanted))
     end
     local function auth(conf, clients) return { steps = { auth = conf }, clients = clients } end
     local staff, server = { users = "staff", realm = "a" }, { target = "/auth" }
 
-    it("count a step of an unknown kind", function()
+    it("include any unknown filter, to be safe", function()
         local route = { steps = { later = { a = 1 } } }
-        assert.is_false(cover({}, route))
-        assert.is_false(cover({ steps = { later = { a = 2 } } }, route))
-        assert.is_true(cover(route, route))
-        assert.is_true(cover({}, { steps = { cors = {} } }))
+        assert.is_false(implies({}, route))
+        assert.is_false(implies({ steps = { later = { a = 2 } } }, route))
+        assert.is_true(implies(route, route))
+        assert.is_true(implies({}, { steps = { cors = {} } }))
     end)
 
-    it("differ by whom they admit", function()
+    it("are compared by the users that they allow, not by the realm", function()
         local wanted = auth({ password = staff })
-        assert.is_true(cover(auth({ password = { users = "staff", realm = "b" } }), wanted))
-        assert.is_false(cover(auth({ password = { users = "all", realm = "a" } }), wanted))
-        assert.is_true(cover(auth({ password = staff, external = server }), wanted))
-        assert.is_false(cover(wanted, auth({ password = staff, external = server })))
+        assert.is_true(implies(auth({ password = { users = "staff", realm = "b" } }), wanted))
+        assert.is_false(implies(auth({ password = { users = "all", realm = "a" } }), wanted))
+        assert.is_true(implies(auth({ password = staff, external = server }), wanted))
+        assert.is_false(implies(wanted, auth({ password = staff, external = server })))
     end)
 
-    it("are not passed where another one may stand in for them", function()
+    it("do not count as passed under 'satisfy: any'", function()
         local any = auth({ password = staff, any = true, byAddress = true }, "office")
-        assert.is_false(cover(any, auth({ password = staff })))
-        assert.is_false(cover(any, { clients = "office" }))
+        assert.is_false(implies(any, auth({ password = staff })))
+        assert.is_false(implies(any, { clients = "office" }))
     end)
 
-    it("differ where the server is asked about another object", function()
-        local function asking(name)
+    it("differ if the authentication URL contains different Ingress names", function()
+        local function route_of_ingress(name)
             local route = auth({ external = { target = "/${ingress_name}" } })
             route.source = { "Ingress", "n", name }
             return route
         end
-        assert.is_false(cover(asking("a"), asking("b")))
+        assert.is_false(implies(route_of_ingress("a"), route_of_ingress("b")))
     end)
 end)
 
-describe("a route with closings", function()
-    local function verdict(target, name, loose)
+describe("a route with denied paths", function()
+    -- Return why a request is rejected, or nil, on a catch-all route that denies ("closes") /Key on a.test.
+    -- With `loose`, paths are compared regardless of case and of a trailing slash.
+    local function rejection_for(target, name, loose)
         local source = { "Ingress", "n", "i" }
         local host = router.build_host({
             name = "", prefix = { [""] = 1 }, lengths = { 0 },
@@ -85,20 +91,20 @@ describe("a route with closings", function()
         })
         local function get(variable) return ({ host = name, request_uri = target })[variable] end
         local hosts = { get = function() return host end, held = function() end }
-        local own = ambiguity.new({
+        local detector = ambiguity.new({
             router = router.new({ hosts = hosts, get = get }), loose = loose,
         })
-        return own.refusal(own.judge({
+        return detector.refusal(detector.judge({
             host = host, route = host[1], path = target,
             phase = { get = get, ngx = { req = { is_internal = function() end } } },
         }))
     end
 
-    it("serves no other reading of what they close", function()
-        assert.matches("is closed", verdict("/Key;a", "a.test"))
-        assert.matches("is closed", verdict("/Key", "x@a.test"))
-        assert.matches("is closed", verdict("/KEY/", "a.test", true))
-        assert.is_nil(verdict("/KEY/", "a.test"))
-        assert.is_nil(verdict("/Key;a", "b.test"))
+    it("rejects a request if any of its readings is denied", function()
+        assert.matches("is closed", rejection_for("/Key;a", "a.test"))
+        assert.matches("is closed", rejection_for("/Key", "x@a.test"))
+        assert.matches("is closed", rejection_for("/KEY/", "a.test", true))
+        assert.is_nil(rejection_for("/KEY/", "a.test"))
+        assert.is_nil(rejection_for("/Key;a", "b.test"))
     end)
 end)

@@ -1,18 +1,20 @@
 local regex_cache = require "headgate.route.regex_cache"
 
 describe("regex_cache", function()
-    local now, made, alive, get
+    -- get(pattern, options) returns a cached regex. live_entries has weak keys, so after a GC it shows the entries that the cache
+    -- still holds.
+    local now, compile_count, live_entries, get
 
     before_each(function()
-        now, made, alive = 0, 0, setmetatable({}, { __mode = "k" })
+        now, compile_count, live_entries = 0, 0, setmetatable({}, { __mode = "k" })
         get = regex_cache.new(function()
             local entry = {}
-            made, alive[entry] = made + 1, true
+            compile_count, live_entries[entry] = compile_count + 1, true
             return entry
         end, function() return now end)
     end)
 
-    it("keeps everything while nothing is new", function()
+    it("evicts nothing as long as no new pattern is added", function()
         local first = get("a", "i")
         assert.are_not.equal(first, get("a", ""))
         now = 1e9
@@ -25,10 +27,10 @@ describe("regex_cache", function()
             get("lasting", "")
             get("passing " .. i, "")
         end
-        assert.equal(5001, made)
+        assert.equal(5001, compile_count)
         collectgarbage()
         local count = 0
-        for _ in pairs(alive) do
+        for _ in pairs(live_entries) do
             count = count + 1
         end
         assert.is_true(count < 200, count)

@@ -1,5 +1,7 @@
 local shape_of = require("headgate.route.regex_shape").of
 
+-- regex_shape analyzes a regex so that its run time can be limited. The field `watched` is the pattern with PCRE callouts "(?C)"
+-- inserted, at which the proxy checks the elapsed time. The expected values below write a callout as "#".
 describe("regex_shape", function()
     it("puts a callout wherever matching can branch", function()
         for pattern, want in pairs({
@@ -16,7 +18,7 @@ describe("regex_shape", function()
         end
     end)
 
-    it("reads no syntax whose cost or meaning it cannot know", function()
+    it("returns nil for invalid syntax and for syntax that it cannot analyze", function()
         for _, pattern in ipairs({
             "\\12", "(?R)", "(?P=n)", "\\p{L}", "[\\p{L}]", "\\Qa(\\E", "\\c(", "(*SKIP)a",
             "(?x) a", "(?#[)", "[[.a.]]", "a{,3}", "\\x{41}", "\\012+", "(?(1)a)", "(?C1)",
@@ -26,11 +28,11 @@ describe("regex_shape", function()
         end
     end)
 
-    it("counts the repeats of the worst alternative", function()
+    it("counts the quantifiers in the most expensive alternative", function()
         assert.equal(3, shape_of("a*|(b+|c{2})d*e?|f+").repeats)
     end)
 
-    it("knows a pattern with one starting point", function()
+    it("detects whether a pattern is anchored at the start", function()
         assert.is_true(shape_of("^(a|b)").anchored)
         assert.is_false(shape_of("^a|b").anchored)
         assert.is_false(shape_of("a^").anchored)

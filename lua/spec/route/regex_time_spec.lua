@@ -1,56 +1,59 @@
 local pcre = require "headgate.ffi.pcre"
 local regex_time = require "headgate.route.regex_time"
 
+-- regex_time limits the regex matching of a request to 10 ms of CPU time. A short subject first gets a fast run with a low step limit.
+-- A long subject, or one that hits that limit, gets a "watched" run, in which PCRE callouts "(?C)" check the time.
 describe("regex_time", function()
-    local MATCH_LIMIT, LONG = -8, ("a"):rep(257)
-    local world, re
+    local MATCH_LIMIT, LONG_SUBJECT = -8, ("a"):rep(257) -- PCRE's error code, and a subject too long for the fast run
+    local fake, limiter
 
+    -- Advance both clocks. fake.wait is extra wall time in which the worker is not scheduled.
     local function spend(ms)
-        world.cpu, world.wall = world.cpu + ms, world.wall + ms + world.wait
+        fake.cpu, fake.wall = fake.cpu + ms, fake.wall + ms + fake.wait
     end
 
-    -- An unwatched run takes world.run ms, and a watched one world.callouts times 0.25 ms.
-    local function library(go_on)
+    -- A fast run takes fake.run ms. A watched run makes fake.callouts callouts, each after 0.25 ms.
+    local function fake_pcre(may_continue)
         return {
             compile = function(pattern, options)
-                spend(world.compile)
+                spend(fake.compile)
                 return { pattern = pattern, options = options }
             end,
             run = function(regex)
-                spend(world.run)
-                world.ran = regex
-                return world.result
+                spend(fake.run)
+                fake.ran = regex
+                return fake.result
             end,
             watch = function(regex)
-                world.watched = regex
-                for _ = 1, world.callouts do
+                fake.watched = regex
+                for _ = 1, fake.callouts do
                     spend(0.25)
-                    if not go_on() then
+                    if not may_continue() then
                         return pcre.STOPPED
                     end
                 end
-                return world.watch_result or 1
+                return fake.watch_result or 1
             end,
         }
     end
 
     before_each(function()
-        world = {
+        fake = {
             place = 1, wall = 0, cpu = 0, run = 0, compile = 0, wait = 0, callouts = 1,
             result = pcre.NO_MATCH,
         }
-        re = regex_time.new({
-            pcre = library, data = tostring, place = function() return world.place end,
+        limiter = regex_time.new({
+            pcre = fake_pcre, data = tostring, place = function() return fake.place end,
             clocks = {
-                wall = function() return world.wall end, cpu = function() return world.cpu end,
+                wall = function() return fake.wall end, cpu = function() return fake.cpu end,
             },
         })
     end)
 
     --- How many of 1,000 different patterns run before the first error?
-    local function runs()
+    local function runs_until_error()
         for i = 1, 1000 do
-            if select(2, re.run("/path", "p" .. i, "jo")) then
+            if select(2, limiter.run("/path", "p" .. i, "jo")) then
                 return i - 1
             end
         end
@@ -58,66 +61,66 @@ describe("regex_time", function()
     end
 
     it("stops a request whose runs take too long together", function()
-        world.run = 3
-        assert.equal(5, runs())
-        local regex, err = re.run("/path", "p", "jo")
+        fake.run = 3
+        assert.equal(5, runs_until_error())
+        local regex, err = limiter.run("/path", "p", "jo")
         assert.is_nil(regex)
         assert.matches("more than 10 ms", err)
     end)
 
     it("stops a single run, and reports that as an error", function()
-        world.callouts = 4000
-        local regex, err = re.run(LONG, "p", "jo")
+        fake.callouts = 4000
+        local regex, err = limiter.run(LONG_SUBJECT, "p", "jo")
         assert.is_nil(regex)
         assert.matches("more than 10 ms", err)
-        assert.equal(11, world.cpu)
-        assert.is_nil(world.ran)
+        assert.equal(11, fake.cpu)
+        assert.is_nil(fake.ran)
     end)
 
-    it("watches a run that needs more than its few steps", function()
-        world.result = MATCH_LIMIT
-        local regex, count = re.run("/path", "a*b", "ajo")
+    it("repeats a fast run as a watched run when it hits the step limit", function()
+        fake.result = MATCH_LIMIT
+        local regex, count = limiter.run("/path", "a*b", "ajo")
         assert.equal(1, count)
-        assert.equal("(*LIMIT_MATCH=2912)a*b", world.ran.pattern)
+        assert.equal("(*LIMIT_MATCH=2912)a*b", fake.ran.pattern)
         assert.equal("(*LIMIT_RECURSION=4000)(?C)(?C)a*b", regex.pattern)
     end)
 
-    it("says in words that a watched run has used up its steps", function()
-        for _, result in ipairs({ MATCH_LIMIT, -47 }) do
-            world.watch_result = result
-            local regex, err = re.run(LONG, "p", "jo")
+    it("gives a readable error when a watched run hits the step limit", function()
+        for _, result in ipairs({ MATCH_LIMIT, -47 }) do -- -47 is the same error in PCRE2
+            fake.watch_result = result
+            local regex, err = limiter.run(LONG_SUBJECT, "p", "jo")
             assert.is_nil(regex)
             assert.matches("too many steps", err)
         end
     end)
 
-    it("divides the steps among the starting points", function()
-        re.run("/path", "a*b", "jo")
-        assert.equal("(*LIMIT_MATCH=11)a*b", world.ran.pattern)
+    it("divides the step limit among the start positions of an unanchored pattern", function()
+        limiter.run("/path", "a*b", "jo")
+        assert.equal("(*LIMIT_MATCH=11)a*b", fake.ran.pattern)
     end)
 
-    it("watches each item of a pattern that it cannot read", function()
-        re.run("/path", "(a*)(?1)", "jo")
-        assert.is_nil(world.ran)
-        assert.equal("joC", world.watched.options)
+    it("uses automatic callouts (option C) for a pattern that it cannot analyze", function()
+        limiter.run("/path", "(a*)(?1)", "jo")
+        assert.is_nil(fake.ran)
+        assert.equal("joC", fake.watched.options)
     end)
 
     it("does not count compiling", function()
-        world.run, world.compile = 0.005, 3
-        assert.equal(1000, runs())
+        fake.run, fake.compile = 0.005, 3
+        assert.equal(1000, runs_until_error())
     end)
 
-    it("does not count the time without a core", function()
-        world.run, world.wait, world.callouts = 0.005, 50, 4
-        assert.equal(1000, runs())
-        assert.is_table((re.run(LONG, "p", "jo")))
+    it("does not count time spent waiting for a CPU", function()
+        fake.run, fake.wait, fake.callouts = 0.005, 50, 4
+        assert.equal(1000, runs_until_error())
+        assert.is_table((limiter.run(LONG_SUBJECT, "p", "jo")))
     end)
 
     it("gives each request its own time", function()
-        world.run = 3
-        runs()
-        world.place = 2
-        assert.equal(5, runs())
-        assert.equal(5, re.timed(runs)())
+        fake.run = 3
+        runs_until_error()
+        fake.place = 2 -- switch to another request
+        assert.equal(5, runs_until_error())
+        assert.equal(5, limiter.timed(runs_until_error)())
     end)
 end)

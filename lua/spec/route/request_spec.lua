@@ -8,179 +8,187 @@ local rewrite_target = require "headgate.route.rewrite_target"
 local router = require "headgate.route.router"
 local split = require "headgate.route.split"
 
---- Run the phase with a fake of nginx; gives what happened.
-local function run(o)
-    local out = { var = o.var, sent = {} }
+--- Run the routing phase of one request against a fake nginx, and return its effects. The main options are:
+--   var, scheme: the nginx variables, and "http", "https" or "forwarded" (behind a trusted proxy)
+--   host, broken, route, captures, err, rest: the results of the fake router
+--   upstream, lists: the results of looking up an upstream, and the IP allow-lists by name
+--   stamp, revision, pushed: the configuration version that the worker has seen, the committed one, and the one after a refresh
+--   before: the upstream that the request had before an internal redirect
+--   logged: true if the access log is enabled
+-- A route's "profile" names an nginx location, and the fake nginx.conf has only the profile "known". A "pool" is an nginx upstream block.
+local function run(options)
+    local result = { var = options.var, sent = {} }
     local ngx = {
-        var = o.var, header = {}, HTTP_OK = 200,
-        print = function(body) out.body = body end,
-        exit = function(status) out.exited = status end,
-        exec = function(to) out.exec = to end,
+        var = options.var, header = {}, HTTP_OK = 200,
+        print = function(body) result.body = body end,
+        exit = function(status) result.exited = status end,
+        exec = function(to) result.exec = to end,
         escape_uri = function(s) return s end,
         req = {
-            set_uri = function(path) out.uri = path end,
-            set_uri_args = function(args) out.args = args end,
-            clear_header = function(name) out.cleared = name end,
-            set_header = function(name, value) out.sent[name] = value end,
+            set_uri = function(path) result.uri = path end,
+            set_uri_args = function(args) result.args = args end,
+            clear_header = function(name) result.cleared = name end,
+            set_header = function(name, value) result.sent[name] = value end,
         },
     }
-    o.var.uri = o.var.uri or "/"
-    o.var.request_uri = o.var.request_uri or o.var.uri
-    o.var.headgate_host = o.var.headgate_host or o.var.http_host
-    local handed = fixture.handover()
-    if o.before then
-        handed.give(o.before)
+    options.var.uri = options.var.uri or "/"
+    options.var.request_uri = options.var.request_uri or options.var.uri
+    options.var.headgate_host = options.var.headgate_host or options.var.http_host
+    local handover = fixture.handover()
+    if options.before then
+        handover.give(options.before)
     end
-    local function get(name) return o.var[name] end
-    local settings = { get = function() return o.settings end }
+    local function get(name) return options.var[name] end
+    local settings = { get = function() return options.settings end }
     local context = {
         ngx = ngx, state = {
-            stamp = function() return o.stamp or 1 end,
-            refresh = function() o.stamp = o.pushed end,
-            committed = function() return o.revision or 1 end,
+            stamp = function() return options.stamp or 1 end,
+            refresh = function() options.stamp = options.pushed end,
+            committed = function() return options.revision or 1 end,
         },
         router = {
-            host = function(_, name) out.host = name return o.host, o.broken end,
-            match = function() return o.route, o.captures, o.err end,
-            rest = function() return o.rest end,
+            host = function(_, name) result.host = name return options.host, options.broken end,
+            match = function() return options.route, options.captures, options.err end,
+            rest = function() return options.rest end,
         },
         variables = {
-            get = get, set = function(name, value) o.var[name] = value end,
-            path = function() return o.var.uri, true end,
-            body = function() return tonumber(o.var.content_length) or 0 end,
+            get = get, set = function(name, value) options.var[name] = value end,
+            path = function() return options.var.uri, true end,
+            body = function() return tonumber(options.var.content_length) or 0 end,
         },
         config = {
             profiles = { known = true }, streaming = { known = true },
-            own_headers = { known = true }, access_log = o.logged,
+            own_headers = { known = true }, access_log = options.logged,
         },
         headers = {
-            remove_forged = function(prefixes_only) out.distrusted = not prefixes_only end,
-            set_request_id = function() out.identified = true end, write = function() end,
+            remove_forged = function(prefixes_only) result.distrusted = not prefixes_only end,
+            set_request_id = function() result.identified = true end, write = function() end,
         },
         responses = responses.new({ ngx = ngx, get = get, settings = settings }),
-        handover = handed, metrics = o.metrics,
+        handover = handover, metrics = options.metrics,
     }
-    local own_backend = backend.new(context, {
-        upstreams = o.upstreams or { get = function() return o.upstream end },
-        random = o.random, peers = o.peers, bodies = o.bodies,
+    local backend_selector = backend.new(context, {
+        upstreams = options.upstreams or { get = function() return options.upstream end },
+        random = options.random, peers = options.peers, bodies = options.bodies,
         rewrite_target = rewrite_target.new({ ngx = ngx, get = get }),
     })
-    local clients = { get = function(_, name) return o.lists[name] end }
+    local clients = { get = function(_, name) return options.lists[name] end }
     request.new(context, {
-        backend = own_backend, settings = settings, report = fixture.report(),
-        guarded = guarded.new(context, { backend = own_backend, clients = clients }),
-    })(o.scheme or "http")
-    out.upstream, out.label = handed.upstream(), handed.label()
-    out.location = ngx.header.Location
-    out.status, out.header = out.location and out.exited or ngx.status, ngx.header
-    return out
+        backend = backend_selector, settings = settings, report = fixture.report(),
+        guarded = guarded.new(context, { backend = backend_selector, clients = clients }),
+    })(options.scheme or "http")
+    result.upstream, result.label = handover.upstream(), handover.label()
+    result.location = ngx.header.Location
+    result.status, result.header = result.location and result.exited or ngx.status, ngx.header
+    return result
 end
 
-local UP = { count = 1, pool = "07_http", runtime = {} }
+local UPSTREAM = { count = 1, pool = "07_http", runtime = {} }
 local HOST = { name = "h" }
 
 describe("request", function()
-    it("hands upstream, pool and policy over", function()
-        local out = run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = UP,
+    it("passes the upstream, pool and backend policy on to the balancer", function()
+        local result = run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", policy = "1,2,3,4" } })
-        assert.equal("u", out.upstream)
-        assert.equal("07_http", out.var.hg_pool)
-        assert.equal("1,2,3,4", out.var.headgate_policy)
-        assert.is_nil(out.status)
-        assert.is_nil(out.exec)
+        assert.equal("u", result.upstream)
+        assert.equal("07_http", result.var.hg_pool)
+        assert.equal("1,2,3,4", result.var.headgate_policy)
+        assert.is_nil(result.status)
+        assert.is_nil(result.exec)
     end)
 
-    it("does not deny a host that it looked up just before the first push", function()
+    it("responds with 503, not 404, if the lookup ran just before the first configuration arrived", function()
         assert.equal(503, run({ var = { host = "h" }, stamp = 0, revision = 1 }).status)
     end)
 
     it("matches again when a push has just replaced the backend", function()
-        local o = { var = { host = "h" }, host = HOST, route = { backend = "old" } }
-        o.upstreams = { get = function(_, id)
-            o.pushed, o.route = 2, { backend = "new" }
-            return id == "new" and UP or nil
+        local options = { var = { host = "h" }, host = HOST, route = { backend = "old" } }
+        options.upstreams = { get = function(_, id)
+            options.pushed, options.route = 2, { backend = "new" }
+            return id == "new" and UPSTREAM or nil
         end }
-        assert.equal("new", run(o).upstream)
+        assert.equal("new", run(options).upstream)
     end)
 
-    it("gives it an ID, and tells the access log where there is one", function()
-        local o = { var = { host = "h", http_host = "h" }, host = HOST, upstream = UP,
+    it("sets a request ID, and records the upstream only if the access log is on", function()
+        local options = { var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u" } }
-        local out = run(o)
-        assert.is_true(out.identified)
-        assert.is_nil(out.var.headgate_upstream)
-        o.logged = true
-        assert.equal("u", run(o).var.headgate_upstream)
+        local result = run(options)
+        assert.is_true(result.identified)
+        assert.is_nil(result.var.headgate_upstream)
+        options.logged = true
+        assert.equal("u", run(options).var.headgate_upstream)
     end)
 
-    it("tells of a request that goes to a peer once, however often it comes by", function()
+    it("reports a request to the metrics only once, even if it is routed again", function()
         local opened = 0
-        local o = {
-            var = { host = "h", http_host = "h" }, host = HOST, upstream = UP,
+        local options = {
+            var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", label = "l" },
             metrics = { opened = function() opened = opened + 1 end },
         }
-        assert.equal("l", run(o).label)
+        assert.equal("l", run(options).label)
         assert.equal(1, opened)
-        o.before = "u"
-        run(o)
+        options.before = "u"
+        run(options)
         assert.equal(1, opened)
     end)
 
-    it("goes into the profile, if nginx.conf has it", function()
-        local o = { var = { host = "h", http_host = "h" }, host = HOST, upstream = UP,
+    it("jumps to the profile's location if nginx.conf has it", function()
+        local options = { var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", profile = "known" } }
-        assert.equal("@known", run(o).exec)
-        o.route.profile = "unknown"
-        assert.is_nil(run(o).exec)
+        assert.equal("@known", run(options).exec)
+        options.route.profile = "unknown"
+        assert.is_nil(run(options).exec)
     end)
 
-    it("tells the balancer of policies, and the cookie of its path", function()
-        local up = { count = 1, pool = "07_http", runtime = {} }
-        local function handed(route)
+    it("sets the route's policy, cookie path, Host header and logging in variables", function()
+        local test_upstream = { count = 1, pool = "07_http", runtime = {} }
+        local function route_request(route)
             route.backend = "u"
-            return run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = up,
+            return run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = test_upstream,
                 route = route }).var
         end
-        assert.is_nil(handed({}).headgate_policy)
-        assert.is_nil(up.runtime.policies)
-        assert.equal("/x", handed({ policy = "1,2,3,4,0", cookiePath = "/x" }).headgate_cookie_path)
-        assert.equal("a.internal", handed({ peerHost = "a.internal" }).headgate_peer_host)
-        assert.is_true(up.runtime.policies)
-        assert.equal("0", handed({ noLog = true }).headgate_log)
+        assert.is_nil(route_request({}).headgate_policy)
+        assert.is_nil(test_upstream.runtime.policies)
+        assert.equal("/x", route_request({ policy = "1,2,3,4,0", cookiePath = "/x" }).headgate_cookie_path)
+        assert.equal("a.internal", route_request({ peerHost = "a.internal" }).headgate_peer_host)
+        assert.is_true(test_upstream.runtime.policies)
+        assert.equal("0", route_request({ noLog = true }).headgate_log)
     end)
 
     it("chooses the pool by the protocol of the profile", function()
-        local function pool(own) return balancer.pool(UP, own) end
+        local function pool(route_pool) return balancer.pool(UPSTREAM, route_pool) end
         assert.equal("07_http", pool(nil))
         assert.equal("07_grpc", pool("_grpc"))
         assert.equal("07_grpc", pool("_grpc"))
         assert.equal("headgate_https_0123", pool("headgate_https_0123"))
-        local function handed(profile)
-            return run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = UP,
+        local function route_request(profile)
+            return run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
                 route = { backend = "u", profile = profile, pool = "_grpc" } })
         end
-        assert.equal("07_grpc", handed("known").var.hg_pool)
+        assert.equal("07_grpc", route_request("known").var.hg_pool)
         -- nginx.conf does not have it yet, and no other profile speaks its protocol.
-        assert.equal(503, handed("unknown").status)
-        assert.equal("not-loaded", handed("unknown").var.headgate_reason)
+        assert.equal(503, route_request("unknown").status)
+        assert.equal("not-loaded", route_request("unknown").var.headgate_reason)
     end)
 
     describe("with limits", function()
-        local function limited(o)
+        -- Run a request for an upstream with a concurrency limit. `full` means that the limit is reached, and `free` that there is none.
+        local function run_with_limit(options)
             local counted = {}
-            local up = {
+            local test_upstream = {
                 count = 1, pool = "07_http",
                 runtime = {
-                    bounded = not o.free,
-                    admission = { enter = function() return not o.full, o.full and 7 end },
+                    bounded = not options.free,
+                    admission = { enter = function() return not options.full, options.full and 7 end },
                 },
             }
-            local out = run({
+            local result = run({
                 var = {
-                    host = "h", http_host = "h", headgate_peer = o.before and "+a:1",
+                    host = "h", http_host = "h", headgate_peer = options.before and "+a:1",
                 },
-                before = o.before, host = HOST, upstream = up, route = { backend = "u" },
+                before = options.before, host = HOST, upstream = test_upstream, route = { backend = "u" },
                 peers = {
                     any_counted = true,
                     finished = function(_, id, _, get)
@@ -188,28 +196,28 @@ describe("request", function()
                     end,
                 },
             })
-            out.counted = counted
-            return out
+            result.counted = counted
+            return result
         end
 
-        it("marks a request that was let in", function()
-            local out = limited({})
-            assert.equal("+", out.var.headgate_peer)
-            assert.equal("u", out.upstream)
-            assert.equal("", limited({ free = true }).var.headgate_peer)
+        it("marks an admitted request with a plus sign", function()
+            local result = run_with_limit({})
+            assert.equal("+", result.var.headgate_peer)
+            assert.equal("u", result.upstream)
+            assert.equal("", run_with_limit({ free = true }).var.headgate_peer)
         end)
 
         it("answers 503 when there is no room", function()
-            local out = limited({ full = true })
-            assert.equal(503, out.status)
-            assert.equal(7, out.header["Retry-After"])
-            assert.is_nil(out.upstream)
+            local result = run_with_limit({ full = true })
+            assert.equal(503, result.status)
+            assert.equal(7, result.header["Retry-After"])
+            assert.is_nil(result.upstream)
         end)
 
-        it("ends the first part of a request that a peer sent here again", function()
-            local out = limited({ before = "v" })
-            assert.same({ { "v", "+a:1" } }, out.counted)
-            assert.equal("+", out.var.headgate_peer)
+        it("releases the previous upstream after an internal redirect", function()
+            local result = run_with_limit({ before = "v" })
+            assert.same({ { "v", "+a:1" } }, result.counted)
+            assert.equal("+", result.var.headgate_peer)
         end)
     end)
 
@@ -234,7 +242,7 @@ describe("request", function()
         local function status(length)
             return run({
                 var = { host = "h", http_host = "h", content_length = length }, host = HOST,
-                route = route, upstream = UP,
+                route = route, upstream = UPSTREAM,
             }).exited
         end
         assert.is_nil(status("10"))
@@ -242,38 +250,39 @@ describe("request", function()
         assert.equal(413, status("11"))
     end)
 
-    it("answers 507 where a body has no room, unless none is written to disk", function()
-        local o = {
-            var = { host = "h", http_host = "h", content_length = "9" }, host = HOST, upstream = UP,
+    it("responds with 507 if the disk is full, unless the body is streamed or absent", function()
+        local options = {
+            var = { host = "h", http_host = "h", content_length = "9" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", maxBody = 10 },
         }
-        o.bodies = { enter = function(_, host, length, most)
-            assert.same({ "h", 9, 10 }, { host, length, most })
-            return o.room
+        options.bodies = { enter = function(_, host, length, max_bytes)
+            assert.same({ "h", 9, 10 }, { host, length, max_bytes })
+            return options.room
         end }
-        assert.equal(507, run(o).status)
-        o.room = true
-        assert.is_nil(run(o).status)
-        o.room, o.route.profile = false, "known"
-        assert.is_nil(run(o).status)
-        o.route.profile, o.var.content_length = nil, nil
-        assert.is_nil(run(o).status)
+        assert.equal(507, run(options).status)
+        options.room = true
+        assert.is_nil(run(options).status)
+        options.room, options.route.profile = false, "known"
+        assert.is_nil(run(options).status)
+        options.route.profile, options.var.content_length = nil, nil
+        assert.is_nil(run(options).status)
     end)
 
-    it("answers 508 where a request came round too often", function()
-        local up = { count = 1, pool = "07_http", runtime = {}, outside = true }
-        local function passed(hops)
+    -- $hg_loop is the next CDN-Loop header, or "" after too many hops. It only matters for backends outside the cluster.
+    it("responds with 508 to a forwarding loop", function()
+        local test_upstream = { count = 1, pool = "07_http", runtime = {}, outside = true }
+        local function run_with_hops(hops)
             return run({ var = { host = "h", http_host = "h", hg_loop = hops }, host = HOST,
-                upstream = up, route = { backend = "u" } })
+                upstream = test_upstream, route = { backend = "u" } })
         end
-        local out = passed("cdn, headgate")
-        assert.same({ nil, "cdn, headgate" }, { out.status, out.sent["CDN-Loop"] })
-        assert.equal(508, passed("").status)
-        up.outside = nil -- pods
-        assert.is_nil(passed("").status)
+        local result = run_with_hops("cdn, headgate")
+        assert.same({ nil, "cdn, headgate" }, { result.status, result.sent["CDN-Loop"] })
+        assert.equal(508, run_with_hops("").status)
+        test_upstream.outside = nil -- pods
+        assert.is_nil(run_with_hops("").status)
     end)
 
-    it("answers 503 for hosts that nobody knows before the first push", function()
+    it("responds with 503 for unknown hosts until the first configuration has arrived", function()
         local function status(revision)
             return run({ var = { host = "h", http_host = "h" }, revision = revision }).status
         end
@@ -281,19 +290,19 @@ describe("request", function()
         assert.equal(404, status(1))
     end)
 
-    it("takes headers of proxies away where nginx.conf does not", function()
-        local function distrusted(scheme, route)
+    it("removes forged forwarding headers where nginx.conf does not", function()
+        local function strips_forwarding_headers(scheme, route)
             route.backend = "u"
-            return run({ scheme = scheme, host = HOST, upstream = UP, route = route,
+            return run({ scheme = scheme, host = HOST, upstream = UPSTREAM, route = route,
                 var = { host = "h", http_host = "h", headgate_scheme = "https" } }).distrusted
         end
-        assert.is_false(distrusted("http", {}))
-        assert.is_true(distrusted("forwarded", {}))
-        assert.is_false(distrusted("https", { profile = "other" }))
-        assert.is_true(distrusted("https", { profile = "known" }))
+        assert.is_false(strips_forwarding_headers("http", {}))
+        assert.is_true(strips_forwarding_headers("forwarded", {}))
+        assert.is_false(strips_forwarding_headers("https", { profile = "other" }))
+        assert.is_true(strips_forwarding_headers("https", { profile = "known" }))
     end)
 
-    it("asks for no body that nobody reads", function()
+    it("clears Expect on a rejected request, so that the client sends no body", function()
         local function cleared(expect)
             return run({ var = { host = "h", http_host = "h", http_expect = expect } }).cleared
         end
@@ -302,51 +311,51 @@ describe("request", function()
     end)
 
     it("redirects http, not https", function()
-        local function to(scheme, var)
+        local function redirect_location(scheme, var)
             var.host, var.http_host = "h", "h:80"
             return run({
-                scheme = scheme, var = var, host = HOST, upstream = UP,
+                scheme = scheme, var = var, host = HOST, upstream = UPSTREAM,
                 settings = { noTLSRedirect = { "/open" } },
                 route = { backend = "u", redirect = { status = 308 } },
             }).location
         end
-        assert.equal("https://h", to("http", {}))
-        assert.is_nil(to("https", {}))
-        assert.is_nil(to("http", { uri = "/open/x" }))
-        assert.is_nil(to("forwarded", { headgate_scheme = "https" }))
-        assert.is_nil(to("forwarded", { headgate_scheme = "odd" }))
-        local function best(host)
-            return to("forwarded", { headgate_scheme = "http", headgate_best_host = host })
+        assert.equal("https://h", redirect_location("http", {}))
+        assert.is_nil(redirect_location("https", {}))
+        assert.is_nil(redirect_location("http", { uri = "/open/x" }))
+        assert.is_nil(redirect_location("forwarded", { headgate_scheme = "https" }))
+        assert.is_nil(redirect_location("forwarded", { headgate_scheme = "odd" }))
+        local function location_with_forwarded_host(host)
+            return redirect_location("forwarded", { headgate_scheme = "http", headgate_best_host = host })
         end
-        assert.equal("https://h", best("first"))
+        assert.equal("https://h", location_with_forwarded_host("first"))
     end)
 
-    it("refuses a redirect for a host that may not stand in a Location", function()
-        local out = run({ var = { host = "a;b", http_host = "a;b" }, host = HOST, upstream = UP,
+    it("refuses a redirect for a host that is unsafe in a Location header", function()
+        local result = run({ var = { host = "a;b", http_host = "a;b" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", redirect = { status = 308 } } })
-        assert.equal(400, out.status)
-        assert.is_nil(out.location)
-        assert.is_nil(out.upstream)
+        assert.equal(400, result.status)
+        assert.is_nil(result.location)
+        assert.is_nil(result.upstream)
     end)
 
-    it("lets the host of the target win over the header", function()
-        local function sent(host, header)
-            return run({ var = { host = host, http_host = header }, host = HOST, upstream = UP,
+    it("replaces a Host header that differs from the host in the request line", function()
+        local function host_for_backend(host, header)
+            return run({ var = { host = host, http_host = header }, host = HOST, upstream = UPSTREAM,
                 route = { backend = "u" } }).var.headgate_host
         end
-        assert.equal("h", sent("h", "h"))
-        assert.equal("H:81", sent("h", "H:81"))
-        assert.equal("h.:81", sent("h", "h.:81"))
-        assert.equal("h", sent("h", "other"))
-        assert.equal("h", sent("h", nil))
-        assert.is_nil(sent("", nil))
+        assert.equal("h", host_for_backend("h", "h"))
+        assert.equal("H:81", host_for_backend("h", "H:81"))
+        assert.equal("h.:81", host_for_backend("h", "h.:81"))
+        assert.equal("h", host_for_backend("h", "other"))
+        assert.equal("h", host_for_backend("h", nil))
+        assert.is_nil(host_for_backend("", nil))
     end)
 
-    it("looks closer where a route is not for everybody", function()
+    it("checks the IP allow-list before it proxies or redirects", function()
         local route = { backend = "u", unavailable = "guarded", clients = "l" }
         local function status(address, lists)
             local var = { host = "h", http_host = "h", binary_remote_addr = address }
-            return run({ var = var, host = HOST, upstream = UP, route = route, lists = lists })
+            return run({ var = var, host = HOST, upstream = UPSTREAM, route = route, lists = lists })
         end
         local lists = { l = { ipv4 = { 0x0A000000, 0x0B000000 }, ipv6 = {} } }
         assert.equal("u", status("\10\0\0\1", lists).upstream)
@@ -362,18 +371,18 @@ describe("request", function()
     end)
 
     it("rewrites", function()
-        local out = run({
-            var = { host = "h", http_host = "h", args = "q=1" }, host = HOST, upstream = UP,
+        local result = run({
+            var = { host = "h", http_host = "h", args = "q=1" }, host = HOST, upstream = UPSTREAM,
             captures = { "x" }, route = { backend = "u", rewrite = { "/new/", 1, "?a=b" } },
         })
-        assert.equal("/new/x", out.uri)
-        assert.equal("a=b&q=1", out.args)
+        assert.equal("/new/x", result.uri)
+        assert.equal("a=b&q=1", result.args)
     end)
 
     it("shares requests by weight", function()
-        local function pick(weights, lot)
+        local function pick(weights, random_value)
             local route = router.build_route("h", { backends = { "a", "b" }, weights = weights })
-            return split.pick(route.backends, route.bounds, function() return lot end)
+            return split.pick(route.backends, route.bounds, function() return random_value end)
         end
         local count = { a = 0, b = 0 }
         for i = 0, 99 do

@@ -1,10 +1,12 @@
 local label = require("headgate.telemetry.metrics").label
 local reserved = require "headgate.route.protection.reserved"
 
+-- The hostname of headgate's dashboard is reserved for one namespace, so that other tenants cannot take it over with a wildcard.
 describe("the reserved host", function()
     local RESERVED = { host = "edge.test", namespace = "admins" }
 
-    local function found(name, route)
+    -- Report whether a matching route may serve the hostname. The route's namespace comes from its metrics label or from its source.
+    local function is_served(name, route)
         local router = { match = function() return route end }
         return reserved.router(router, RESERVED, function() return name end):match({}, "/") ~= nil
     end
@@ -12,13 +14,13 @@ describe("the reserved host", function()
     it("has only the routes of its namespace", function()
         for namespace, served in pairs({ admins = true, tenant = false }) do
             local source = { "HTTPRoute", namespace, "all", "web", "80" }
-            assert.equal(served, found("edge.test", { label = label("*.test", source) }))
-            assert.equal(served, found("edge.test", { source = source }))
-            assert.is_true(found("shop.test", { label = label("*.test", source) }))
+            assert.equal(served, is_served("edge.test", { label = label("*.test", source) }))
+            assert.equal(served, is_served("edge.test", { source = source }))
+            assert.is_true(is_served("shop.test", { label = label("*.test", source) }))
         end
     end)
 
-    it("is not passed through by a wildcard", function()
+    it("is not captured by the TLS passthrough of a wildcard host", function()
         assert.is_false(reserved.passes(RESERVED, "edge.test", { name = "*.test" }))
         assert.is_true(reserved.passes(RESERVED, "edge.test", { name = "edge.test" }))
         assert.is_true(reserved.passes(RESERVED, "shop.test", { name = "*.test" }))
