@@ -58,8 +58,6 @@ type Component struct {
 	Routes map[string]http.Handler
 	// Topics handle the requests that this component sends from other hosts through Host.Channel.
 	Topics map[gossip.Topic]http.Handler
-	// Service is a value that the daemon's own API handlers can look up with Find.
-	Service any
 }
 
 // Task is a piece of background work. If Start or Run returns an error, the Set reports it, pauses, and begins again with Start. Operators

@@ -165,13 +165,3 @@ func (s *Set) Routes() map[string]http.Handler {
 	}
 	return routes
 }
-
-// Find returns the Component.Service of type T. found is false if that component is turned off.
-func Find[T any](s *Set) (service T, found bool) {
-	for _, c := range s.components {
-		if service, found = c.Service.(T); found {
-			break
-		}
-	}
-	return service, found
-}

@@ -14,7 +14,6 @@ import (
 	"headgate/internal/statefile"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/sync/source/lastgood"
 )
 
 // The mode of the copy: the proxy's user reads it by the group of the folder, and cannot write it.
@@ -26,10 +25,7 @@ func CheckSuccessor(file string, accepted, next config.Config) error {
 	if err := CheckNewPaths(file, accepted, next); err != nil || !accepted.LoadBalancer.Enabled() {
 		return err
 	}
-	return checkPools(file, next, func() []ipam.Lease {
-		kept, _ := lastgood.Read(assemble.PathsOf(accepted).LastGood) // its keeper reports a damaged file
-		return kept.Leases
-	})
+	return checkPools(file, next, func() []ipam.Lease { return storedLeases(assemble.PathsOf(accepted)) })
 }
 
 // CheckNewPaths refuses a changed path to a file that does not exist, if a unit cannot start without that file.
@@ -52,34 +48,34 @@ func CheckNewPaths(file string, accepted, next config.Config) error {
 
 // keepAccepted copies the configuration file, from which the daemon has loaded and accepted c. A daemon that somebody runs by hand
 // with its own nginx keeps no copy: there, a mistake should end the command.
-func (d *daemon) keepAccepted(c config.Config) {
-	if d.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
+func (rl *reloader) keepAccepted(c config.Config) {
+	if rl.env.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
-	if err := d.copyFile(c); err != nil {
-		d.log.Warn("cannot save a copy of the configuration: if the file is invalid at the next start, an older copy or none is used", "err", err)
+	if err := rl.copyFile(c); err != nil {
+		rl.env.log.Warn("cannot save a copy of the configuration: if the file is invalid at the next start, an older copy or none is used", "err", err)
 	}
 }
 
-func (d *daemon) copyFile(c config.Config) error {
-	accepted := assemble.AcceptedFile(d.config.StateDir)
-	if d.file == "" {
+func (rl *reloader) copyFile(c config.Config) error {
+	accepted := assemble.AcceptedFile(rl.env.config.StateDir)
+	if rl.file == "" {
 		return statefile.Remove(accepted)
 	}
-	text, err := os.ReadFile(d.file)
+	text, err := os.ReadFile(rl.file)
 	if err != nil {
 		return err
 	}
 	// nginx has tested c for a while, and somebody may have edited the file in that time.
-	if again, err := d.load(); err != nil || len(c.Changes(again)) > 0 {
+	if again, err := rl.load(); err != nil || len(c.Changes(again)) > 0 {
 		return errors.New("the file has changed since it was loaded: run `headgate reload`")
 	}
 	return statefile.Write(accepted, text, acceptedMode)
 }
 
 // tryWithNginx returns a *nginxproc.ConfError if nginx refuses the settings of c, such as an unknown cipher.
-func (d *daemon) tryWithNginx(ctx context.Context, c config.Config) error {
-	if refusal, is := errors.AsType[*nginxproc.ConfError](d.trial(c).Try(ctx, nil)); is {
+func (ct *configTranslator) tryWithNginx(ctx context.Context, c config.Config) error {
+	if refusal, is := errors.AsType[*nginxproc.ConfError](ct.trial(c).Try(ctx, nil)); is {
 		return refusal
 	}
 	return nil
@@ -93,8 +89,8 @@ type fileVerdict struct {
 	refused string
 }
 
-func (d *daemon) fileContent() []byte {
-	text, err := os.ReadFile(d.file)
+func (rl *reloader) fileContent() []byte {
+	text, err := os.ReadFile(rl.file)
 	if err != nil {
 		return fmt.Append(nil, err)
 	}
@@ -103,37 +99,37 @@ func (d *daemon) fileContent() []byte {
 
 // refusedConfig says why the configuration file on disk is invalid; "" if it is valid. It finds a mistake without a reload, long
 // before the next boot would.
-func (d *daemon) refusedConfig() string {
-	d.verdict.mu.Lock()
-	defer d.verdict.mu.Unlock()
-	if d.file == "" {
-		return d.verdict.refused
+func (rl *reloader) refusedConfig() string {
+	rl.verdict.mu.Lock()
+	defer rl.verdict.mu.Unlock()
+	if rl.file == "" {
+		return rl.verdict.refused
 	}
-	if content := d.fileContent(); !d.verdict.judged || !bytes.Equal(content, d.verdict.content) {
-		_, err := d.loadNext()
-		d.storeVerdict(content, err)
+	if content := rl.fileContent(); !rl.verdict.judged || !bytes.Equal(content, rl.verdict.content) {
+		_, err := rl.loadNext()
+		rl.storeVerdict(content, err)
 	}
-	return d.verdict.refused
+	return rl.verdict.refused
 }
 
 // noteVerdict records the result of a start or a reload, which also know whether nginx accepts the file. A nil refusal accepts it.
-func (d *daemon) noteVerdict(refusal error) {
-	d.verdict.mu.Lock()
-	defer d.verdict.mu.Unlock()
-	d.storeVerdict(d.fileContent(), refusal)
+func (rl *reloader) noteVerdict(refusal error) {
+	rl.verdict.mu.Lock()
+	defer rl.verdict.mu.Unlock()
+	rl.storeVerdict(rl.fileContent(), refusal)
 }
 
-// storeVerdict logs a verdict that has changed. d.verdict.mu is held.
-func (d *daemon) storeVerdict(content []byte, refusal error) {
+// storeVerdict logs a verdict that has changed. The caller holds rl.verdict.mu.
+func (rl *reloader) storeVerdict(content []byte, refusal error) {
 	refused := config.Explain(refusal)
 	switch refused {
-	case d.verdict.refused:
+	case rl.verdict.refused:
 	case "":
-		d.log.Info("the configuration file is valid again", "file", d.file)
+		rl.env.log.Info("the configuration file is valid again", "file", rl.file)
 	default:
-		d.log.Error("the configuration file is invalid: using the last accepted configuration", "err", refused)
+		rl.env.log.Error("the configuration file is invalid: using the last accepted configuration", "err", refused)
 	}
-	d.verdict.judged = true
-	d.verdict.content = content
-	d.verdict.refused = refused
+	rl.verdict.judged = true
+	rl.verdict.content = content
+	rl.verdict.refused = refused
 }

@@ -16,6 +16,7 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/backend/podreach"
 	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 	"headgate/sync/stream/forwarding"
 )
@@ -71,7 +72,13 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 // askedProxy implements judge.Proxy.
 type askedProxy struct {
 	*luapush.Client
-	d *daemon
+	env     *environment
+	process *nginxproc.Proxy
+}
+
+// validator returns a client that asks nginx whether it would accept a regular expression or a setting.
+func (dp *dataPlane) validator() askedProxy {
+	return askedProxy{Client: dp.control, env: dp.env, process: dp.proxy}
 }
 
 // privateTestPort is the first of the loopback ports that nginx -t binds for a moment in place of those of a private gateway. It is above
@@ -80,16 +87,16 @@ const privateTestPort = 61080
 
 // Refused implements judge.Proxy.
 func (p askedProxy) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
-	f := p.d.inForce.Load()
+	f := p.env.inForce.Load()
 	layout := f.layout
 	suspects := *m
 	// The settings are in the public servers.
 	layout.Private = false
 	suspects.Listeners = slices.Clone(f.options.Listeners)
-	for i := 0; p.d.private && i < len(suspects.Listeners); i++ {
+	for i := 0; p.env.private && i < len(suspects.Listeners); i++ {
 		suspects.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
 	}
-	return reconcile.Refused(ctx, &suspects, layout, p.d.proxy.Test)
+	return reconcile.Refused(ctx, &suspects, layout, p.process.Test)
 }
 
 // timedControl tells the metrics how long each acknowledged push took.

@@ -10,65 +10,113 @@ import (
 	"headgate/api"
 	"headgate/api/admin"
 	"headgate/api/audit"
+	"headgate/api/dashboard"
 	"headgate/api/spec"
+	"headgate/ops/apply"
 	"headgate/ops/backends"
 	"headgate/ops/diff"
 )
 
-// Operations returns the table of the API, to be described. Its handlers have no daemon and cannot be called.
-func Operations() []api.Operation { return (&daemon{components: componentsForDocs()}).operations() }
+// apiServer serves the REST API on the admin socket and on the dashboard's port. No other part of the daemon depends on it.
+type apiServer struct {
+	env        *environment
+	inputs     *buildInputs
+	plane      *dataPlane
+	telemetry  *telemetry
+	translator *configTranslator
+	components *components
+	syncer     *syncer
+	reloader   *reloader
+	reporter   *reporter
+	socket     *admin.Socket
+	site       *dashboard.Site
+	events     *api.Events
 
-// operations is the table of the API. Whatever makes a part of it may use d inside handlers only: see Operations.
-func (d *daemon) operations() []api.Operation {
+	// buildHandlers sets the following fields.
+	api     *api.Server
+	trail   *audit.Trail
+	apply   apply.Service
+	explain *explainService
+}
+
+func (srv *apiServer) buildHandlers() {
+	srv.apply = apply.New(apply.Config{
+		Manifests: srv.inputs.manifests,
+		Compare:   srv.syncer.tryOut,
+		Proxy:     srv.plane.control,
+		Allowed:   func() bool { return srv.env.inForce.Load().config.AllowApply },
+	})
+	srv.explain = newExplainService(srv.env, srv.plane, srv.syncer.loop, &srv.telemetry.traffic)
+	srv.trail = audit.New(srv.env.log.With("component", "audit"), func(e audit.Entry) { srv.events.Publish("audit", e) })
+	srv.api = api.NewServer(srv.operations(), srv.events, srv.trail)
+	srv.site.API = srv.api
+	srv.site.Trail = srv.trail
+}
+
+// Operations returns the table of the API for the OpenAPI document. Its handlers have no daemon and cannot be called.
+func Operations() []api.Operation {
+	return (&apiServer{components: componentsForDocs(), site: &dashboard.Site{}}).operations()
+}
+
+// operations is the table of the API. The functions that build it may use the other parts of the daemon inside handlers only, because
+// Operations builds the table without a daemon.
+func (srv *apiServer) operations() []api.Operation {
 	return slices.Concat(
-		d.answerOperations(),
-		d.changeOperations(),
-		d.components.Operations(),
-		d.apply.Operations(),
-		d.site.Operations(),
-		d.serviceOperations(),
-		d.ownOperations(),
-		d.overviewOperations(),
-		d.inventoryOperations(),
+		srv.answerOperations(),
+		srv.changeOperations(),
+		srv.components.all.Operations(),
+		srv.apply.Operations(),
+		srv.site.Operations(),
+		srv.serviceOperations(),
+		srv.ownOperations(),
+		srv.overviewOperations(),
+		srv.inventoryOperations(),
 	)
 }
 
 // ownOperations are about the API itself.
-func (d *daemon) ownOperations() []api.Operation {
+func (srv *apiServer) ownOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getOpenAPI", "GET /openapi.json", "The OpenAPI document.", func(context.Context, api.None) (json.RawMessage, error) {
-			return spec.OpenAPI(d.operations())
+			return spec.OpenAPI(srv.operations())
 		}),
 		api.Read("listAudit", "GET /audit", "Who changed what through this daemon since its start, newest first.",
 			func(_ context.Context, in api.Paging) (api.Page[audit.Entry], error) {
-				return api.Paginate(in, d.trail.Latest(), func(e audit.Entry) string { return e.Who + " " + e.Action + " " + e.Detail }), nil
+				return api.Paginate(in, srv.trail.Latest(), func(e audit.Entry) string { return e.Who + " " + e.Action + " " + e.Detail }), nil
 			}),
 		api.Event[audit.Entry]("audit", "Somebody changed something, or tried to."),
 	}
 }
 
-func (d *daemon) buildAPI() {
-	d.trail = audit.New(d.log.With("component", "audit"), func(e audit.Entry) { d.events.Publish("audit", e) })
-	d.api = api.NewServer(d.operations(), d.events, d.trail)
-	d.site.API = d.api
-	d.site.Trail = d.trail
-}
-
 // adminRoutes are what the admin socket serves beside the status.
-func (d *daemon) adminRoutes() map[string]http.Handler {
+func (srv *apiServer) adminRoutes() map[string]http.Handler {
 	routes := map[string]http.Handler{
-		"/api/":                        http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.api.Serve(w, r, api.LocalCaller(r)) }),
-		"GET /v1/applied":              diff.Handler(d.applied),
-		"POST /v1/applied":             diff.Foresee(d.effective),
-		"POST " + admin.ProgrammedPath: d.programmed,
-		"POST " + admin.GradePath:      http.HandlerFunc(d.serveGrade),
-		"GET /v1/peers":                backends.Handler(d.endpointViews(), d.upstreams), // an alias, but without pages
+		"/api/": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			srv.api.Serve(w, r, api.LocalCaller(r))
+		}),
+		"GET /v1/applied":              diff.Handler(srv.syncer.applied),
+		"POST /v1/applied":             diff.Foresee(srv.translator.effective),
+		"POST " + admin.ProgrammedPath: srv.inputs.source.programmed,
+		"POST " + admin.GradePath:      http.HandlerFunc(srv.reporter.serveGrade),
+		"GET /v1/peers":                backends.Handler(srv.telemetry.endpointViews(), srv.syncer.upstreams), // an alias, but without pages
 	}
-	maps.Copy(routes, d.components.Routes())
-	for _, o := range d.operations() {
+	maps.Copy(routes, srv.components.all.Routes())
+	for _, o := range srv.operations() {
 		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
-			routes[o.Method+" /v1"+o.Path] = d.api.Alias(o)
+			routes[o.Method+" /v1"+o.Path] = srv.api.Alias(o)
 		}
 	}
 	return routes
+}
+
+func (srv *apiServer) serveAdmin(ctx context.Context) error {
+	context.AfterFunc(ctx, srv.events.Close)
+	context.AfterFunc(ctx, func() { close(srv.reporter.grading.stopped) })
+	return srv.socket.Serve(ctx, admin.Answers{
+		Status: func() admin.Status { return srv.reporter.withFailures(ctx, srv.reporter.status) },
+		Await: func(ctx context.Context) admin.Status {
+			return srv.reporter.withFailures(ctx, srv.reporter.awaitStatus)
+		},
+		Routes: srv.adminRoutes(),
+	})
 }

@@ -18,33 +18,33 @@ import (
 )
 
 // answerOperations give what the commands print with -o json.
-func (d *daemon) answerOperations() []api.Operation {
+func (srv *apiServer) answerOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.", func(ctx context.Context, _ api.None) (admin.Status, error) {
-			return d.withFailures(ctx, d.status).Normal(), nil
+			return srv.reporter.withFailures(ctx, srv.reporter.status).Normal(), nil
 		}),
-		api.Read("listProblems", "GET /problems", "What is wrong with objects.", d.listProblems),
-		api.Read("listPeers", "GET /peers", "All upstreams, as `headgate backends`.", d.listPeers),
-		api.Read("getPeers", "GET /peers/{upstream...}", "The endpoints of one upstream, as `headgate backends UPSTREAM`.", d.getPeers),
+		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),
+		api.Read("listPeers", "GET /peers", "All upstreams, as `headgate backends`.", srv.listPeers),
+		api.Read("getPeers", "GET /peers/{upstream...}", "The endpoints of one upstream, as `headgate backends UPSTREAM`.", srv.getPeers),
 		api.Read("getReach", "GET /reach", "How pods are reached, as `headgate reach`.", func(context.Context, api.None) (reach.Report, error) {
-			report, err := d.reachReport()
+			report, err := srv.syncer.reachReport()
 			return report, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("getVIPs", "GET /vips", "The VIPs and their hosts, as `headgate vip status`.", func(ctx context.Context, _ api.None) (vipclient.Status, error) {
-			status, err := vipclient.Ask(ctx, vipclient.PathsOf(d.config))
+			status, err := vipclient.Ask(ctx, vipclient.PathsOf(srv.env.config))
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("getBGP", "GET /bgp", "The BGP sessions and routes, as `headgate bgp status`.", func(ctx context.Context, _ api.None) (vipclient.BGP, error) {
-			status, err := vipclient.AskBGP(ctx, vipclient.PathsOf(d.config))
+			status, err := vipclient.AskBGP(ctx, vipclient.PathsOf(srv.env.config))
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("getGossip", "GET /gossip", "The members of the group, as `headgate gossip status`.", func(ctx context.Context, _ api.None) (gossip.Status, error) {
-			status, err := gossip.Ask(ctx, vipclient.PathsOf(d.config).Socket)
+			status, err := gossip.Ask(ctx, vipclient.PathsOf(srv.env.config).Socket)
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
-		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", d.explainRequest),
+		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", srv.explainRequest),
 		api.Poll("revision", "The desired revision and the one that the proxy serves.", time.Second/2, func(context.Context) (admin.Revision, error) {
-			s := d.loop.Status()
+			s := srv.syncer.loop.Status()
 			return admin.Revision{Desired: s.Desired, Applied: s.Applied}, nil
 		}),
 	}
@@ -63,8 +63,10 @@ type problemsInput struct {
 	Namespace string `query:"namespace" doc:"Only objects of this namespace."`
 }
 
-func (d *daemon) listProblems(_ context.Context, in problemsInput) (api.Page[admin.Problem], error) {
-	problems := slices.DeleteFunc(d.ownStatus().Problems, func(p admin.Problem) bool { return in.Namespace != "" && p.Namespace != in.Namespace })
+func (srv *apiServer) listProblems(_ context.Context, in problemsInput) (api.Page[admin.Problem], error) {
+	problems := slices.DeleteFunc(srv.reporter.ownStatus().Problems, func(p admin.Problem) bool {
+		return in.Namespace != "" && p.Namespace != in.Namespace
+	})
 	return api.Paginate(in.Paging, problems, admin.Problem.Line), nil
 }
 
@@ -75,8 +77,8 @@ type peersPage struct {
 	Next  int `json:"next,omitempty"`
 }
 
-func (d *daemon) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
-	list, err := backends.All(ctx, d.endpointViews(), d.upstreams())
+func (srv *apiServer) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
+	list, err := backends.All(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams())
 	page := api.Paginate(in, list.Upstreams, func(u backends.Upstream) string { return u.Upstream })
 	list.Upstreams = page.Items
 	return peersPage{list, page.Total, page.Next}, withStatus(http.StatusBadGateway, err)
@@ -86,16 +88,16 @@ type peersInput struct {
 	Upstream string `path:"upstream" doc:"namespace/service/port, or a beginning of it that is unique."`
 }
 
-func (d *daemon) getPeers(ctx context.Context, in peersInput) (luapush.UpstreamPeers, error) {
-	view, err := backends.One(ctx, d.endpointViews(), d.upstreams(), in.Upstream)
+func (srv *apiServer) getPeers(ctx context.Context, in peersInput) (luapush.UpstreamPeers, error) {
+	view, err := backends.One(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams(), in.Upstream)
 	if errors.Is(err, backends.ErrUnknown) {
 		return view, withStatus(http.StatusNotFound, err)
 	}
 	return view, withStatus(http.StatusBadGateway, err)
 }
 
-func (d *daemon) explainRequest(ctx context.Context, in struct{ Body explain.Question }) (explain.Explanation, error) {
-	e, err := d.explain.answer(ctx, in.Body)
+func (srv *apiServer) explainRequest(ctx context.Context, in struct{ Body explain.Question }) (explain.Explanation, error) {
+	e, err := srv.explain.answer(ctx, in.Body)
 	if errors.Is(err, explain.ErrQuestion) {
 		return e, withStatus(http.StatusBadRequest, err)
 	}

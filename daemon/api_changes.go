@@ -11,6 +11,7 @@ import (
 	"headgate/api/vipclient"
 	"headgate/config"
 	"headgate/internal/socket"
+	"headgate/sync/assemble"
 )
 
 type vipInput struct {
@@ -34,44 +35,44 @@ type levelInput struct {
 }
 
 // changeOperations change something, as the commands of the same names do.
-func (d *daemon) changeOperations() []api.Operation {
+func (srv *apiServer) changeOperations() []api.Operation {
 	return []api.Operation{
 		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
-			return d.order(ctx, "drain", vipclient.Order{})
+			return srv.order(ctx, "drain", vipclient.Order{})
 		}),
 		api.Write("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
-			return d.order(ctx, "undrain", vipclient.Order{})
+			return srv.order(ctx, "undrain", vipclient.Order{})
 		}),
 		api.Write("moveVIP", "POST /vips/{vip}/move", "Move a VIP to a host.", func(ctx context.Context, in moveInput) (vipclient.Done, error) {
 			if in.Body.Host == "" {
 				return vipclient.Done{}, api.Errorf(http.StatusBadRequest, `host is missing: send a body such as {"host": "edge2"}`)
 			}
-			return d.order(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
+			return srv.order(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
 		}),
 		api.Write("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (vipclient.Done, error) {
-			return d.order(ctx, "release", vipclient.Order{VIP: in.VIP})
+			return srv.order(ctx, "release", vipclient.Order{VIP: in.VIP})
 		}),
 		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
-			accepted, err := d.accept()
+			accepted, err := srv.accept()
 			return accepted, withStatus(http.StatusConflict, err)
 		}),
 		api.Read("previewReload", "GET /reload", "What a reload would change.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
-			r, err := d.Compare(ctx)
+			r, err := srv.reloader.Compare(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
 		}).For(api.Admin), // errors quote the file
 		api.Write("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
-			r, err := d.Reload(ctx)
+			r, err := srv.reloader.Reload(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
 		}),
 		api.Read("getLogLevel", "GET /log-level", "The log level.", func(ctx context.Context, in processInput) (loglevel.Answer, error) {
-			return d.logLevel(ctx, in, "")
+			return srv.logLevel(ctx, in, "")
 		}),
 		api.Write("setLogLevel", "PUT /log-level", "Set the log level until the next reload or restart.", func(ctx context.Context, in levelInput) (loglevel.Answer, error) {
 			level, err := loglevel.Parse(string(in.Body.Level))
 			if err != nil {
 				return loglevel.Answer{}, withStatus(http.StatusBadRequest, err)
 			}
-			return d.logLevel(ctx, in.processInput, level)
+			return srv.logLevel(ctx, in.processInput, level)
 		}),
 	}
 }
@@ -81,8 +82,8 @@ func forCaller(ctx context.Context) context.Context {
 	return socket.OnBehalfOf(ctx, api.ExchangeOf(ctx).Caller.Name)
 }
 
-func (d *daemon) order(ctx context.Context, name string, o vipclient.Order) (vipclient.Done, error) {
-	message, err := vipclient.Command(forCaller(ctx), vipclient.PathsOf(d.config), name, o)
+func (srv *apiServer) order(ctx context.Context, name string, o vipclient.Order) (vipclient.Done, error) {
+	message, err := vipclient.Command(forCaller(ctx), vipclient.PathsOf(srv.env.config), name, o)
 	if errors.Is(err, vipclient.ErrRefused) {
 		return vipclient.Done{}, withStatus(http.StatusConflict, err)
 	}
@@ -90,16 +91,33 @@ func (d *daemon) order(ctx context.Context, name string, o vipclient.Order) (vip
 }
 
 // logLevel sets the level first, unless wanted is "".
-func (d *daemon) logLevel(ctx context.Context, in processInput, wanted config.LogLevel) (loglevel.Answer, error) {
+func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted config.LogLevel) (loglevel.Answer, error) {
 	switch in.Process {
 	case "", "daemon":
 		if wanted != "" {
-			loglevel.Set(d.level, wanted, d.log)
+			loglevel.Set(srv.reloader.level, wanted, srv.env.log)
 		}
-		return loglevel.Current(d.level), nil
+		return loglevel.Current(srv.reloader.level), nil
 	case "vip":
-		level, err := loglevel.Ask(forCaller(ctx), vipclient.PathsOf(d.config).Socket, wanted)
+		level, err := loglevel.Ask(forCaller(ctx), vipclient.PathsOf(srv.env.config).Socket, wanted)
 		return loglevel.Answer{Level: level}, withStatus(http.StatusServiceUnavailable, err)
 	}
 	return loglevel.Answer{}, api.Errorf(http.StatusBadRequest, "process: %q is not known: write daemon or vip", in.Process)
+}
+
+// accept lets go of what the guard holds, or ends the quarantine of endpoints, or dismisses the report of a loss that was applied.
+// Only if there is none of these does it accept this host's cluster for the group, so that one command never confirms two things.
+func (srv *apiServer) accept() (a admin.Acceptance, err error) {
+	if report := srv.syncer.acceptLosses(); !report.Since.IsZero() {
+		srv.reporter.symptoms.acceptLosses(releaseTime)
+		return admin.Acceptance{Held: assemble.Held(report)}, nil
+	}
+	if a.Endpoints = srv.components.quarantine.Accept(); a.Endpoints > 0 {
+		return a, nil
+	}
+	a.Dismissed = srv.reporter.symptoms.acceptLosses(0)
+	if keeper := srv.components.servedState; keeper != nil && !a.Dismissed {
+		a.Group, err = keeper.Accept()
+	}
+	return a, err
 }

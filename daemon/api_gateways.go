@@ -20,8 +20,8 @@ type gatewaysPage struct {
 	Next  int `json:"next,omitempty"`
 }
 
-func (d *daemon) listGateways(_ context.Context, in gatewaysQuery) (gatewaysPage, error) {
-	result := d.loop.Status().Result
+func (srv *apiServer) listGateways(_ context.Context, in gatewaysQuery) (gatewaysPage, error) {
+	result := srv.syncer.loop.Status().Result
 	if result == nil {
 		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; Gateways are served as they were: see headgate status")
 	}

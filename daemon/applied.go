@@ -12,31 +12,31 @@ import (
 const appliedTimeout = 8 * time.Second
 
 // applied returns the applied state and its inputs, for `headgate diff`.
-func (d *daemon) applied(ctx context.Context) (diff.Moment, error) {
+func (sy *syncer) applied(ctx context.Context) (diff.Moment, error) {
 	ctx, cancel := context.WithTimeout(ctx, appliedTimeout)
 	defer cancel()
-	m, err := d.loop.Moment(ctx)
+	m, err := sy.loop.Moment(ctx)
 	if err != nil {
 		return diff.Moment{}, err
 	}
-	f := d.inForce.Load()
+	f := sy.env.inForce.Load()
 	options := f.options
 	if options.OwnAddresses, err = assemble.OwnAddresses(); err != nil {
 		return diff.Moment{}, err
 	}
-	options.APIServers = d.apiServers()
-	now := d.loop.Status()
+	options.APIServers = sy.apiServers()
+	now := sy.loop.Status()
 	answer := diff.Answer{
-		Version: d.base.Version, Revision: m.Applied.Revision, Known: m.Applied.Known,
+		Version: sy.env.base.Version, Revision: m.Applied.Revision, Known: m.Applied.Known,
 		Config: m.Applied.Config, LuaBuild: m.Applied.LuaBuild, Schema: m.Applied.Schema,
 		StateBytes: m.Applied.StateBytes, MemoryRefused: m.Applied.MemoryRefused,
 		Pointers: m.Applied.Pointers, Bodies: m.Applied.Bodies, Identities: diff.Identities(m.Identities),
-		Options: diff.Options{Options: options}, Layout: f.layout, Foresee: d.effective,
-		IngressNginx: d.config.Compat.IngressNginx, IngressClasses: d.config.IngressClasses,
-		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
-		Providers: d.issuers.Known(), Manifests: d.config.Manifests, Objects: now.Objects,
+		Options: diff.Options{Options: options}, Layout: f.layout, Foresee: sy.translator.effective,
+		IngressNginx: sy.env.config.Compat.IngressNginx, IngressClasses: sy.env.config.IngressClasses,
+		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: sy.env.config.StateDir, LastGood: sy.env.paths.LastGood,
+		Providers: sy.inputs.issuers.Known(), Manifests: sy.env.config.Manifests, Objects: now.Objects,
 	}
-	d.addLayerFolders(&answer)
+	sy.addLayerFolders(&answer)
 	if r := now.Result; r != nil {
 		answer.Ways = r.Ways
 		answer.Streams = r.Model.Streams
@@ -48,4 +48,16 @@ func (d *daemon) applied(ctx context.Context) (diff.Moment, error) {
 		answer.Problems = append(answer.Problems, assemble.Problem(p))
 	}
 	return diff.Moment{Answer: answer, State: m.State}, nil
+}
+
+// addLayerFolders tells `headgate diff` where the layers keep their objects. The command reads them in its own process.
+func (sy *syncer) addLayerFolders(answer *diff.Answer) {
+	answer.PluginDir = sy.env.config.PluginDir
+	if objects := answer.Objects; objects != nil {
+		answer.Clusters = objects.Clusters
+		answer.ClusterTestNetworks = objects.ClusterTestNetworks
+	}
+	if sy.components.servesACME {
+		answer.ACMEDir = sy.env.paths.ACME
+	}
 }

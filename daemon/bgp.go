@@ -30,8 +30,8 @@ func bgpAwaitsRestart(r *admin.Reconfiguration) {
 
 // reloadBGP has the VIP process read the key bgp, the pools and the passwords again. It reports whether that process needs a restart instead.
 // One that does not run reads them when it starts. The process also notes which of its other keys have changed, for the status.
-func (d *daemon) reloadBGP(ctx context.Context, c config.Config) (needsRestart bool) {
-	if d.private {
+func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsRestart bool) {
+	if dp.env.private {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
@@ -41,7 +41,7 @@ func (d *daemon) reloadBGP(ctx context.Context, c config.Config) (needsRestart b
 		return false
 	}
 	if needsRestart = errors.Is(err, vipclient.ErrRefused) || ctx.Err() != nil; needsRestart {
-		d.log.Warn("the VIP process keeps its BGP settings", "err", err)
+		dp.env.log.Warn("the VIP process keeps its BGP settings", "err", err)
 	}
 	return needsRestart
 }

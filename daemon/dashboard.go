@@ -13,21 +13,23 @@ import (
 	"headgate/web"
 )
 
-func (d *daemon) openDashboard(ctx context.Context) {
-	log := d.log.With("component", "dashboard")
-	d.site = dashboard.Site{
-		Listener: listenForDashboard(ctx, d.config, log), Keyring: auth.Open(d.config.StateDir, log),
+// openDashboard opens the dashboard's port and the stored tokens. A port that is in use is logged, and does not stop the daemon.
+func openDashboard(ctx context.Context, env *environment) *dashboard.Site {
+	log := env.log.With("component", "dashboard")
+	site := &dashboard.Site{
+		Listener: listenForDashboard(ctx, env.config, log), Keyring: auth.Open(env.config.StateDir, log),
 		Files:     web.Files(),
-		PublicURL: func() string { return d.inForce.Load().config.Dashboard.URL },
+		PublicURL: func() string { return env.inForce.Load().config.Dashboard.URL },
 	}
-	d.configureTokens(d.config.Dashboard.Tokens)
-	if _, err := d.site.Listener.Address(); err != nil && d.config.Dashboard.Listen != "" {
+	configureTokens(site.Keyring, env.config.Dashboard.Tokens)
+	if _, err := site.Listener.Address(); err != nil && env.config.Dashboard.Listen != "" {
 		level := slog.LevelWarn
-		if d.config.Proxy.Mode == config.Managed { // such daemons often run side by side
+		if env.config.Proxy.Mode == config.Managed { // such daemons often run side by side
 			level = slog.LevelInfo
 		}
 		log.Log(ctx, level, "the dashboard is not served", "reason", err)
 	}
+	return site
 }
 
 // listenForDashboard leaves the port to any other use in the configuration, which may be older than the dashboard.
@@ -50,15 +52,15 @@ func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) 
 	return dashboard.Listen(ctx, c.Dashboard.Listen, log)
 }
 
-func (d *daemon) configureTokens(tokens []config.Token) {
+func configureTokens(keyring *auth.Keyring, tokens []config.Token) {
 	byHash := map[string]auth.Credential{}
 	for _, t := range tokens {
 		byHash[t.SHA256] = auth.Credential{Name: t.Name, Role: api.Role(t.Role)}
 	}
-	d.site.Keyring.Configure(byHash)
+	keyring.Configure(byHash)
 }
 
-func (d *daemon) serveDashboard(ctx context.Context) error {
-	d.site.Listener.Serve(ctx, d.site.Handler())
+func (srv *apiServer) serveDashboard(ctx context.Context) error {
+	srv.site.Listener.Serve(ctx, srv.site.Handler())
 	return nil
 }

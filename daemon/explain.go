@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/gateway/nginxconf"
 	"headgate/ops/explain"
 	"headgate/ops/services"
 	"headgate/sync/nginx/luapush"
@@ -23,11 +22,11 @@ type explainService struct {
 	observe func(context.Context, *model.Model) services.Observer
 }
 
-func newExplainService(d *daemon, layout nginxconf.Layout) *explainService {
+func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {
+	layout := env.inForce.Load().layout
 	return &explainService{
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
-		control:   d.control, inForce: d.inForce.Load, observe: d.observeStreams, history: &d.traffic,
-		status: func() reconcile.Status { return d.loop.Status() },
+		control:   plane.control, inForce: env.inForce.Load, observe: plane.observeStreams, history: history, status: loop.Status,
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"headgate/api/admin"
-	"headgate/component"
 	"headgate/gateway/failure"
 	"headgate/internal/health"
 	"headgate/internal/tick"
@@ -23,8 +22,8 @@ const (
 )
 
 // writeTrafficEvents tells the owners of routes why their requests fail, until ctx ends.
-func (d *daemon) writeTrafficEvents(ctx context.Context) error {
-	if d.source.reportTraffic == nil {
+func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
+	if rp.inputs.source.reportTraffic == nil {
 		return idle(ctx)
 	}
 	for {
@@ -33,37 +32,36 @@ func (d *daemon) writeTrafficEvents(ctx context.Context) error {
 			return nil
 		case <-tick.After(trafficEventInterval):
 		}
-		if loop := d.loop.Status(); loop.Result != nil && loop.Objects != nil {
-			d.source.reportTraffic(ctx, symptoms.Events(&d.traffic, loop.Result, loop.Objects))
+		if loop := rp.syncer.loop.Status(); loop.Result != nil && loop.Objects != nil {
+			rp.inputs.source.reportTraffic(ctx, symptoms.Events(&rp.telemetry.traffic, loop.Result, loop.Objects))
 		}
 	}
 }
 
 // withFailures returns a status for people to read. It adds the failed requests of the whole group, because a standby has no traffic of its
 // own. The metrics use the plain status instead, so that a failing route raises its alert on only one host.
-func (d *daemon) withFailures(ctx context.Context, status func(context.Context) admin.Status) admin.Status {
+func (rp *reporter) withFailures(ctx context.Context, status func(context.Context) admin.Status) admin.Status {
 	var ofGroup *traffic.GroupTraffic
 	var asking sync.WaitGroup
-	if c := d.inForce.Load().config; c.InGroup() && !d.private {
+	if c := rp.env.inForce.Load().config; c.InGroup() && !rp.env.private {
 		asking.Go(func() {
-			group, _ := component.Find[*traffic.Group](d.components) // this component is never off
-			ofGroup, _ = group.Traffic(ctx, maxFailingRoutes, "")    // it fails only for the name of an unknown host
+			ofGroup, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // it fails only for the name of an unknown host
 		})
 	}
 	s := status(ctx)
 	asking.Wait()
 	if ofGroup != nil {
 		s.FailedRequests = ofGroup.Failures
-		for _, c := range symptoms.FailingRoutes(ofGroup.Failing, ofGroup.Failures, d.whyClosed) {
+		for _, c := range symptoms.FailingRoutes(ofGroup.Failing, ofGroup.Failures, rp.whyClosed) {
 			if !slices.ContainsFunc(s.Conditions, func(own health.Condition) bool { return isSameFinding(own, c) }) {
 				s.Conditions = append(s.Conditions, c)
 			}
 		}
 	} else {
-		own := d.traffic.Failures()
+		own := rp.telemetry.traffic.Failures()
 		s.FailedRequests = own[:min(len(own), maxFailingRoutes)]
 	}
-	s.IgnoredIngresses = d.ignoredIngresses()
+	s.IgnoredIngresses = rp.ignoredIngresses()
 	return s
 }
 
@@ -71,8 +69,8 @@ func isSameFinding(a, b health.Condition) bool {
 	return a.Code == b.Code && a.Subject == b.Subject && a.Remedy == b.Remedy
 }
 
-func (d *daemon) ignoredIngresses() (lines []string) {
-	loop := d.loop.Status()
+func (rp *reporter) ignoredIngresses() (lines []string) {
+	loop := rp.syncer.loop.Status()
 	if loop.Result == nil || loop.Objects == nil {
 		return nil
 	}
@@ -92,7 +90,9 @@ type endpointViews struct {
 	meter *traffic.Meter
 }
 
-func (d *daemon) endpointViews() endpointViews { return endpointViews{d.control, &d.traffic} }
+func (tm *telemetry) endpointViews() endpointViews {
+	return endpointViews{tm.plane.control, &tm.traffic}
+}
 
 func (v endpointViews) View(ctx context.Context, upstream string) (luapush.UpstreamPeers, error) {
 	view, err := v.proxy.View(ctx, upstream)

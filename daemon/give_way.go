@@ -17,19 +17,19 @@ const handoverInterval = 250 * time.Millisecond
 //
 // A planned move keeps open connections on the old host. A client with a keep-alive connection would therefore go on getting the responses
 // of the faulty host, such as 502, for minutes. A reload lets requests and WebSockets finish, but makes such clients connect again.
-func (d *daemon) closeIdleAfterGivingWay(ctx context.Context) error {
+func (rp *reporter) closeIdleAfterGivingWay(ctx context.Context) error {
 	var handled tenure
 	var again <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-d.grading.faulty:
+		case <-rp.grading.faulty:
 		case <-again:
 		}
 		again = nil
 		limited, cancel := context.WithTimeout(ctx, processTimeout)
-		s, err := vipclient.Ask(limited, vipclient.PathsOf(d.config))
+		s, err := vipclient.Ask(limited, vipclient.PathsOf(rp.env.config))
 		cancel()
 		if err != nil || !hasHealthierPartner(s.Status) {
 			continue
@@ -39,9 +39,9 @@ func (d *daemon) closeIdleAfterGivingWay(ctx context.Context) error {
 			again = tick.After(handoverInterval)
 		case current.activations > 0 && current != handled:
 			handled = current
-			d.log.Info("reloading the proxy, so that clients with keep-alive connections move to a healthier host")
-			if err := d.proxy.Reload(ctx); err != nil {
-				d.log.Warn("keep-alive connections stay on this host", "err", err)
+			rp.env.log.Info("reloading the proxy, so that clients with keep-alive connections move to a healthier host")
+			if err := rp.plane.proxy.Reload(ctx); err != nil {
+				rp.env.log.Warn("keep-alive connections stay on this host", "err", err)
 			}
 		}
 	}

@@ -5,14 +5,9 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"slices"
-	"sync/atomic"
 	"time"
 
 	"headgate/api/admin"
-	"headgate/component"
-	"headgate/component/servedstate"
-	"headgate/gateway/model"
 	"headgate/internal/socket"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
@@ -32,11 +27,12 @@ const (
 
 // grading is the state behind the daemon's reports to the VIP process.
 type grading struct {
-	listeners        []model.Listener // of the newest build; only the loop uses them
-	listenersChanged atomic.Pointer[time.Time]
-	changed          chan struct{} // capacity 1: the listeners have changed
-	faulty           chan struct{} // capacity 1: an assessment has found a fault
-	stopped          chan struct{} // closed when the admin socket stops
+	faulty  chan struct{} // capacity 1: an assessment has found a fault
+	stopped chan struct{} // closed when the admin socket stops
+}
+
+func newGrading() grading {
+	return grading{faulty: make(chan struct{}, 1), stopped: make(chan struct{})}
 }
 
 // assess grades the host by what the daemon knows. The state of the proxy is left out, because the VIP process checks it much more often.
@@ -48,7 +44,7 @@ func assess(s admin.Status, loop reconcile.Status) grade.Assessment {
 }
 
 // shownGrade is the grade in the status. That of the VIP process wins, because it moves the addresses, and the other hosts show it.
-func (d *daemon) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) grade.Assessment {
+func (rp *reporter) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) grade.Assessment {
 	if ofVIPProcess.Grade != "" {
 		return ofVIPProcess
 	}
@@ -56,25 +52,10 @@ func (d *daemon) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) grade
 	if !s.Proxy.Reachable {
 		a = a.With(grade.Proxy, "")
 	}
-	if p := s.VIPProcess; p != nil && p.Error != "" && d.inForce.Load().config.SharesAddresses() {
+	if p := s.VIPProcess; p != nil && p.Error != "" && rp.env.inForce.Load().config.SharesAddresses() {
 		a = a.With(grade.Unheard, "its VIP process does not answer")
 	}
 	return a
-}
-
-// noteListeners is called by the loop with each build, before the VIP process hears of the build's addresses.
-func (d *daemon) noteListeners(wanted []model.Listener) {
-	if !slices.Equal(wanted, d.grading.listeners) {
-		d.grading.listeners = wanted
-		d.grading.listenersChanged.Store(new(time.Now()))
-		wakeup.Send(d.grading.changed)
-	}
-}
-
-// openingPorts reports that no sync run has succeeded since the listeners changed.
-func (d *daemon) openingPorts(loop reconcile.Status) bool {
-	since := d.grading.listenersChanged.Load()
-	return since != nil && loop.LastPass.Before(*since)
 }
 
 // glance holds the facts whose change causes a new assessment at once.
@@ -83,14 +64,15 @@ type glance struct {
 	finding                             served.Finding
 }
 
-func (d *daemon) glance(loop reconcile.Status, finding served.Finding) glance {
+func (rp *reporter) glance(loop reconcile.Status, finding served.Finding) glance {
 	return glance{
-		sourceFails: d.source.health().Error != "", starting: loop.LastPass.IsZero(), openingPorts: d.openingPorts(loop), finding: finding,
+		sourceFails: rp.inputs.source.health().Error != "", starting: loop.LastPass.IsZero(),
+		openingPorts: rp.plane.openingPorts(loop), finding: finding,
 	}
 }
 
 // serveGrade answers admin.AwaitGrade.
-func (d *daemon) serveGrade(w http.ResponseWriter, r *http.Request) {
+func (rp *reporter) serveGrade(w http.ResponseWriter, r *http.Request) {
 	var known admin.GradeReport
 	if err := json.NewDecoder(io.LimitReader(r.Body, admin.MaxGradeBytes)).Decode(&known); err != nil {
 		http.Error(w, "the body is not a valid grade: "+err.Error(), http.StatusBadRequest)
@@ -98,22 +80,22 @@ func (d *daemon) serveGrade(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), admin.GradeWait)
 	defer cancel()
-	socket.WriteJSON(w, http.StatusOK, d.awaitGrade(ctx, known))
+	socket.WriteJSON(w, http.StatusOK, rp.awaitGrade(ctx, known))
 }
 
 // awaitGrade returns the report once it differs from known, or when ctx ends or the daemon stops.
-func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
+func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
 	var last glance
 	var due time.Time
 	for waited := false; ; waited = true {
-		loop := d.loop.Status()
-		serves, finding := d.servedState()
-		if now := d.glance(loop, finding); now != last || !time.Now().Before(due) {
+		loop := rp.syncer.loop.Status()
+		serves, finding := rp.components.servedSummary()
+		if now := rp.glance(loop, finding); now != last || !time.Now().Before(due) {
 			last = now
 			due = time.Now().Add(gradeInterval - busyGlanceInterval) // so that a tick that is a little early counts
-			s := d.healthAt(loop)
+			s := rp.healthAt(loop)
 			if s.Grade.IsFault() {
-				wakeup.Send(d.grading.faulty)
+				wakeup.Send(rp.grading.faulty)
 			}
 			report = admin.GradeReport{Assessment: s.Grade, Preparing: now.openingPorts || s.Group.LacksUnknown}
 			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute { // a partner is probably about to answer
@@ -135,27 +117,10 @@ func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (repor
 		select {
 		case <-ctx.Done():
 			return report
-		case <-d.grading.stopped:
+		case <-rp.grading.stopped:
 			return report
-		case <-d.grading.changed:
+		case <-rp.plane.listenersChanged:
 		case <-tick.After(interval):
 		}
 	}
-}
-
-// servedStateAccess returns the parts of the daemon that the comparison with the other hosts needs.
-func (d *daemon) servedStateAccess() servedstate.Daemon {
-	return servedstate.Daemon{
-		Watch:   d.source.watch,
-		Failing: func() bool { return d.source.health().Failing() },
-		Holding: func() bool { return !d.guard.Condition().Since.IsZero() },
-		Beats:   func() uint64 { return d.loop.Beats() },
-	}
-}
-
-func (d *daemon) servedState() (served.Summary, served.Finding) {
-	if keeper, enabled := component.Find[*servedstate.Keeper](d.components); enabled {
-		return keeper.Summary()
-	}
-	return served.Summary{}, served.Finding{}
 }

@@ -42,11 +42,11 @@ func growth(live uint64) int {
 
 // settleMemory returns the first load's memory to the system once that is served, and then adjusts the heap's growth to its size. The loop
 // goes on meanwhile.
-func (d *daemon) settleMemory(ctx context.Context) error {
+func (sy *syncer) settleMemory(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-d.loaded:
+	case <-sy.loaded:
 	}
 	growBy(whenLoaded)
 	debug.FreeOSMemory()

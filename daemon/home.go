@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"headgate/api/diffreport"
-	"headgate/component"
 	"headgate/component/clusters"
 	"headgate/component/clusters/home"
 	"headgate/config"
@@ -16,25 +15,22 @@ import (
 )
 
 // homeAccess returns the parts of the daemon that a change of the home cluster needs.
-func (d *daemon) homeAccess() home.Daemon {
+func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
-		Watch:    d.source.watch,
-		Guarded:  d.guard,
-		Applied:  d.homeBaseline,
-		Pointers: d.proxyPointers,
-		Clusters: func() *clusters.Manager {
-			manager, _ := component.Find[*clusters.Manager](d.components) // every daemon that reads a cluster has one
-			return manager
-		},
+		Watch:    inputs.source.watch,
+		Guarded:  inputs.guard,
+		Clusters: manager,
+		Applied:  func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
+		Pointers: func() (map[string]string, bool) { return getSyncer().proxyPointers() },
 		PreviewAbove: func(layer layers.Layer, base *snapshot.Snapshot) *snapshot.Snapshot {
-			return d.objects.PreviewAbove(layer, base)
+			return getSyncer().objects.PreviewAbove(layer, base)
 		},
 	}
 }
 
 // homeBaseline captures the applied state, so that the home component can compare another cluster with it.
-func (d *daemon) homeBaseline(ctx context.Context) (home.Baseline, error) {
-	moment, err := d.applied(ctx)
+func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
+	moment, err := sy.applied(ctx)
 	if err != nil {
 		return home.Baseline{}, err
 	}
@@ -42,28 +38,28 @@ func (d *daemon) homeBaseline(ctx context.Context) (home.Baseline, error) {
 		moment.Answer.Ways = ways
 		// A broken route in the new home must not fall back to the rules of the route with the same name in the old home.
 		moment.Answer.Objects = objects
-		return moment.Compare(ctx, objects, d.control)
+		return moment.Compare(ctx, objects, sy.plane.control)
 	}
 	return home.Baseline{Ways: moment.Answer.Ways, Compare: compare}, nil
 }
 
 // proxyPointers returns the objects in the state log. known is false until the proxy has answered, and if the proxy is ahead of the log,
 // as it is after a time with a full disk.
-func (d *daemon) proxyPointers() (pointers map[string]string, known bool) {
-	loop := d.loop.Status()
-	pointers, _ = d.stateLog.Held()
-	return pointers, loop.ProxyErr == nil && loop.Proxy.Revision > 0 && loop.Proxy.Revision <= d.stateLog.Revision()
+func (sy *syncer) proxyPointers() (pointers map[string]string, known bool) {
+	loop := sy.loop.Status()
+	pointers, _ = sy.plane.stateLog.Held()
+	return pointers, loop.ProxyErr == nil && loop.Proxy.Revision > 0 && loop.Proxy.Revision <= sy.plane.stateLog.Revision()
 }
 
 // stackLayers builds what the loop reads. If the home is a cluster, its stored copy can stand in for it.
-func (d *daemon) stackLayers() {
-	var base layers.Source = d.guard
-	if keeper, isCluster := component.Find[*home.Keeper](d.components); isCluster {
+func (sy *syncer) stackLayers() {
+	var base layers.Source = sy.inputs.guard
+	if keeper := sy.components.home; keeper != nil {
 		base = keeper.Source()
-		d.source.secrets = namedOrStored{d.source.secrets, keeper}
-		d.source.configMaps = namedOrStored{d.source.configMaps, keeper}
+		sy.inputs.source.secrets = namedOrStored{sy.inputs.source.secrets, keeper}
+		sy.inputs.source.configMaps = namedOrStored{sy.inputs.source.configMaps, keeper}
 	}
-	d.objects = layers.NewStack(base, d.components.Layers()...)
+	sy.objects = layers.NewStack(base, sy.components.all.Layers()...)
 }
 
 // namedOrStored keeps the loop from waiting for Secrets and ConfigMaps while the stored copy of the home provides them.
@@ -77,14 +73,14 @@ func (n namedOrStored) Want(keys []snapshot.Key) bool {
 }
 
 // checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.
-func (d *daemon) checkClusters(next config.Config) error {
-	if keeper, isCluster := component.Find[*home.Keeper](d.components); isCluster && home.Decides(d.inForce.Load().config, next) {
-		if err := keeper.CheckReload(d.file, next); err != nil {
+func (rl *reloader) checkClusters(next config.Config) error {
+	if keeper := rl.components.home; keeper != nil && home.Decides(rl.env.inForce.Load().config, next) {
+		if err := keeper.CheckReload(rl.file, next); err != nil {
 			return err
 		}
 	}
-	if manager, enabled := component.Find[*clusters.Manager](d.components); enabled {
-		return manager.CheckReload(d.file, next)
+	if manager := rl.components.clusters; manager != nil {
+		return manager.CheckReload(rl.file, next)
 	}
 	return nil
 }

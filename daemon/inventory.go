@@ -4,12 +4,8 @@ import (
 	"cmp"
 	"context"
 	"net/http"
-	"sync"
-	"sync/atomic"
 
 	"headgate/api"
-	"headgate/gateway/compose"
-	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/ops/backends"
 	"headgate/ops/certificates"
@@ -17,43 +13,18 @@ import (
 	"headgate/ops/routes"
 )
 
-// inventory is what the lists of the API need beside the last build.
-type inventory struct {
-	history *changes.History
-	// outline reads the state log when it is first asked. It is dropped once a build has been applied.
-	outline atomic.Pointer[func() *compose.Result]
-}
-
-func newInventory(d *daemon) *inventory {
-	i := &inventory{history: changes.New(d.defaultBody, func(e changes.Entry) { d.events.Publish("change", e) })}
-	i.outline.Store(new(sync.OnceValue(func() *compose.Result {
-		pointers, _ := d.stateLog.Held()
-		return &compose.Result{Model: luastate.Outline(pointers, d.stateLog.Body)}
-	})))
-	return i
-}
-
-func (d *daemon) defaultBody() int64 { return d.inForce.Load().options.DefaultMaxBodyBytes }
-
-// listed is the last build. A daemon that started while its source was away has none, and lists an outline of the last known good state.
-func (d *daemon) listed() (r *compose.Result, built bool) {
-	outline := d.inventory.outline.Load() // first: when it is dropped, there is a result
-	if r := d.loop.Status().Result; r != nil {
-		return r, true
-	}
-	return (*outline)(), false
-}
-
-func (d *daemon) inventoryOperations() []api.Operation {
+func (srv *apiServer) inventoryOperations() []api.Operation {
 	return []api.Operation{
-		api.Read("listRoutes", "GET /routes", "Hosts and paths, with their sources, filters, backends, traffic and problems.", d.listRoutes),
-		api.Read("getRoute", "GET /route", "One route, with the settings that are not the default.", d.getRoute),
-		api.Read("listGateways", "GET /gateways", "Gateways with their addresses, listeners and routes, as `headgate gateways`.", d.listGateways),
-		api.Read("listUpstreams", "GET /upstreams", "The ports of Services that are served; those with unhealthy pods come first.", d.listUpstreams),
-		api.Read("listPods", "GET /pods", "The pods of one upstream, with their load, and why some get no requests.", d.listPods),
-		api.Read("listCertificates", "GET /certificates", "Certificates and their hosts; the next to expire comes first.", d.listCertificates),
-		api.Read("listChanges", "GET /changes", "The last pushes and reloads since the daemon started, newest first.", d.listChanges),
-		api.Read("getChange", "GET /changes/{id}", "One push or reload, with what it changed.", d.getChange),
+		api.Read("listRoutes", "GET /routes", "Hosts and paths, with their sources, filters, backends, traffic and problems.", srv.listRoutes),
+		api.Read("getRoute", "GET /route", "One route, with the settings that are not the default.", srv.getRoute),
+		api.Read("listGateways", "GET /gateways", "Gateways with their addresses, listeners and routes, as `headgate gateways`.",
+			srv.listGateways),
+		api.Read("listUpstreams", "GET /upstreams", "The ports of Services that are served; those with unhealthy pods come first.",
+			srv.listUpstreams),
+		api.Read("listPods", "GET /pods", "The pods of one upstream, with their load, and why some get no requests.", srv.listPods),
+		api.Read("listCertificates", "GET /certificates", "Certificates and their hosts; the next to expire comes first.", srv.listCertificates),
+		api.Read("listChanges", "GET /changes", "The last pushes and reloads since the daemon started, newest first.", srv.listChanges),
+		api.Read("getChange", "GET /changes/{id}", "One push or reload, with what it changed.", srv.getChange),
 		api.Event[changes.Entry]("change", "A push or a reload. A push that needed a reload repeats the id of that reload."),
 	}
 }
@@ -64,13 +35,13 @@ type routesQuery struct {
 	Sort     string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
 
-func (d *daemon) routeTable() (t routes.Table, built bool) {
-	r, built := d.listed()
-	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: d.traffic.Route}, built
+func (rp *reporter) routeTable() (t routes.Table, built bool) {
+	r, built := rp.syncer.listed()
+	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: rp.telemetry.traffic.Route}, built
 }
 
-func (d *daemon) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
-	table, _ := d.routeTable()
+func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
+	table, _ := srv.reporter.routeTable()
 	first, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, in.End()+1) // one more shows that there is a next page
 	if err != nil {
 		return api.Page[routes.Route]{}, api.Errorf(http.StatusBadRequest, "%v", err)
@@ -90,8 +61,8 @@ type routeQuery struct {
 	Object   string `query:"object" doc:"namespace/name, where several objects have the same match."`
 }
 
-func (d *daemon) getRoute(_ context.Context, in routeQuery) (routes.Detail, error) {
-	table, built := d.routeTable()
+func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail, error) {
+	table, built := srv.reporter.routeTable()
 	kind := cmp.Or(model.PathType(in.Type), model.PathPrefix)
 	hit, found := table.Find(routes.Route{
 		Host: model.HostName(in.Host), Listener: model.ListenerID(in.Listener), Type: kind, Path: in.Path, When: in.When, Object: in.Object,
@@ -102,14 +73,14 @@ func (d *daemon) getRoute(_ context.Context, in routeQuery) (routes.Detail, erro
 	}
 	detail := table.Detail(hit)
 	if built {
-		detail.Settings = table.Settings(hit, d.defaultBody())
+		detail.Settings = table.Settings(hit, srv.env.defaultBody())
 	}
 	return detail, nil
 }
 
-func (d *daemon) listUpstreams(ctx context.Context, in api.Paging) (api.Page[backends.Upstream], error) {
-	r, _ := d.listed()
-	upstreams := backends.Troubled(ctx, d.endpointViews(), r.Model.Upstreams.Slice())
+func (srv *apiServer) listUpstreams(ctx context.Context, in api.Paging) (api.Page[backends.Upstream], error) {
+	r, _ := srv.syncer.listed()
+	upstreams := backends.Troubled(ctx, srv.telemetry.endpointViews(), r.Model.Upstreams.Slice())
 	return api.Paginate(in, upstreams, func(u backends.Upstream) string { return u.Upstream }), nil
 }
 
@@ -124,18 +95,18 @@ type Pods struct {
 	Pods    api.Page[backends.Pod] `json:"pods"`
 }
 
-func (d *daemon) listPods(ctx context.Context, in podsQuery) (Pods, error) {
-	r, _ := d.listed()
-	service, pods, err := backends.Pods(ctx, d.endpointViews(), r, d.loop.Status().Objects, in.Upstream)
+func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) {
+	r, _ := srv.syncer.listed()
+	service, pods, err := backends.Pods(ctx, srv.telemetry.endpointViews(), r, srv.syncer.loop.Status().Objects, in.Upstream)
 	if err != nil {
 		return Pods{}, api.Errorf(http.StatusNotFound, "%v", err)
 	}
 	return Pods{service, api.Paginate(in.Paging, pods, backends.Pod.Text)}, nil
 }
 
-func (d *daemon) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {
-	r, _ := d.listed()
-	all := certificates.WithManaged(certificates.List(r.Model, d.machine.Certificate.NotAfter), d.managedCertificates())
+func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {
+	r, _ := srv.syncer.listed()
+	all := certificates.WithManaged(certificates.List(r.Model, srv.env.machine.Certificate.NotAfter), srv.components.managedCertificates())
 	page := api.Paginate(in, all, certificates.Use.Text)
 	return api.Described(page, func(u certificates.Use) certificates.Certificate { return u.Describe(r.Problems) }), nil
 }
@@ -145,10 +116,10 @@ type changesQuery struct {
 	Only string `query:"only" doc:"reloads, or routing: all but the pushes that changed only upstreams."`
 }
 
-func (d *daemon) listChanges(_ context.Context, in changesQuery) (api.Page[changes.Entry], error) {
+func (srv *apiServer) listChanges(_ context.Context, in changesQuery) (api.Page[changes.Entry], error) {
 	switch s := changes.Selection(in.Only); s {
 	case changes.All, changes.Reloads, changes.Routing:
-		return api.Paginate(in.Paging, d.inventory.history.List(s), changes.Entry.Text), nil
+		return api.Paginate(in.Paging, srv.syncer.history.List(s), changes.Entry.Text), nil
 	default:
 		return api.Page[changes.Entry]{}, api.Errorf(http.StatusBadRequest, "only: %q is not known; write reloads or routing", in.Only)
 	}
@@ -158,8 +129,8 @@ type changeQuery struct {
 	ID uint64 `path:"id" doc:"As in the list of changes."`
 }
 
-func (d *daemon) getChange(_ context.Context, in changeQuery) (changes.Entry, error) {
-	e, found := d.inventory.history.Entry(in.ID)
+func (srv *apiServer) getChange(_ context.Context, in changeQuery) (changes.Entry, error) {
+	e, found := srv.syncer.history.Entry(in.ID)
 	if !found {
 		return e, api.Errorf(http.StatusNotFound, "change %d is not in the history, which has the last changes since the daemon started", in.ID)
 	}

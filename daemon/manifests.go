@@ -12,26 +12,9 @@ import (
 	"headgate/config"
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
-	"headgate/ops/apply"
 	"headgate/sync/source/lossguard"
-	"headgate/sync/source/manifeststore"
 	"headgate/sync/status/kubestatus"
 )
-
-// openManifests reads the manifests of `headgate apply`. An error stops the daemon: continuing without them would remove their routes.
-func (d *daemon) openManifests() error {
-	store, err := manifeststore.Open(d.config.StateDir)
-	if err != nil {
-		return err
-	}
-	d.apply = apply.New(apply.Config{
-		Manifests: manifeststore.NewOverlay(store),
-		Compare:   d.tryOut,
-		Proxy:     d.control,
-		Allowed:   func() bool { return d.inForce.Load().config.AllowApply },
-	})
-	return nil
-}
 
 // appliedManifests is the component that adds the manifests of `headgate apply` to every snapshot.
 func appliedManifests(h *component.Host) component.Component {
@@ -43,12 +26,12 @@ func appliedManifests(h *component.Host) component.Component {
 }
 
 // tryOut builds objects beside the loop, and compares the result with what is served.
-func (d *daemon) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
-	moment, err := d.applied(ctx)
+func (sy *syncer) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
+	moment, err := sy.applied(ctx)
 	if err != nil {
 		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
-	return moment.Compare(ctx, d.objects.PreviewAbove(d.apply.Manifests, objects), d.control)
+	return moment.Compare(ctx, sy.objects.PreviewAbove(sy.inputs.manifests, objects), sy.plane.control)
 }
 
 // newStandalone is the source of a host that serves applied manifests only.

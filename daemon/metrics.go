@@ -15,11 +15,13 @@ import (
 	"headgate/gateway/model"
 )
 
-func (d *daemon) buildMetrics(ctx context.Context) {
-	d.metrics = admin.NewMetrics(func() admin.Status { return d.status(context.WithoutCancel(ctx)) })
-	d.metrics.Include(d.serviceMetrics)
-	d.metrics.IncludeForHost(d.vipMetrics)
-	d.metrics.Translate(d.asIngressNginx)
+// registerMetrics adds the metrics of the TCP and UDP services, the VIP process and the components to every scrape.
+func (rp *reporter) registerMetrics() {
+	metrics := rp.telemetry.metrics
+	metrics.Include(rp.serviceMetrics)
+	metrics.IncludeForHost(rp.plane.vipMetrics)
+	metrics.Translate(rp.asIngressNginx)
+	rp.components.all.RegisterMetrics(metrics)
 }
 
 // localMetrics is the component that serves the metrics on loopback.
@@ -36,10 +38,10 @@ func localMetrics(h *component.Host) component.Component {
 }
 
 // vipMetrics is nil if the VIP process does not answer, which headgate_unit_up shows.
-func (d *daemon) vipMetrics(ctx context.Context) admin.Collector {
+func (dp *dataPlane) vipMetrics(ctx context.Context) admin.Collector {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
-	s, err := vipclient.Ask(ctx, vipclient.PathsOf(d.config))
+	s, err := vipclient.Ask(ctx, vipclient.PathsOf(dp.env.config))
 	if err != nil {
 		return nil
 	}
@@ -48,20 +50,22 @@ func (d *daemon) vipMetrics(ctx context.Context) admin.Collector {
 
 // asIngressNginx writes nothing unless metrics.ingressNginx is on. The labels keep the values that they had with ingress-nginx, where
 // the configuration reveals them.
-func (d *daemon) asIngressNginx(w *proxymetrics.Writer, proxy proxymetrics.Report) {
-	c := d.inForce.Load().config
+func (rp *reporter) asIngressNginx(w *proxymetrics.Writer, proxy proxymetrics.Report) {
+	c := rp.env.inForce.Load().config
 	if !c.Metrics.IngressNginx {
 		return
 	}
 	configMap, _ := config.ParseKey(c.Compat.IngressNginx.ConfigMap) // empty without one
-	controller := nginxmetrics.Controller{Namespace: cmp.Or(configMap.Namespace, "headgate"), Class: "k8s.io/ingress-nginx", Pod: d.hostName()}
+	controller := nginxmetrics.Controller{
+		Namespace: cmp.Or(configMap.Namespace, "headgate"), Class: "k8s.io/ingress-nginx", Pod: rp.env.hostName(),
+	}
 	if !c.TakeOverIngressNginx && len(c.ControllerNames) > 0 {
 		controller.Class = c.ControllerNames[0]
 	}
-	loop := d.loop.Status()
+	loop := rp.syncer.loop.Status()
 	served := new(model.Model)
 	if loop.Result != nil {
 		served = loop.Result.Model
 	}
-	controller.Translate(w, proxy, d.statusAt(loop), served)
+	controller.Translate(w, proxy, rp.statusAt(loop), served)
 }

@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/services"
+	"headgate/sync/assemble"
 	"headgate/sync/source/lastgood"
 )
 
@@ -31,35 +32,23 @@ func checkPools(file string, c config.Config, leases func() []ipam.Lease) error 
 	return nil
 }
 
-// leases are those of the last build, which may have been before a restart.
-func (d *daemon) leases() []ipam.Lease {
-	if d.loop != nil {
-		if r := d.loop.Status().Result; r != nil {
-			return r.Leases
-		}
+// leases returns the addresses that the last build has assigned. That build may have run before a restart.
+func (sy *syncer) leases() []ipam.Lease {
+	if r := sy.loop.Status().Result; r != nil {
+		return r.Leases
 	}
-	kept, _ := lastgood.Read(d.paths.LastGood) // its keeper reports a damaged file
+	return storedLeases(sy.env.paths)
+}
+
+func storedLeases(paths assemble.Paths) []ipam.Lease {
+	kept, _ := lastgood.Read(paths.LastGood) // lastgood.Keeper reports a damaged file
 	return kept.Leases
 }
 
-// loadNext reads the configuration for a reload.
-func (d *daemon) loadNext() (config.Config, error) {
-	next, err := d.load()
-	if err != nil {
-		return next, err
-	}
-	if err := CheckNewPaths(d.file, d.config, next); err != nil {
-		return next, err
-	}
-	if err := d.checkClusters(next); err != nil {
-		return next, err
-	}
-	return next, checkPools(d.file, next, d.leases)
-}
-
 // restartsForPools adds what a reload cannot do for pools: start watching Namespaces.
-func (d *daemon) restartsForPools(next config.Config, r *admin.Reconfiguration) {
-	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) && !slices.Contains(d.config.Features(), snapshot.NamespaceLabels) {
+func (rl *reloader) restartsForPools(next config.Config, r *admin.Reconfiguration) {
+	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) &&
+		!slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels) {
 		r.Restart = append(r.Restart, poolsKey)
 	}
 }

@@ -28,7 +28,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 		return e, err
 	}
 	err = runPrivately(ctx, c, version, nil, func(ctx context.Context, d *daemon) (err error) {
-		e, err = d.explain.answer(ctx, q)
+		e, err = d.server.explain.answer(ctx, q)
 		return err
 	})
 	return e, err
@@ -40,7 +40,7 @@ func WithProxy(ctx context.Context, c config.Config, version string, use func(ad
 	c.Compat = config.Compat{}
 	c.AccessLog.Path = ""
 	return runPrivately(ctx, c, version, nil, func(_ context.Context, d *daemon) error {
-		use(askedProxy{d.control, d})
+		use(d.plane.validator())
 		return nil
 	})
 }
@@ -48,24 +48,26 @@ func WithProxy(ctx context.Context, c config.Config, version string, use func(ad
 // WithListeners runs such a gateway with its listeners, so that use can send requests. use gets the problems of the objects, and the
 // proxy's error log.
 func WithListeners(ctx context.Context, c config.Config, version string, use func(problems []problem.Problem, errorLog string)) error {
-	listen := func(d *daemon) {
-		d.listens = true
-		d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "error.log")
+	listen := func(env *environment) {
+		env.listens = true
+		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
 	return runPrivately(ctx, c, version, listen, func(ctx context.Context, d *daemon) error {
-		if pending := d.components.CatchUp(ctx); len(pending) > 0 { // the proxy runs now, so it can load plugins
+		if pending := d.components.all.CatchUp(ctx); len(pending) > 0 { // the proxy runs now, so it can load plugins
 			return fmt.Errorf("%s: %w", pending[0], ctx.Err())
 		}
-		s, _, err := d.loop.CatchUp(ctx)
+		s, _, err := d.syncer.loop.CatchUp(ctx)
 		if err == nil {
-			use(s.Result.Problems, d.paths.ErrorLog)
+			use(s.Result.Problems, d.env.paths.ErrorLog)
 		}
 		return err
 	})
 }
 
 // runPrivately calls use once the manifests are served. adapt may be nil.
-func runPrivately(ctx context.Context, c config.Config, version string, adapt func(*daemon), use func(context.Context, *daemon) error) (err error) {
+func runPrivately(
+	ctx context.Context, c config.Config, version string, adapt func(*environment), use func(context.Context, *daemon) error,
+) (err error) {
 	dir, err := os.MkdirTemp("", "headgate-") // short: the paths of unix sockets are limited
 	if err != nil {
 		return fmt.Errorf("make a folder: %w", err)
@@ -99,17 +101,18 @@ func runPrivately(ctx context.Context, c config.Config, version string, adapt fu
 		defer end()
 		c.Proxy.User = a.Name // the folders that nginx writes to belong to this user
 	}
-	d := makeDaemon(c, version, slog.New(slog.DiscardHandler))
-	d.private = true
+	env := newEnvironment(c, version, slog.New(slog.DiscardHandler))
+	env.private = true
 	if other {
-		d.nginxAs = a.Credential()
-		d.paths.PID = filepath.Join(d.paths.ProxyDir, "nginx.pid")
-		d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "error.log")
+		env.nginxAs = a.Credential()
+		env.paths.PID = filepath.Join(env.paths.ProxyDir, "nginx.pid")
+		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
 	if adapt != nil {
-		adapt(d)
+		adapt(env)
 	}
-	if err := d.open(ctx); err != nil {
+	d, err := open(ctx, env, Options{Level: new(slog.LevelVar), Load: func() (config.Config, error) { return c, nil }})
+	if err != nil {
 		return err
 	}
 	ended := make(chan error, 1) // so that it ends also when nobody waits
@@ -119,18 +122,18 @@ func runPrivately(ctx context.Context, c config.Config, version string, adapt fu
 		stop()
 		err = errors.Join(err, <-ended)
 	}()
-	if err := d.awaitReady(ctx); err != nil {
+	if err := d.syncer.awaitReady(ctx); err != nil {
 		return err
 	}
 	return use(ctx, d)
 }
 
 // awaitReady returns once everything that was read is served.
-func (d *daemon) awaitReady(ctx context.Context) error {
+func (sy *syncer) awaitReady(ctx context.Context) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		s := d.loop.Status()
+		s := sy.loop.Status()
 		switch {
 		case s.Ready:
 			return nil

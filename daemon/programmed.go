@@ -22,7 +22,7 @@ func newProgrammed(c config.Config) *programmed.Host {
 }
 
 // hostAddresses are the VIPs, else the addresses that the listeners name, else the one with which this host reaches the cluster.
-func (d *daemon) hostAddresses(f *inForce) (addresses []netip.Addr) {
+func (sy *syncer) hostAddresses(f *inForce) (addresses []netip.Addr) {
 	reserved := func(a netip.Addr) bool { return f.options.Settings.Classes.At(a) != "" || f.options.IsExclusive(a) }
 	if vips := slices.DeleteFunc(slices.Clone(f.options.VIPs), reserved); len(vips) > 0 {
 		return vips
@@ -33,7 +33,7 @@ func (d *daemon) hostAddresses(f *inForce) (addresses []netip.Addr) {
 	if addresses = slices.DeleteFunc(slices.DeleteFunc(addresses, reserved), netip.Addr.IsUnspecified); len(addresses) > 0 {
 		return addresses
 	}
-	for _, server := range d.source.apiServers() {
+	for _, server := range sy.inputs.source.apiServers() {
 		if source := hostnet.SourceFor(server); source.IsGlobalUnicast() {
 			return []netip.Addr{source}
 		}

@@ -29,13 +29,13 @@ func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time
 }
 
 // reachReport answers `headgate reach`.
-func (d *daemon) reachReport() (reach.Report, error) {
-	result := d.loop.Status().Result
+func (sy *syncer) reachReport() (reach.Report, error) {
+	result := sy.loop.Status().Result
 	if result == nil {
 		return reach.Report{}, errors.New("the daemon has not read the source and probed the pods yet; routes and endpoints stay as they were: see headgate status")
 	}
-	r := d.ways.Report()
+	r := sy.inputs.ways.Report()
 	r.Services = result.Services()
-	r.AddVerdicts(d.ways.ServiceVerdicts())
+	r.AddVerdicts(sy.inputs.ways.ServiceVerdicts())
 	return r, nil
 }

@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"headgate/api/admin"
+	"headgate/api/auth"
 	"headgate/api/loglevel"
 	"headgate/component/clusters/home"
 	"headgate/config"
@@ -16,19 +20,43 @@ import (
 	"headgate/sync/reconcile"
 )
 
+// reloader implements `headgate reload`. It also checks the configuration file on disk, and saves a copy of each accepted version.
+type reloader struct {
+	env        *environment
+	inputs     *buildInputs
+	plane      *dataPlane
+	translator *configTranslator
+	components *components
+	syncer     *syncer
+	tokens     *auth.Keyring
+	level      *slog.LevelVar
+
+	// load reads the configuration again from file. file is "" if the daemon was started without one.
+	load func() (config.Config, error)
+	file string
+
+	// reloading serializes reloads.
+	reloading sync.Mutex
+	verdict   fileVerdict
+	// awaitingRestart lists the keys that the last reload could not apply.
+	awaitingRestart atomic.Pointer[[]string]
+	// passwords has the digests of the BGP password files at the last reload.
+	passwords atomic.Pointer[passwordDigests]
+}
+
 // Compare says what a reload would do, and changes nothing.
-func (d *daemon) Compare(ctx context.Context) (admin.Reconfiguration, error) {
-	next, err := d.loadNext()
+func (rl *reloader) Compare(ctx context.Context) (admin.Reconfiguration, error) {
+	next, err := rl.loadNext()
 	if err != nil {
 		return admin.Reconfiguration{}, err
 	}
-	return d.reconfiguration(next, d.nextIncluded(ctx, next)), nil
+	return rl.reconfiguration(next, rl.translator.nextIncluded(ctx, next)), nil
 }
 
 // reconfiguration sorts the keys that differ from those in force.
-func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfiguration {
-	r := admin.Reconfiguration{File: d.file, Refused: i.Refused}
-	now := d.inForce.Load()
+func (rl *reloader) reconfiguration(next config.Config, i included) admin.Reconfiguration {
+	r := admin.Reconfiguration{File: rl.file, Refused: i.Refused}
+	now := rl.env.inForce.Load()
 	for _, k := range now.compat.file.Changes(next) {
 		if k.Name == "kubeconfig" && home.Decides(now.compat.file, next) {
 			k.Change = config.ByReload
@@ -45,98 +73,116 @@ func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfigu
 	if !i.Files.Equal(now.included.Files) && !slices.Contains(r.Reload, includeDirKey) {
 		r.Reload = append(r.Reload, includeDirKey)
 	}
-	r.Reload = append(r.Reload, d.passwords.Load().changed(next)...)
+	r.Reload = append(r.Reload, rl.passwords.Load().changed(next)...)
 	if now.compat.file.KeepsModes(next) != nil {
 		bgpAwaitsRestart(&r)
 	}
-	d.restartsForPools(next, &r)
+	rl.restartsForPools(next, &r)
 	return r
 }
 
 // Reload reads the configuration again. After an error nothing has changed: the loop goes first, because only it can refuse.
-func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
-	d.reloading.Lock()
-	defer d.reloading.Unlock()
-	next, err := d.loadNext()
+func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
+	rl.reloading.Lock()
+	defer rl.reloading.Unlock()
+	next, err := rl.loadNext()
 	if err != nil {
-		d.log.Warn("the configuration is not reloaded", "err", err)
-		d.noteVerdict(err)
+		rl.env.log.Warn("the configuration is not reloaded", "err", err)
+		rl.noteVerdict(err)
 		return admin.Reconfiguration{}, err
 	}
-	i := d.nextIncluded(ctx, next)
-	r := d.reconfiguration(next, i)
-	before, f, err := d.recompose(ctx, i, func(file config.Config) config.Config { return reloaded(file, next) })
+	i := rl.translator.nextIncluded(ctx, next)
+	r := rl.reconfiguration(next, i)
+	before, f, err := rl.recompose(ctx, i, func(file config.Config) config.Config { return reloaded(file, next) })
 	switch {
 	case errors.Is(err, reconcile.ErrPending):
 		r.Pending = err.Error()
 	case err != nil:
-		d.log.Warn("the configuration is not reloaded", "err", err)
+		rl.env.log.Warn("the configuration is not reloaded", "err", err)
 		err = fmt.Errorf("%s: %w", strings.Join(r.Reload, ", "), err)
-		if ctx.Err() == nil && len(d.inForce.Load().compat.file.Changes(next)) > 0 {
-			d.noteVerdict(err)
+		if ctx.Err() == nil && len(rl.env.inForce.Load().compat.file.Changes(next)) > 0 {
+			rl.noteVerdict(err)
 		}
 		return admin.Reconfiguration{}, err
 	}
-	d.takeEffect(f)
-	d.keepAccepted(next)
-	d.noteVerdict(nil)
-	d.awaitingRestart.Store(new(slices.Clone(r.Restart)))
-	d.passwords.Store(readPasswords(next))
+	rl.takeEffect(f)
+	rl.keepAccepted(next)
+	rl.noteVerdict(nil)
+	rl.awaitingRestart.Store(new(slices.Clone(r.Restart)))
+	rl.passwords.Store(readPasswords(next))
 	if !before.config.SharesAddresses() {
 		r.RestartVIP = sharePools(ctx, f.config, r.RestartVIP)
 	}
-	if d.reloadBGP(ctx, f.config) && before.config.SharesAddresses() {
+	if rl.plane.reloadBGP(ctx, f.config) && before.config.SharesAddresses() {
 		bgpAwaitsRestart(&r)
 	}
 	r.Done = true
-	d.log.Info("configuration reloaded", "keys", r.Reload, "restart", r.Restart, "restartVip", r.RestartVIP)
+	rl.env.log.Info("configuration reloaded", "keys", r.Reload, "restart", r.Restart, "restartVip", r.RestartVIP)
 	return r, nil
 }
 
-// recompose translates the configuration again, with what is known of the host now, and gives it to the loop. d.reloading is held.
+// recompose translates the configuration again, with what is known of the host now, and gives it to the loop. rl.reloading is held.
 // The error is that of Reconfigure.
-func (d *daemon) recompose(ctx context.Context, i included, change func(file config.Config) config.Config) (before, f *inForce, err error) {
-	err = d.loop.Reconfigure(ctx, func(c *reconcile.Config) {
+func (rl *reloader) recompose(
+	ctx context.Context, i included, change func(file config.Config) config.Config,
+) (before, f *inForce, err error) {
+	err = rl.syncer.loop.Reconfigure(ctx, func(c *reconcile.Config) {
 		old, ours := c.Builder.(*loopBuilder)
 		if !ours {
 			panic("the loop has a builder that nobody here gave it")
 		}
-		before = d.inForce.Load()
-		f = d.restore(change(before.compat.file), before.compat.Kept, i)
-		d.configure(c, f, old.renew(f.options))
+		before = rl.env.inForce.Load()
+		f = rl.translator.restore(change(before.compat.file), before.compat.Kept, i)
+		rl.syncer.configure(c, f, old.renew(f.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
-		d.inForce.CompareAndSwap(before, f) // unless the loop has laid the ConfigMap under it
+		rl.env.inForce.CompareAndSwap(before, f) // unless the loop has laid the ConfigMap under it
 	}
 	return before, f, err
 }
 
 // followCountries opens the routes that have waited for the GeoIP database. The proxy notices later versions by itself.
-func (d *daemon) followCountries(ctx context.Context) error {
-	d.geoip.Run(ctx, func() {
-		d.reloading.Lock()
-		defer d.reloading.Unlock()
-		if _, _, err := d.recompose(ctx, d.inForce.Load().included, func(file config.Config) config.Config { return file }); err != nil && ctx.Err() == nil {
-			d.log.Warn("policies with countries are still closed", "advice", "headgate reload", "err", err)
+func (rl *reloader) followCountries(ctx context.Context) error {
+	rl.translator.geoip.Run(ctx, func() {
+		rl.reloading.Lock()
+		defer rl.reloading.Unlock()
+		unchanged := func(file config.Config) config.Config { return file }
+		if _, _, err := rl.recompose(ctx, rl.env.inForce.Load().included, unchanged); err != nil && ctx.Err() == nil {
+			rl.env.log.Warn("policies with countries are still closed", "advice", "headgate reload", "err", err)
 		}
 	})
 	return nil
 }
 
 // takeEffect applies f to all components but the loop, which already has it.
-func (d *daemon) takeEffect(f *inForce) {
-	d.configureTokens(f.config.Dashboard.Tokens)
-	d.guard.SetLimits(assemble.LossGuard(f.config), time.Duration(f.config.LossGuard.MaxAge))
-	if err := d.source.publish(f.config.Publish); err != nil { // config has parsed the addresses
-		d.log.Error("publish.addresses are not changed", "err", err)
+func (rl *reloader) takeEffect(f *inForce) {
+	configureTokens(rl.tokens, f.config.Dashboard.Tokens)
+	rl.inputs.guard.SetLimits(assemble.LossGuard(f.config), time.Duration(f.config.LossGuard.MaxAge))
+	if err := rl.inputs.source.publish(f.config.Publish); err != nil { // config has parsed the addresses
+		rl.env.log.Error("publish.addresses are not changed", "err", err)
 	}
-	if d.source.setControllers != nil {
-		d.source.setControllers(f.config.ControllerNames)
-		d.source.setAdoption(assemble.Adoption(f.config))
+	if rl.inputs.source.setControllers != nil {
+		rl.inputs.source.setControllers(f.config.ControllerNames)
+		rl.inputs.source.setAdoption(assemble.Adoption(f.config))
 	}
-	if d.source.watch != nil {
-		d.source.watch.ConfirmKubeconfig()
+	if rl.inputs.source.watch != nil {
+		rl.inputs.source.watch.ConfirmKubeconfig()
 	}
-	d.components.Reconfigure(&f.config)
-	d.level.Set(loglevel.Of(f.config.Log.Level))
+	rl.components.all.Reconfigure(&f.config)
+	rl.level.Set(loglevel.Of(f.config.Log.Level))
+}
+
+// loadNext reads the configuration for a reload.
+func (rl *reloader) loadNext() (config.Config, error) {
+	next, err := rl.load()
+	if err != nil {
+		return next, err
+	}
+	if err := CheckNewPaths(rl.file, rl.env.config, next); err != nil {
+		return next, err
+	}
+	if err := rl.checkClusters(next); err != nil {
+		return next, err
+	}
+	return next, checkPools(rl.file, next, rl.syncer.leases)
 }

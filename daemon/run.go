@@ -10,11 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"headgate/api/admin"
 	"headgate/component"
-	"headgate/component/servedstate"
 	"headgate/config"
-	"headgate/gateway/model"
+	"headgate/gateway/ipam"
 	"headgate/internal/shutdown"
 	"headgate/sync/assemble"
 )
@@ -45,18 +43,18 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 	if err != nil {
 		return err
 	}
-	c = d.config
-	d.noteVerdict(refused)
+	c = d.env.config
+	d.reloader.noteVerdict(refused)
 	if refused == nil {
-		d.keepAccepted(c)
+		d.reloader.keepAccepted(c)
 	}
-	d.passwords.Store(readPasswords(c))
+	d.reloader.passwords.Store(readPasswords(c))
 	sharePools(ctx, c, nil)
-	d.log.Info("headgate starts", "version", o.Version, "source", d.source.kind, "proxy", c.Proxy.Mode)
+	d.env.log.Info("headgate starts", "version", o.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
 		return err
 	}
-	d.log.Info("headgate stopped")
+	d.env.log.Info("headgate stopped")
 	return nil
 }
 
@@ -72,7 +70,7 @@ func openOrFallBack(ctx context.Context, c config.Config, o Options) (d *daemon,
 		return d, nil, err
 	}
 	if refused = err; err == nil {
-		if refused = d.tryWithNginx(ctx, c); refused == nil || d.tryWithNginx(ctx, accepted) != nil {
+		if refused = d.translator.tryWithNginx(ctx, c); refused == nil || d.translator.tryWithNginx(ctx, accepted) != nil {
 			return d, nil, nil //nolint:nilerr // if nginx refuses both configurations, the file is not the cause
 		}
 		if err := d.close(); err != nil {
@@ -86,14 +84,11 @@ func openOrFallBack(ctx context.Context, c config.Config, o Options) (d *daemon,
 }
 
 func openWith(ctx context.Context, c config.Config, o Options) (*daemon, error) {
-	d := makeDaemon(c, o.Version, o.Log)
-	d.level = o.Level
-	d.load = o.Load
-	d.file = o.File
-	if err := checkPools(d.file, c, d.leases); err != nil {
+	env := newEnvironment(c, o.Version, o.Log)
+	if err := checkPools(o.File, c, func() []ipam.Lease { return storedLeases(env.paths) }); err != nil {
 		return nil, err
 	}
-	return d, d.open(ctx)
+	return open(ctx, env, o)
 }
 
 // run starts everything and stops it in this order, each stage once the one before has ended:
@@ -106,20 +101,22 @@ func openWith(ctx context.Context, c config.Config, o Options) (*daemon, error) 
 //
 // An error in one of these parts stops all of them, in the same order. Components choose their own stage, and never stop the daemon.
 func (d *daemon) run(ctx context.Context) error {
-	d.components.Start(ctx)
+	d.components.all.Start(ctx)
 	g, first := errgroup.WithContext(ctx)
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
 	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
 	fourth, endFourth := context.WithCancel(context.WithoutCancel(ctx))
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
-	shutdown.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory,
-		d.writeTrafficEvents, d.watchProcesses, d.closeIdleAfterGivingWay, d.components.Runner(component.StopFirst))
-	shutdown.Go(second, g, endThird, d.traces.Run, d.source.writer, d.components.Runner(component.StopBeforeSources))
-	shutdown.Go(third, g, endFourth, d.source.run, d.guard.Run, d.objects.Run, d.components.Runner(component.StopWithSources),
-		d.resolver.Run, d.issuers.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
-	shutdown.Go(fourth, g, endFifth, d.proxy.Run, d.runRelay)
-	shutdown.Go(fifth, g, func() {}, d.components.Runner(component.StopLast), d.serveAdmin, d.serveDashboard)
+	shutdown.Go(first, g, endSecond, d.syncer.loop.Run, d.reloader.followCountries, d.telemetry.meterTraffic,
+		d.reporter.notifySystemd, d.syncer.settleMemory, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
+		d.reporter.closeIdleAfterGivingWay, d.components.all.Runner(component.StopFirst))
+	shutdown.Go(second, g, endThird, d.telemetry.traces.Run, d.inputs.source.writer, d.components.all.Runner(component.StopBeforeSources))
+	shutdown.Go(third, g, endFourth, d.inputs.source.run, d.inputs.guard.Run, d.syncer.objects.Run,
+		d.components.all.Runner(component.StopWithSources), d.inputs.resolver.Run, d.inputs.issuers.Run, d.inputs.checker.Run,
+		d.inputs.ways.Run, d.plane.kernel.Run, d.plane.stateLog.Run, d.inputs.lastGood.Run)
+	shutdown.Go(fourth, g, endFifth, d.plane.proxy.Run, d.plane.runRelay)
+	shutdown.Go(fifth, g, func() {}, d.components.all.Runner(component.StopLast), d.server.serveAdmin, d.server.serveDashboard)
 	err := g.Wait()
 	if closeErr := d.close(); err == nil {
 		err = closeErr
@@ -128,39 +125,4 @@ func (d *daemon) run(ctx context.Context) error {
 		return fmt.Errorf("run: %w", err)
 	}
 	return nil
-}
-
-func (d *daemon) serveAdmin(ctx context.Context) error {
-	context.AfterFunc(ctx, d.events.Close)
-	context.AfterFunc(ctx, func() { close(d.grading.stopped) })
-	return d.socket.Serve(ctx, admin.Answers{
-		Status: func() admin.Status { return d.withFailures(ctx, d.status) },
-		Await:  func(ctx context.Context) admin.Status { return d.withFailures(ctx, d.awaitStatus) },
-		Routes: d.adminRoutes(),
-	})
-}
-
-// upstreams are those of the last build.
-func (d *daemon) upstreams() []*model.Upstream {
-	if r := d.loop.Status().Result; r != nil {
-		return r.Model.Upstreams.Slice()
-	}
-	return nil
-}
-
-// accept lets go of what the guard holds, or ends the quarantine of endpoints, or dismisses the report of a loss that was applied.
-// Only if there is none of these does it accept this host's cluster for the group, so that one command never confirms two things.
-func (d *daemon) accept() (a admin.Acceptance, err error) {
-	if report := d.acceptLosses(); !report.Since.IsZero() {
-		d.symptoms.acceptLosses(releaseTime)
-		return admin.Acceptance{Held: assemble.Held(report)}, nil
-	}
-	if a.Endpoints = d.quarantine.Accept(); a.Endpoints > 0 {
-		return a, nil
-	}
-	a.Dismissed = d.symptoms.acceptLosses(0)
-	if keeper, enabled := component.Find[*servedstate.Keeper](d.components); enabled && !a.Dismissed {
-		a.Group, err = keeper.Accept()
-	}
-	return a, err
 }

@@ -20,9 +20,9 @@ import (
 // statsTimeout bounds what a process that hangs costs an answer or a scrape.
 const statsTimeout = 3 * time.Second
 
-func (d *daemon) serviceOperations() []api.Operation {
+func (srv *apiServer) serviceOperations() []api.Operation {
 	return []api.Operation{
-		api.Read("listServices", "GET /services", "The TCP and UDP services, and the address pools.", d.listServices),
+		api.Read("listServices", "GET /services", "The TCP and UDP services, and the address pools.", srv.listServices),
 	}
 }
 
@@ -33,8 +33,8 @@ type servicesPage struct {
 	Next  int `json:"next,omitempty"`
 }
 
-func (d *daemon) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
-	list, err := d.services(ctx)
+func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
+	list, err := srv.reporter.services(ctx)
 	page := api.Narrow(in, list.Services, func(s services.Service) string {
 		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s", s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
 	})
@@ -43,16 +43,16 @@ func (d *daemon) listServices(ctx context.Context, in api.Narrowing) (servicesPa
 }
 
 // services answers `headgate services`.
-func (d *daemon) services(ctx context.Context) (services.List, error) {
-	now := d.loop.Status()
+func (rp *reporter) services(ctx context.Context) (services.List, error) {
+	now := rp.syncer.loop.Status()
 	result := now.Result
 	if result == nil {
 		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; services stay as they were: see headgate status")
 	}
-	if d.source.conflicts != nil {
-		result = result.With(d.source.conflicts())
+	if rp.inputs.source.conflicts != nil {
+		result = result.With(rp.inputs.source.conflicts())
 	}
-	list := services.Of(result, d.observeStreams(ctx, result.Model))
+	list := services.Of(result, rp.plane.observeStreams(ctx, result.Model))
 	if s := now.Objects; s != nil {
 		for _, u := range s.Unread {
 			if kind, _ := snapshot.KindNamed(u.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
@@ -63,14 +63,14 @@ func (d *daemon) services(ctx context.Context) (services.List, error) {
 	return list, nil
 }
 
-func (d *daemon) serviceMetrics(ctx context.Context) admin.Collector {
-	list, _ := d.services(ctx) // empty before the first build
+func (rp *reporter) serviceMetrics(ctx context.Context) admin.Collector {
+	list, _ := rp.services(ctx) // empty before the first build
 	return list
 }
 
 // observeStreams asks the VIP process and the stream process once. A daemon that only explains has neither.
-func (d *daemon) observeStreams(ctx context.Context, m *model.Model) services.Observer {
-	if d.private || len(m.Streams) == 0 {
+func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) services.Observer {
+	if dp.env.private || len(m.Streams) == 0 {
 		return nil
 	}
 	var f streamFigures
@@ -79,10 +79,10 @@ func (d *daemon) observeStreams(ctx context.Context, m *model.Model) services.Ob
 	asked := make(chan struct{})
 	go func() {
 		defer close(asked)
-		f.kernel, f.kernelErr = d.kernel.Figures(ctx)
+		f.kernel, f.kernelErr = dp.kernel.Figures(ctx)
 	}()
 	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.InKernel() }) {
-		status, err := relay.Ask(ctx, d.paths.ProxyDir)
+		status, err := relay.Ask(ctx, dp.env.paths.ProxyDir)
 		f.process = map[relay.Key]relay.StreamStatus{}
 		f.processErr = err
 		for _, s := range status.Streams {

@@ -55,6 +55,8 @@ type source struct {
 	rescan func(context.Context) error
 	// secrets and configMaps read those that Ingresses name; nil where all are read.
 	secrets, configMaps reconcile.Named
+	// programmed knows which Gateways and addresses this host serves. The status writers of all hosts ask it.
+	programmed *programmed.Host
 	// cluster and watch are nil unless the source is a cluster.
 	cluster *component.Cluster
 	watch   *kubewatch.Source
@@ -75,14 +77,18 @@ func (s *source) guarded(c config.Config, file string, log *slog.Logger) *lossgu
 	})
 }
 
-func newSource(c config.Config, version string, host *programmed.Host, log *slog.Logger) (source, error) {
-	if c.Standalone {
-		return newStandalone(), nil
+func newSource(c config.Config, version string, log *slog.Logger) (s source, err error) {
+	host := newProgrammed(c)
+	switch {
+	case c.Standalone:
+		s = newStandalone()
+	case c.Kubeconfig != "":
+		s, err = newCluster(c, version, host, log)
+	default:
+		s, err = newFolders(c, log)
 	}
-	if c.Kubeconfig != "" {
-		return newCluster(c, version, host, log)
-	}
-	return newFolders(c, log)
+	s.programmed = host
+	return s, err
 }
 
 // newFolders reads manifests. They are unhealthy while a folder cannot be read as a whole; what is wrong with a file is

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"headgate/api/admin"
@@ -29,60 +30,82 @@ const (
 	notRunning     = "it is not running"
 )
 
-// ownStatus is what the daemon knows without asking another process. It may be called from any goroutine once the daemon is built.
-func (d *daemon) ownStatus() admin.Status { return d.statusAt(d.loop.Status()) }
+// reporter collects the state of all other parts into the status of the host. It reports that status to the API, the metrics and systemd,
+// and as a grade to the VIP process.
+type reporter struct {
+	env        *environment
+	inputs     *buildInputs
+	plane      *dataPlane
+	telemetry  *telemetry
+	components *components
+	syncer     *syncer
+	reloader   *reloader
 
-func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
-	s := assemble.Status(d.reportsAt(loop))
+	grading  grading
+	symptoms symptomState
+	// otherProcesses holds what the VIP process and the stream process have last reported to watchProcesses.
+	otherProcesses atomic.Pointer[admin.Status]
+}
+
+// ownStatus is what the daemon knows without asking another process. It may be called from any goroutine once the daemon is built.
+func (rp *reporter) ownStatus() admin.Status { return rp.statusAt(rp.syncer.loop.Status()) }
+
+func (rp *reporter) statusAt(loop reconcile.Status) admin.Status {
+	s := assemble.Status(rp.reportsAt(loop))
 	s.Grade = assess(s, loop)
 	return s
 }
 
 // healthAt is statusAt without the list of certificates, which is long on a large site.
-func (d *daemon) healthAt(loop reconcile.Status) admin.Status {
-	s := assemble.StatusWithoutCertificates(d.reportsAt(loop))
+func (rp *reporter) healthAt(loop reconcile.Status) admin.Status {
+	s := assemble.StatusWithoutCertificates(rp.reportsAt(loop))
 	s.Grade = assess(s, loop)
 	return s
 }
 
 // reportsAt collects what the parts of the daemon say about themselves.
-func (d *daemon) reportsAt(loop reconcile.Status) (admin.Status, assemble.Reports) {
-	base := d.base
+func (rp *reporter) reportsAt(loop reconcile.Status) (admin.Status, assemble.Reports) {
+	base := rp.env.base
 	base.Time = time.Now()
-	base.Proxy.Mode = string(d.config.Proxy.Mode)
-	base.Source = d.source.health()
-	base.ConfigMap = d.configMapStatus()
-	base.RefusedIncludes = d.inForce.Load().included.Refused
-	base.MissingIncludes = d.inForce.Load().included.Missing
-	base.RefusedConfig = d.refusedConfig()
-	if keys := d.awaitingRestart.Load(); keys != nil {
+	base.Proxy.Mode = string(rp.env.config.Proxy.Mode)
+	base.Source = rp.inputs.source.health()
+	base.ConfigMap = rp.configMapStatus()
+	base.RefusedIncludes = rp.env.inForce.Load().included.Refused
+	base.MissingIncludes = rp.env.inForce.Load().included.Missing
+	base.RefusedConfig = rp.reloader.refusedConfig()
+	if keys := rp.reloader.awaitingRestart.Load(); keys != nil {
 		base.PendingRestart = pendingRestart("headgate", *keys)
 	}
-	base.Reach = d.ways.Summary()
-	base.Forwarding = d.kernel.Trouble()
-	base.Tracing = admin.Tracing(d.traces.Stats())
-	base.Conditions = d.observeSymptoms()
-	d.components.Status(&base)
-	if d.source.conflicts != nil {
-		loop.Problems = slices.Concat(loop.Problems, d.source.conflicts())
+	base.Reach = rp.inputs.ways.Summary()
+	base.Forwarding = rp.plane.kernel.Trouble()
+	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
+	base.Conditions = rp.observeSymptoms()
+	rp.components.all.Status(&base)
+	if rp.inputs.source.conflicts != nil {
+		loop.Problems = slices.Concat(loop.Problems, rp.inputs.source.conflicts())
 	}
-	reports := assemble.Reports{Loop: loop, Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
-	reports.MasterEnded = d.proxy.HasEnded(loop.Proxy.MasterPID)
+	reports := assemble.Reports{
+		Loop: loop, Process: rp.plane.proxy.Condition(), LogRevision: rp.plane.stateLog.Revision(),
+		Checks: rp.inputs.checker.Stats(), Guard: rp.inputs.guard.Condition(),
+	}
+	reports.MasterEnded = rp.plane.proxy.HasEnded(loop.Proxy.MasterPID)
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
-		reports.Logged = d.logged()
+		reports.Logged = rp.plane.logged()
 	}
-	if info, err := os.Stat(d.paths.StateLog); err == nil {
+	if info, err := os.Stat(rp.env.paths.StateLog); err == nil {
 		reports.LogBytes = info.Size()
 	}
 	return base, reports
 }
 
 // status is that of the whole host.
-func (d *daemon) status(ctx context.Context) admin.Status { return d.withProcesses(ctx, d.ownStatus()) }
+func (rp *reporter) status(ctx context.Context) admin.Status {
+	return rp.withProcesses(ctx, rp.ownStatus())
+}
 
 // withProcesses asks the VIP process and the stream process. A daemon that only explains has neither.
-func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status {
-	if d.private {
+func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Status {
+	if rp.env.private {
 		return s
 	}
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
@@ -90,14 +113,14 @@ func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status
 	var asking sync.WaitGroup
 	var graded grade.Assessment
 	var ofProcesses health.List
-	asking.Go(func() { s.VIPProcess, graded, ofProcesses = d.vipProcess(ctx, s.Reach) })
-	s.StreamProcess = d.streamProcess(ctx)
+	asking.Go(func() { s.VIPProcess, graded, ofProcesses = rp.plane.vipProcess(ctx, s.Reach) })
+	s.StreamProcess = rp.plane.streamProcess(ctx)
 	asking.Wait()
 	if s.StreamProcess != nil {
 		ofProcesses.AddEach(health.StreamsOutdated, s.StreamProcess.Faults)
 	}
 	s.Conditions = slices.Concat(s.Conditions, ofProcesses)
-	s.Grade = d.shownGrade(s, graded)
+	s.Grade = rp.shownGrade(s, graded)
 	if s.VIPProcess != nil {
 		s.PendingRestart = slices.Concat(s.PendingRestart, pendingRestart("headgate-vip", s.VIPProcess.ChangedKeys))
 	}
@@ -105,8 +128,8 @@ func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status
 }
 
 // vipProcess is nil if the process neither answers nor has anything to do. The grade is empty unless the process reports one.
-func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Process, grade.Assessment, health.List) {
-	c := d.inForce.Load().config
+func (dp *dataPlane) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Process, grade.Assessment, health.List) {
+	c := dp.env.inForce.Load().config
 	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	if err == nil {
 		conditions := s.HostConditions(c)
@@ -114,16 +137,16 @@ func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Pro
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
 	// A node that is not reached may lack a route that only this process could add.
-	if c.SharesAddresses() || d.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {
+	if c.SharesAddresses() || dp.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {
 		return &admin.Process{Error: whySilent(err)}, grade.Assessment{}, nil
 	}
 	return nil, grade.Assessment{}, nil
 }
 
 // streamProcess is nil if the process neither answers nor has anything to do.
-func (d *daemon) streamProcess(ctx context.Context) *admin.Process {
-	wanted := d.relay.Condition()
-	s, err := relay.Ask(ctx, d.paths.ProxyDir)
+func (dp *dataPlane) streamProcess(ctx context.Context) *admin.Process {
+	wanted := dp.relay.Condition()
+	s, err := relay.Ask(ctx, dp.env.paths.ProxyDir)
 	switch {
 	case err != nil && wanted.Needed:
 		return &admin.Process{Error: whySilent(err)}
@@ -145,25 +168,26 @@ func whySilent(err error) string {
 }
 
 // awaitStatus applies the newest state of the source, and waits until all parts of the host have it or ctx ends.
-func (d *daemon) awaitStatus(ctx context.Context) admin.Status {
+func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	var pending []string
 	add := func(bad bool, why string) {
 		if bad {
 			pending = append(pending, why)
 		}
 	}
-	add(d.source.rescan != nil && d.source.rescan(ctx) != nil, "the folders of manifests are being read, or a file in them is still being written")
-	pending = append(pending, d.components.CatchUp(ctx)...)
-	loop, left, err := d.loop.CatchUp(ctx)
+	add(rp.inputs.source.rescan != nil && rp.inputs.source.rescan(ctx) != nil,
+		"the folders of manifests are being read, or a file in them is still being written")
+	pending = append(pending, rp.components.all.CatchUp(ctx)...)
+	loop, left, err := rp.syncer.loop.CatchUp(ctx)
 	add(err != nil, "a sync run is under way")
 	add(left != "", left)
 	if len(pending) == 0 && loop.Ready {
-		add(!d.awaitWorkers(ctx, &loop), fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
+		add(!rp.plane.awaitWorkers(ctx, &loop), fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
 	}
-	add(!d.kernel.Current(), "the VIP process has not acknowledged the TCP and UDP services")
-	add(!d.private && !d.relay.Condition().Current, "the stream process has not acknowledged its streams")
-	own := d.statusAt(loop)
-	s := d.withProcesses(context.WithoutCancel(ctx), own)
+	add(!rp.plane.kernel.Current(), "the VIP process has not acknowledged the TCP and UDP services")
+	add(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
+	own := rp.statusAt(loop)
+	s := rp.withProcesses(context.WithoutCancel(ctx), own)
 	add(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale, "the VIP process does not know yet that this host is current")
 	s.Pending = pending
 	return s
@@ -171,10 +195,10 @@ func (d *daemon) awaitStatus(ctx context.Context) admin.Status {
 
 // awaitWorkers reports whether all workers that take connections came to serve the loop's configuration and at least its revision.
 // Later revisions do not prolong the wait, so it ends in a cluster that never rests, too. It notes the workers in loop.
-func (d *daemon) awaitWorkers(ctx context.Context, loop *reconcile.Status) bool {
+func (dp *dataPlane) awaitWorkers(ctx context.Context, loop *reconcile.Status) bool {
 	lags := func(w luapush.Worker) bool { return w.Generation != loop.Proxy.Generation || w.Revision < loop.Applied }
 	for {
-		if s, err := d.control.State(ctx); err == nil {
+		if s, err := dp.control.State(ctx); err == nil {
 			loop.Proxy.Workers = s.Workers
 			serving := slices.DeleteFunc(slices.Clone(s.Workers), func(w luapush.Worker) bool { return w.Leaving })
 			if len(serving) > 0 && !slices.ContainsFunc(serving, lags) {
@@ -186,5 +210,15 @@ func (d *daemon) awaitWorkers(ctx context.Context, loop *reconcile.Status) bool 
 			return false
 		case <-time.After(workerInterval):
 		}
+	}
+}
+
+func (rp *reporter) configMapStatus() *admin.ConfigMap {
+	f := rp.env.inForce.Load()
+	if f == nil || rp.env.config.Compat.IngressNginx.ConfigMap == "" {
+		return nil
+	}
+	return &admin.ConfigMap{
+		Name: rp.env.config.Compat.IngressNginx.ConfigMap, Keys: f.compat.Applied, Settings: changedKeys(f.compat.file, f.config),
 	}
 }

@@ -23,8 +23,6 @@ const (
 
 // symptomState is what the daemon remembers in order to detect the conditions of package symptoms.
 type symptomState struct {
-	builds symptoms.BuildTimer
-
 	mu            sync.Mutex // guards the fields below
 	losses        symptoms.Losses
 	storedLosses  symptoms.ReportedLosses
@@ -36,14 +34,14 @@ type symptomState struct {
 }
 
 // observeSymptoms takes a sample, and returns the conditions. It needs no timer, because notifySystemd reads the status every second.
-func (d *daemon) observeSymptoms() health.List {
-	s := &d.symptoms
+func (rp *reporter) observeSymptoms() health.List {
+	s := &rp.symptoms
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if loop := d.loop.Status(); loop.Result != nil && loop.Objects != nil && loop.Result != s.counted {
+	if loop := rp.syncer.loop.Status(); loop.Result != nil && loop.Objects != nil && loop.Result != s.counted {
 		if s.counted == nil {
-			s.storedLosses, _ = statefile.Load(d.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // without the file, no loss is known
+			s.storedLosses, _ = statefile.Load(rp.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // without the file, no loss is known
 			s.losses.Restore(s.storedLosses)
 		}
 		s.counted = loop.Result
@@ -51,7 +49,8 @@ func (d *daemon) observeSymptoms() health.List {
 	}
 	if now.Sub(s.rankedAt) >= failingRoutesInterval {
 		s.rankedAt = now
-		s.failingRoutes = symptoms.FailingRoutes(d.traffic.Failing(maxFailingRoutes), d.traffic.Failures(), d.whyClosed)
+		meter := &rp.telemetry.traffic
+		s.failingRoutes = symptoms.FailingRoutes(meter.Failing(maxFailingRoutes), meter.Failures(), rp.whyClosed)
 	}
 	if now.Before(s.acceptUntil) {
 		s.losses.Accept()
@@ -59,15 +58,17 @@ func (d *daemon) observeSymptoms() health.List {
 	losses := s.losses.Observe(now, s.inventory)
 	if reported := s.losses.Reported(); reported != s.storedLosses {
 		s.storedLosses = reported
-		if err := statefile.Save(d.lossFile(), reported, 0o640); err != nil {
-			d.log.Warn("a restart will forget the sudden loss of routes or endpoints", "err", err)
+		if err := statefile.Save(rp.lossFile(), reported, 0o640); err != nil {
+			rp.env.log.Warn("a restart will forget the sudden loss of routes or endpoints", "err", err)
 		}
 	}
-	return slices.Concat(losses, s.failingRoutes, s.builds.Conditions(now))
+	return slices.Concat(losses, s.failingRoutes, rp.syncer.buildTimer.Conditions(now))
 }
 
 // lossFile is in the runtime folder, so that writing it cannot block the status on a slow disk.
-func (d *daemon) lossFile() string { return filepath.Join(d.config.RuntimeDir, "admin", "losses.json") }
+func (rp *reporter) lossFile() string {
+	return filepath.Join(rp.env.config.RuntimeDir, "admin", "losses.json")
+}
 
 // acceptLosses dismisses the current loss, and those of the given time from now on. It reports whether there was a loss.
 func (s *symptomState) acceptLosses(during time.Duration) bool {
@@ -78,7 +79,7 @@ func (s *symptomState) acceptLosses(during time.Duration) bool {
 }
 
 // whyClosed says why the gateway itself refuses the requests of a route, or returns "".
-func (d *daemon) whyClosed(key traffic.RouteKey) string {
-	table, _ := d.routeTable()
+func (rp *reporter) whyClosed(key traffic.RouteKey) string {
+	table, _ := rp.routeTable()
 	return table.Closed(key)
 }

@@ -16,21 +16,21 @@ const processInterval = 6 * time.Second
 // processStartTime delays the first question, because systemd may start those processes after the daemon.
 const processStartTime = 20 * time.Second
 
-func (d *daemon) notifySystemd(ctx context.Context) error {
+func (rp *reporter) notifySystemd(ctx context.Context) error {
 	status := func() admin.Status {
-		s := d.healthAt(d.loop.Status())
-		if others := d.otherProcesses.Load(); others != nil {
+		s := rp.healthAt(rp.syncer.loop.Status())
+		if others := rp.otherProcesses.Load(); others != nil {
 			s.VIPProcess = others.VIPProcess
 			s.StreamProcess = others.StreamProcess
 			s.Conditions = slices.Concat(s.Conditions, others.Conditions)
 		}
 		return s
 	}
-	return notify.Run(ctx, status, d.loop.Beats, notify.Send)
+	return notify.Run(ctx, status, rp.syncer.loop.Beats, notify.Send)
 }
 
-// watchProcesses keeps d.otherProcesses current. It has its own goroutine, so that a process that hangs cannot delay the watchdog.
-func (d *daemon) watchProcesses(ctx context.Context) error {
+// watchProcesses keeps rp.otherProcesses current. It has its own goroutine, so that a process that hangs cannot delay the watchdog.
+func (rp *reporter) watchProcesses(ctx context.Context) error {
 	if !notify.Enabled() {
 		return idle(ctx)
 	}
@@ -40,7 +40,7 @@ func (d *daemon) watchProcesses(ctx context.Context) error {
 			return nil
 		case <-tick.After(pause):
 		}
-		others := d.withProcesses(ctx, admin.Status{Reach: d.ways.Summary()})
-		d.otherProcesses.Store(&others)
+		others := rp.withProcesses(ctx, admin.Status{Reach: rp.inputs.ways.Summary()})
+		rp.otherProcesses.Store(&others)
 	}
 }

@@ -20,10 +20,10 @@ import (
 // topic carries certificates and challenges between hosts.
 const topic gossip.Topic = "acme"
 
-// Component connects ACME to the daemon. Setting acme.email turns it on. Its Service is the *Manager.
-func Component(h *component.Host) component.Component {
+// Component connects ACME to the daemon. Setting acme.email turns it on. The Manager is nil while ACME is off.
+func Component(h *component.Host) (component.Component, *Manager) {
 	if !h.Config.ACME.Enabled() || h.Private {
-		return disabledComponent(h)
+		return disabledComponent(h), nil
 	}
 	m := New(configOf(h))
 	return component.Component{
@@ -38,12 +38,11 @@ func Component(h *component.Host) component.Component {
 		MetricDocs: metricDocs(),
 		Operations: operations(m),
 		Topics:     map[gossip.Topic]http.Handler{topic: m},
-		Service:    m,
-	}
+	}, m
 }
 
 // disabledComponent orders nothing. It still serves the certificates that this host has stored, because removing acme.email must not
-// break HTTPS. Its Service is a *Leftovers if there are any.
+// break HTTPS. The component has a layer only if there are such certificates.
 func disabledComponent(h *component.Host) component.Component {
 	c := component.Component{
 		Name:       "acme",
@@ -57,7 +56,6 @@ func disabledComponent(h *component.Host) component.Component {
 	if leftovers := loadLeftovers(h.Paths.ACME, h.Log.With("component", "acme")); leftovers != nil {
 		c.Layer = &leftovers.overlay
 		c.AfterBuild = withoutProblemsOfStore
-		c.Service = leftovers
 	}
 	return c
 }

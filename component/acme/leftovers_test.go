@@ -12,13 +12,13 @@ import (
 func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 	host := &component.Host{Log: slog.New(slog.DiscardHandler)}
 	host.Paths.ACME = t.TempDir()
-	if Component(host).Layer != nil {
+	if unused, _ := Component(host); unused.Layer != nil {
 		t.Error("a host that has never used ACME has a layer for it")
 	}
 
 	now := issuedAt
 	mustImport(t, loneHost(host.Paths.ACME, theCA, &now), newSigner("old").issue(now, 90*day, "a.test"))
-	off := Component(host)
+	off, _ := Component(host)
 	if off.Layer == nil || len(off.Tasks) > 0 {
 		t.Fatalf("want a layer, and no task that could order; got %+v", off)
 	}

@@ -23,14 +23,14 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// Companions returns the component that maintains companion NodePort Services. clusters is the result of Component, and must come first in
-// the daemon's list.
-func Companions(h *component.Host, clusters component.Component) component.Component {
+// Companions returns the component that maintains companion NodePort Services. In the daemon's list, it must come after the
+// component that owns manager.
+func Companions(h *component.Host, manager *Manager) component.Component {
 	if h.Private {
 		return component.Component{Name: "companions"}
 	}
 	c := &companions{Notifier: layers.NewNotifier(), host: h, wake: make(chan struct{}, 1), keepers: map[string]*clusterKeeper{}}
-	c.manager, _ = clusters.Service.(*Manager)
+	c.manager = manager
 	return component.Component{
 		Name: "companions", Tasks: []component.Task{{Run: c.run}},
 		Layer: c, AfterBuild: c.addProblems, AfterSync: c.afterSync, Status: c.observeHealth,

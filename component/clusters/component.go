@@ -10,12 +10,12 @@ import (
 	"headgate/group/gossip"
 )
 
-// Component always runs, because a reload can add clusters. Without any, it does no work. Its Service is the *Manager.
-func Component(h *component.Host) component.Component {
+// Component always runs, because a reload can add clusters. Without any, it does no work. The Manager is nil if Host.Private is set.
+func Component(h *component.Host) (component.Component, *Manager) {
 	m := newManager(h, h.Channel(recordTopic))
 	c := component.Component{Name: "clusters", Operations: m.operations(), MetricDocs: metricDocs()}
 	if h.Private {
-		return c
+		return c, nil
 	}
 	c.Tasks = []component.Task{{Start: m.start, Run: m.run}, {Run: m.followGroup}}
 	c.Stop = component.StopWithSources
@@ -26,8 +26,7 @@ func Component(h *component.Host) component.Component {
 	c.Status = func(s *admin.Status) { s.Clusters = m.states() }
 	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler(), drainTopic: m.drainHandler()}
 	c.Metrics = collector(m.Details)
-	c.Service = m
-	return c
+	return c, m
 }
 
 type shiftInput struct {

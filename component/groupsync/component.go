@@ -24,8 +24,8 @@ const (
 	filesTopic       gossip.Topic = "files"
 )
 
-// Component always runs, because a reload can add the host to a group. Its Service is the *traffic.Group.
-func Component(h *component.Host) component.Component {
+// Component always runs, because a reload can add the host to a group. The second result adds up the traffic of all hosts.
+func Component(h *component.Host) (component.Component, *traffic.Group) {
 	replicator := replication.New(replication.Config{
 		Host:     h.Name,
 		Channel:  h.Channel(replicationTopic),
@@ -66,8 +66,7 @@ func Component(h *component.Host) component.Component {
 			trafficTopic:     groupTraffic.Handler(),
 			filesTopic:       files.Handler(),
 		},
-		Service: groupTraffic,
-	}
+	}, groupTraffic
 }
 
 // mayHaveGroupLimits reports whether any route can have a rate limit or quota that is counted across the group.

@@ -54,21 +54,20 @@ type Keeper struct {
 	observed bool // the tracker has seen a sync run
 }
 
-// Component always runs, because a reload can add the host to a group. severalClusters is the result of clusters.Component.
-func Component(h *component.Host, d Daemon, severalClusters component.Component) component.Component {
+// Component always runs, because a reload can add the host to a group. The Keeper is nil if Host.Private is set.
+func Component(h *component.Host, d Daemon, manager *clusters.Manager) (component.Component, *Keeper) {
 	c := component.Component{Name: "served-state"}
 	if h.Private {
-		return c
+		return c, nil
 	}
 	k := &Keeper{host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1)}
-	k.clusters, _ = severalClusters.Service.(*clusters.Manager)
+	k.clusters = manager
 	k.tracker = served.NewTracker(time.Now(), served.Memory{})
 	c.Tasks = []component.Task{{Start: k.load, Run: k.observe}, {Run: k.exchange}, {Run: k.keepSaved}}
 	c.AfterSync = k.afterSync
 	c.Conditions = k.conditions
 	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.respond)}
-	c.Service = k
-	return c
+	return c, k
 }
 
 func (k *Keeper) afterSync(run component.Sync) {

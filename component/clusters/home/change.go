@@ -144,7 +144,7 @@ func (k *Keeper) checkCandidate(ctx context.Context, name string) error {
 	if clusterNamed(c, name) == nil {
 		return errors.New("its configuration does not list the cluster: add it there, and run `headgate reload`")
 	}
-	client := k.daemon.Clusters().Client(name)
+	client := k.daemon.Clusters.Client(name)
 	if client == nil {
 		return errors.New("it has no connection to the cluster: run `headgate clusters` there")
 	}

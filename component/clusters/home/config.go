@@ -45,7 +45,7 @@ func (k *Keeper) CheckReload(file string, next config.Config) error {
 	if reading != present || server == "" {
 		server = serverOf(present)
 	}
-	key, message := refusal(k.host.CurrentConfig(), &next, k.daemon.Clusters().Record(), func(kubeconfig string) bool {
+	key, message := refusal(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), func(kubeconfig string) bool {
 		return kubeconfig != "" && (absolute(kubeconfig) == present || server != "" && serverOf(kubeconfig) == server)
 	})
 	if message == "" {

@@ -44,8 +44,8 @@ type Daemon struct {
 	Watch *kubewatch.Source
 	// Guarded provides the snapshots of Watch behind the loss guard.
 	Guarded layers.Source
-	// Clusters returns the manager of the component clusters.
-	Clusters func() *clusters.Manager
+	// Clusters manages the other clusters, and the record in which the group stores its home.
+	Clusters *clusters.Manager
 	// Applied returns what the proxy serves, to compare with.
 	Applied func(context.Context) (Baseline, error)
 	// PreviewAbove adds the layers above the given one to a snapshot.
@@ -77,8 +77,8 @@ type Keeper struct {
 	changing sync.Mutex             // held during a change that this host leads
 }
 
-// Component connects the feature to the daemon. Its layer must be the lowest. If the home is a cluster, its Service is the *Keeper.
-func Component(h *component.Host, d Daemon) component.Component {
+// Component connects the feature to the daemon. Its layer must be the lowest. The Keeper is nil unless the home is a cluster.
+func Component(h *component.Host, d Daemon) (component.Component, *Keeper) {
 	k := &Keeper{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
 	c := component.Component{
 		Name: "home",
@@ -87,9 +87,9 @@ func Component(h *component.Host, d Daemon) component.Component {
 			func(ctx context.Context, in struct{ Body Request }) (Change, error) { return k.change(ctx, in.Body) })},
 	}
 	if d.Watch == nil {
-		return c
+		return c, nil
 	}
-	d.Watch.VetWith(func(path, server string) error { return d.Clusters().VetKubeconfig(path, server) })
+	d.Watch.VetWith(func(path, server string) error { return d.Clusters.VetKubeconfig(path, server) })
 	k.channel = h.Channel(topic)
 	k.layer = newLayer(h.Paths.Handover, k.log)
 	k.fallback = newFallback(fallbackConfig{
@@ -117,8 +117,7 @@ func Component(h *component.Host, d Daemon) component.Component {
 	c.Reconfigure = func(*config.Config) { k.wakeUp() }
 	c.Status = k.addToStatus
 	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.answer)}
-	c.Service = k
-	return c
+	return c, k
 }
 
 // Source provides the home's objects to the reconcile loop: those of Daemon.Guarded, or else the stored copy.
@@ -153,17 +152,17 @@ func (k *Keeper) servedHome() string {
 
 // wanted returns the kubeconfig of the cluster that should be the home.
 func (k *Keeper) wanted() string {
-	chosen := k.daemon.Clusters().Record().Home
+	chosen := k.daemon.Clusters.Record().Home
 	return homeKubeconfig(k.host.CurrentConfig(), chosen)
 }
 
 // record makes a cluster the home of the group. It is no error if the hosts need longer to read it than Update waits.
 func (k *Keeper) record(ctx context.Context, name string) error {
-	err := k.daemon.Clusters().Update(ctx, func(record *clusters.Record) error {
+	err := k.daemon.Clusters.Update(ctx, func(record *clusters.Record) error {
 		record.Home = name
 		return nil
 	})
-	if k.daemon.Clusters().Record().Home != name {
+	if k.daemon.Clusters.Record().Home != name {
 		return err
 	}
 	k.wakeUp()
@@ -175,7 +174,7 @@ func (k *Keeper) record(ctx context.Context, name string) error {
 func (k *Keeper) lostChoice(wanted string) string {
 	reading, _ := k.daemon.Watch.Kubeconfig()
 	name := nameOf(k.host.CurrentConfig(), reading)
-	if wanted != reading && k.daemon.Clusters().Record().Home == "" && k.layer.current.Load().To == name {
+	if wanted != reading && k.daemon.Clusters.Record().Home == "" && k.layer.current.Load().To == name {
 		return name
 	}
 	return ""

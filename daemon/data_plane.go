@@ -1,0 +1,111 @@
+package daemon
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/gateway/model"
+	"headgate/sync/assemble"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/nginx/statelog"
+	"headgate/sync/source/lastgood"
+	"headgate/sync/stream/forwarding"
+	"headgate/sync/stream/relayproc"
+)
+
+// dataPlane is the daemon's access to the three processes that carry traffic: nginx, the stream process, and the VIP process, which
+// programs the kernel.
+type dataPlane struct {
+	env *environment
+
+	// proxy starts and reloads nginx, and control is the client of its control socket.
+	proxy   *nginxproc.Proxy
+	control *luapush.Client
+	// stateLog stores what has been pushed, so that nginx can restart without the daemon.
+	stateLog *statelog.Log
+	// logged returns the state that the log held at the start. The first call reads it, which is slow with thousands of hosts.
+	logged func() lastgood.State
+
+	// relay drives the stream process. It is nil in a private gateway.
+	relay *relayproc.Keeper
+	// kernel sends the TCP and UDP services to the VIP process.
+	kernel *forwarding.Client
+	// bgpRead makes the VIP process read its BGP settings once, before the first services are sent.
+	bgpRead sync.Once
+
+	// listeners are the listeners of the newest build. Only the reconcile loop uses this field.
+	listeners []model.Listener
+	// listenersChangedAt is when they last changed, and listenersChanged (capacity 1) signals each change.
+	listenersChangedAt atomic.Pointer[time.Time]
+	listenersChanged   chan struct{}
+}
+
+// openDataPlane opens the state log and creates the clients. It starts no process.
+func openDataPlane(env *environment, nginxBinary string) *dataPlane {
+	dp := &dataPlane{
+		env:              env,
+		control:          luapush.New(luapush.Config{Socket: env.paths.ControlSocket}),
+		kernel:           forwarding.NewClient(vipclient.PathsOf(env.config).Socket, env.log.With("component", "forwarding")),
+		listenersChanged: make(chan struct{}, 1),
+	}
+	dp.openStateLog()
+	dp.proxy = nginxproc.New(dp.processConfig(nginxBinary, assemble.Layout(env.config, env.paths, env.machine).Sockets()))
+	if !env.private {
+		dp.relay = dp.newRelay()
+	}
+	return dp
+}
+
+func (dp *dataPlane) close() error {
+	dp.control.Close()
+	return dp.stateLog.Close()
+}
+
+func (dp *dataPlane) openStateLog() {
+	written := lastgood.Written(dp.env.paths.StateLog)
+	dp.logged = sync.OnceValue(func() lastgood.State {
+		state, err := lastgood.ReadState(dp.stateLog, written)
+		if err != nil {
+			dp.env.log.Warn("the last known good state is not counted completely", "err", err)
+		}
+		return state
+	})
+	var found statelog.Recovery
+	dp.stateLog, found = statelog.Open(statelog.Config{Path: dp.env.paths.StateLog, Log: dp.env.log.With("component", "statelog")})
+	dp.env.log.Debug("state log opened", "revision", found.Revision, "cutBytes", found.CutBytes)
+}
+
+func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Config {
+	c := nginxproc.Config{
+		Binary: binary, Prefix: dp.env.config.RuntimeDir, Conf: dp.env.paths.Conf, FilesDir: dp.env.paths.TLS, Sockets: sockets,
+		Output: dp.env.paths.Output, As: dp.env.nginxAs, Observer: dp.control, Log: dp.env.log.With("component", "nginxproc"),
+		BeforeTest: func() error { return assemble.ShareErrorQueue(dp.env.paths.ErrorQueue) },
+	}
+	if dp.env.paths.ErrorLog != "stderr" {
+		c.ErrorLog = dp.env.paths.ErrorLog
+	}
+	if dp.env.config.Proxy.Mode == config.Managed {
+		c.Mode = nginxproc.Managed
+	} else {
+		c.PIDFile = dp.env.paths.PID
+		c.ProxyDir = dp.env.paths.ProxyDir
+		c.Unit = assemble.ProxyUnit
+		c.LogDir = assemble.LogDir
+		c.ReloadUnit = nginxproc.UnitReloader(assemble.ProxyUnit)
+	}
+	if dp.env.config.Proxy.StopWithDaemon {
+		c.Stop = nginxproc.StopWithDaemon
+	}
+	return c
+}
+
+func (dp *dataPlane) loggedPointers() []string {
+	pointers, _ := dp.stateLog.Held()
+	return slices.Collect(maps.Keys(pointers))
+}

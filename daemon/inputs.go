@@ -1,0 +1,66 @@
+package daemon
+
+import (
+	"time"
+
+	"headgate/api/vipclient"
+	"headgate/internal/statefile"
+	"headgate/sync/assemble"
+	"headgate/sync/backend/externalname"
+	"headgate/sync/backend/healthcheck"
+	"headgate/sync/backend/idp"
+	"headgate/sync/backend/podreach"
+	"headgate/sync/nginx/statelog"
+	"headgate/sync/source/lastgood"
+	"headgate/sync/source/lossguard"
+	"headgate/sync/source/manifeststore"
+)
+
+// buildInputs provides the data that a build reads: the Kubernetes objects, and what this host has found out about the backends.
+type buildInputs struct {
+	source source
+	// guard holds back a snapshot of the source in which too many objects have disappeared.
+	guard *lossguard.Guard
+	// manifests are the objects that `headgate apply` has stored.
+	manifests *manifeststore.Overlay
+	// lastGood stores the last valid version of each object, which is served while a newer version is invalid.
+	lastGood *lastgood.Keeper
+
+	resolver *externalname.Resolver // resolves Services of type ExternalName
+	checker  *healthcheck.Checker   // runs the active health checks
+	issuers  *idp.Keeper            // fetches the keys and endpoints of identity providers
+	ways     *podreach.Keeper       // probes how the pods of each node can be reached
+}
+
+// openInputs fails if the manifests of `headgate apply` cannot be read, because continuing without them would remove their routes.
+func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInputs, error) {
+	c, log := env.config, env.log
+	guard := src.guarded(c, guardFile(env, stateLog), log)
+	store, err := manifeststore.Open(c.StateDir)
+	if err != nil {
+		return nil, err
+	}
+	return &buildInputs{
+		source:    src,
+		guard:     guard,
+		manifests: manifeststore.NewOverlay(store),
+		lastGood:  lastgood.New(env.paths.LastGood, log.With("component", "lastgood")),
+		resolver:  externalname.New(externalname.Config{Servers: c.DNS.Servers, Logger: log.With("component", "externalname")}),
+		checker:   healthcheck.New(healthcheck.Config{Concurrency: c.HealthChecks.Concurrency, Logger: log.With("component", "health")}),
+		issuers:   idp.New(env.paths.Providers, log.With("component", "providers")),
+		ways: podreach.New(podreach.Config{
+			Socket: vipclient.PathsOf(c).Socket, VIPs: assemble.Reach(c).VIPs, ProbeInterval: time.Duration(c.Reach.ProbeInterval),
+			Log: log.With("component", "reach"),
+		}),
+	}, nil
+}
+
+// guardFile is where the guard stores how much was served. Without a state log there is nothing to serve instead, so the file is reset.
+func guardFile(env *environment, stateLog *statelog.Log) string {
+	if stateLog.Revision() == 0 {
+		if err := statefile.Remove(env.paths.Guard); err != nil {
+			env.log.Warn("cannot reset the loss guard, although the state log is empty", "err", err)
+		}
+	}
+	return env.paths.Guard
+}

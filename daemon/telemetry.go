@@ -1,0 +1,43 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+
+	"headgate/api/admin"
+	"headgate/sync/reconcile"
+	"headgate/sync/telemetry/tracing"
+	"headgate/sync/telemetry/traffic"
+)
+
+// telemetry collects the metrics, the traffic statistics and the traces from nginx.
+type telemetry struct {
+	env   *environment
+	plane *dataPlane
+
+	metrics *admin.Metrics
+	traffic traffic.Meter
+	traces  *tracing.Exporter
+}
+
+// newTelemetry calls neither function. Each scrape calls status, and the trace exporter calls loop to look up the routes of spans.
+func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status, loop func() reconcile.Status) *telemetry {
+	tm := &telemetry{env: env, plane: plane, metrics: admin.NewMetrics(status)}
+	tm.metrics.Follow(plane.control.Metrics)
+	tm.openTracing(loop)
+	return tm
+}
+
+func (tm *telemetry) meterTraffic(ctx context.Context) error {
+	return tm.traffic.Run(ctx, traffic.Config{
+		File: filepath.Join(tm.env.config.RuntimeDir, "admin", "traffic.json"), Log: tm.env.log.With("component", "traffic"),
+		TakeFailures: tm.plane.control.TakeFailures,
+		Take: func(ctx context.Context) ([]byte, error) {
+			if !tm.env.inForce.Load().options.Settings.RequestMetrics {
+				return nil, errors.New("requests are not counted: set metrics.requests to true, and metrics.listen to an address")
+			}
+			return tm.plane.control.TakeTraffic(ctx)
+		},
+	})
+}
