@@ -1,5 +1,6 @@
 package annotations
 
+// affinityFamily declares the Ingress annotations that enable sticky sessions by cookie.
 func affinityFamily() []Annotation {
 	return []Annotation{{
 		Name: "affinity",
@@ -29,6 +30,7 @@ func affinityFamily() []Annotation {
 	}}
 }
 
+// withoutAffinity explains that an annotation has no effect because cookie affinity is off. It returns "" if affinity is on.
 func withoutAffinity(v *Values) string {
 	if !v.Balancing.Affinity {
 		return `there is no affinity: "cookie"; write it, or remove this one`

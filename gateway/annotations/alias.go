@@ -6,6 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// aliasFamily declares the Ingress annotations that serve or redirect additional hostnames.
 func aliasFamily() []Annotation {
 	hostName := func(word string) (string, error) {
 		name, err := model.ParseHostName(word)

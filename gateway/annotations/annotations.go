@@ -1,9 +1,11 @@
-// Package annotations reads the annotations of an Ingress, and our own ones of a Service, into typed values.
-// Each annotation, or family of them, has a file of its own with parsers, limits, documentation and examples;
-// those of filters are in gateway/filter. The names and meanings on an Ingress are those of ingress-nginx. No string
-// leaves this package unparsed.
+// Package annotations parses the annotations of Ingresses, and headgate's annotations of Services, into typed values.
+// On an Ingress, the names and meanings are the same as in ingress-nginx. No value leaves this package without being validated.
 //
-// It is pure: gateway/translate/ingress and gateway/compose run it, the reference page is made from the lists.
+// Each annotation, or family of related annotations, has its own file with its parser, limits, documentation and example.
+// The reference page of the manual is generated from these declarations. Annotations that configure a filter, such as CORS,
+// are declared in gateway/filter instead.
+//
+// The package does no I/O. It is used by gateway/translate/ingress and gateway/compose.
 package annotations
 
 import (
@@ -19,21 +21,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// DefaultPrefix stands before "/" in the names of ingress-nginx's annotations.
+// DefaultPrefix is the prefix of ingress-nginx's annotations, without the "/".
 const DefaultPrefix = "nginx.ingress.kubernetes.io"
 
-// ServicePrefix stands before "/" in the names of the annotations of a Service. It is not configurable.
+// ServicePrefix is the prefix of a Service's annotations, without the "/". It is not configurable.
 const ServicePrefix = "headgate.io"
 
 // IngressClass is the annotation that names a class on Ingresses older than spec.ingressClassName. It has
 // no configurable prefix.
 const IngressClass = "kubernetes.io/ingress.class"
 
-// Risk says how much harm the author of an annotation could do with it to others. The levels are those
-// of ingress-nginx's annotations-risk-level.
+// Risk rates how much harm an annotation's author could do to other tenants. The levels match ingress-nginx's annotations-risk-level.
 type Risk string
 
-// The risks, rising.
+// The risk levels, from lowest to highest.
 const (
 	Low      Risk = "Low"
 	Medium   Risk = "Medium"
@@ -44,47 +45,49 @@ const (
 // Scope says what an annotation changes.
 type Scope string
 
-// The scopes: the paths of the annotated Ingress, the whole host, whoever its other paths belong to, or every
-// request to the annotated Service.
+// An annotation affects either the paths of its own Ingress, the whole host (including the paths of other Ingresses),
+// or every request to the annotated Service.
 const (
 	Paths   Scope = "paths"
 	Host    Scope = "host"
 	Service Scope = "service"
 )
 
-// Annotation is one that a Reader reads.
+// Annotation declares an annotation that is parsed directly into Values.
 type Annotation = Of[Values]
 
-// Of describes one annotation that is parsed into an S.
+// Of declares an annotation that is parsed into a value of type S.
 type Of[S any] struct {
 	Name    string // without the prefix
 	Doc     string // what it does, in sentences
-	Values  string // what may be written: unit and range
-	Default string // what holds without it
+	Values  string // the allowed values, with unit and range
+	Default string // the behaviour without the annotation
 	Example string // a value that parses
 	Risk    Risk
 	Scope   Scope
-	// Guards is set where the annotation says who may come in: paths whose value is invalid are closed. For those of a filter it
-	// follows from filter.Kind.Access.
+	// Guards marks an annotation that restricts access. If its value is invalid, the paths fail closed and return 503.
+	// For the annotations of a filter, it is derived from filter.Kind.Access.
 	Guards bool
-	// Needs names the annotation that this one is a companion of. Without that one, or with an empty value, it is not read.
+	// Needs names another annotation that this one depends on. This annotation is ignored if the other one is missing,
+	// or if its own value is empty.
 	Needs string
-	// AsksAlone is set where the companion shows by itself that the paths are not for everybody: without the other, they are closed.
+	// AsksAlone marks a dependent annotation whose presence shows that access is meant to be restricted.
+	// If the annotation in Needs is missing, the paths fail closed.
 	AsksAlone bool
-	// Lenient is set where ingress-nginx takes the default for a wrong value. So does headgate, with a warning.
+	// Lenient means that an invalid value causes a warning, and the default is used. It is set where ingress-nginx also uses the default.
 	Lenient bool
-	// Capped is set where ingress-nginx has no upper bound. A value above ours counts as that bound, with a warning.
+	// Capped means that a value above the maximum causes a warning, and the maximum is used. It is set where ingress-nginx has no maximum.
 	Capped bool
 	// Parse reads a value into its field. The error says what to write instead.
 	Parse func(value string, into *S) error
-	// Clash reports that the value cannot go with those of the other annotations; it is asked when all could be
-	// parsed. The annotation is then as invalid as one that does not parse. May be nil.
+	// Clash returns an error if the value conflicts with other annotations, which makes this annotation invalid.
+	// It is only called if all annotations could be parsed. May be nil.
 	Clash func(*S) error
-	// Idle says why the annotation does nothing beside the others, or gives "". May be nil.
+	// Idle explains why the annotation has no effect given the other annotations, or returns "" if it has one. May be nil.
 	Idle func(*S) string
-	// Incomplete reports that the annotation is idle although it asks for a check. The paths are then closed. May be nil.
+	// Incomplete reports that the annotation asks for an access check, but has no effect. The paths then fail closed. May be nil.
 	Incomplete func(*S) bool
-	// Skipped returns List.Skipped of an annotation that is a List. May be nil.
+	// Skipped returns the warning about ignored entries (List.Skipped), if the annotation's value is a List. May be nil.
 	Skipped func(*S) string
 }
 
@@ -146,13 +149,14 @@ type Values struct {
 	claim.Settings
 	Ciphers     model.Ciphers
 	Passthrough bool
-	// SourceRanges are the client addresses that may come in, or may not.
+	// SourceRanges are the allow-list and deny-list of client IPs.
 	SourceRanges *SourceRanges
 	Addresses    claim.AddressWish
-	// Families holds the value of each Family of which an annotation is set, by its type.
+	// Families holds the parsed annotations of filters, keyed by their Go type. See Family.
 	Families map[reflect.Type]any
 }
 
+// proxying returns v.Proxying for modification, and allocates it if necessary. The next methods do the same for other fields.
 func (v *Values) proxying() *claim.Proxying {
 	if v.Proxying == nil {
 		v.Proxying = &claim.Proxying{}
@@ -170,7 +174,7 @@ func (v *Values) balancing() *claim.Balancing {
 func (v *Values) sourceRanges() *SourceRanges {
 	var own SourceRanges
 	if v.SourceRanges != nil {
-		own = *v.SourceRanges // those of the defaults are shared
+		own = *v.SourceRanges // copy, because all objects share the default lists
 	}
 	v.SourceRanges = &own
 	return v.SourceRanges
@@ -187,11 +191,11 @@ func (v *Values) peerTLS() *claim.PeerTLS {
 type Reader struct {
 	prefix  string // with "/"
 	known   map[string]Annotation
-	without string // what happens to an annotation that nobody knows
-	// elsewhere are annotations of ours that belong on another object, with their prefix.
+	without string // the end of the message about an unknown annotation
+	// elsewhere holds the full names of headgate's annotations that belong on another kind of object.
 	elsewhere map[string]struct{}
 	preset    preset
-	// typed knows the names of ours that belong on an Ingress; nil for other objects.
+	// typed knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
 	typed *Reader
 }
 
@@ -221,19 +225,20 @@ func newReader(prefix string, list []Annotation) *Reader {
 	return r
 }
 
-// Prefix is what the names begin with, "/" included.
+// Prefix returns the prefix of the annotations' names, including the "/".
 func (r *Reader) Prefix() string { return r.prefix }
 
 // Knows reports whether there is an annotation of that name, which is written without its prefix.
 func (r *Reader) Knows(name string) bool { return r.known[name].Name != "" }
 
-// Read reads the annotations under the prefix, and no others; of those that belong on another object it reports. Faults are
-// sorted by name. Values that come with a fault of kind Invalid are those that could be read; they need not go together.
+// Read parses an object's annotations that have the reader's prefix. It also reports annotations that belong on another kind
+// of object. The faults are sorted by name. If any fault is Invalid, the values are incomplete and may contradict each other.
 func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	values := r.defaults()
 	var faults []Fault
 	readable := true
 	for full, value := range in {
+		// These annotations are parsed elsewhere.
 		if r.isTyped(full) || full == snapshot.IgnoreForeign || full == claim.ACMEAnnotation && r.typed != nil || full == snapshot.PoliciesAnnotation && r.typed != nil {
 			continue
 		}
@@ -263,7 +268,7 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	return values, faults
 }
 
-// unread says why a companion of another annotation is not read, or returns "".
+// unread explains why an annotation that depends on another one (see Needs) is ignored. It returns "" if the annotation must be parsed.
 func (r *Reader) unread(a Annotation, in map[string]string) string {
 	if a.Needs == "" {
 		return ""
@@ -280,7 +285,8 @@ func (r *Reader) unread(a Annotation, in map[string]string) string {
 	return ""
 }
 
-// compare looks at each annotation beside the others, none of which is invalid. One that has a fault already is not called idle.
+// compare checks each annotation against the others, after all of them were parsed. An annotation that already has
+// a fault is not also reported as having no effect.
 func (r *Reader) compare(in map[string]string, values *Values, found []Fault) []Fault {
 	var faults []Fault
 	for full := range in {
@@ -308,8 +314,8 @@ func (r *Reader) compare(in map[string]string, values *Values, found []Fault) []
 	return faults
 }
 
-// Guards returns a text that changes with every annotation that controls access, or "" if there is none. Lists of client
-// addresses are left out: those of two versions can be intersected.
+// Guards returns a fingerprint of the annotations that restrict access, or "" if there are none. It leaves out the lists of
+// client IPs, because the lists of two versions of an Ingress can be intersected instead of compared.
 func (r *Reader) Guards(in map[string]string) string {
 	var guards []string
 	for full, value := range in {

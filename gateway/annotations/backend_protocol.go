@@ -4,7 +4,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// protocolOf gives the protocol of a value of backend-protocol, or "".
+// protocolOf converts a value of the annotation backend-protocol. It returns "" for an unknown value.
 func protocolOf(value string) model.Protocol {
 	switch value {
 	case "HTTP":
@@ -21,6 +21,7 @@ func protocolOf(value string) model.Protocol {
 	return ""
 }
 
+// backendProtocol declares the Ingress annotation that selects the protocol for requests to endpoints.
 func backendProtocol() Annotation {
 	words := []string{"HTTP", "HTTPS", "AUTO_HTTP", "GRPC", "GRPCS", "FCGI"}
 	parse := WordOfAnyCase(words, func(v *Values, word string) {

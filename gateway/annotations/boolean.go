@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// parseBool reads what ingress-nginx reads as a boolean: 1, t, true, 0, f, false and their capitals.
+// parseBool accepts the same spellings as ingress-nginx: 1, t, true, 0, f and false, also capitalized.
 func parseBool(value string) (bool, error) {
 	b, err := strconv.ParseBool(value)
 	if err != nil {
@@ -16,7 +16,7 @@ func parseBool(value string) (bool, error) {
 	return b, nil
 }
 
-// Boolean makes a parse function for a boolean.
+// Boolean returns the Parse function for a boolean annotation. It calls set to store a valid value in the settings S.
 func Boolean[S any](set func(*S, bool)) func(string, *S) error {
 	return func(value string, into *S) error {
 		on, err := parseBool(value)

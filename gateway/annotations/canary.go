@@ -5,8 +5,11 @@ import (
 	"strings"
 )
 
-// OfCanary returns the annotations that count on a canary Ingress, or nil for any other Ingress. guarded reports whether one of
-// the others controls access. An unreadable value of canary counts as true: else the Ingress would compete with its main one.
+// OfCanary returns the annotations that apply to a canary Ingress, or nil if the Ingress is not a canary. A canary takes
+// a share of the traffic of a main Ingress, and most of its own annotations are ignored. ignoresAccessControl reports whether
+// an ignored annotation restricts access.
+//
+// An invalid value of the annotation "canary" counts as true. Otherwise the Ingress would compete with its main Ingress for the paths.
 func (r *Reader) OfCanary(in map[string]string) (counting map[string]string, guarded bool) {
 	value := in[r.prefix+"canary"]
 	if strings.TrimSpace(value) == "" {

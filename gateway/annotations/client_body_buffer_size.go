@@ -1,8 +1,9 @@
 package annotations
 
-// maxBodyBuffer bounds what the body of one request may hold in memory: as much as the buffers of an answer.
+// maxBodyBuffer limits the memory for one request body. It equals the limit for the buffers of a response.
 const maxBodyBuffer = maxHeldBytes
 
+// clientBodyBufferSize declares the Ingress annotation for nginx's client_body_buffer_size. The value is stored in KiB.
 func clientBodyBufferSize() Annotation {
 	return Annotation{
 		Name: "client-body-buffer-size",

@@ -2,6 +2,8 @@ package annotations
 
 import "headgate/gateway/claim"
 
+// clusters declares the Service annotation that keeps a Service's traffic in the home cluster, which is the cluster
+// whose objects define the routes.
 func clusters() Annotation {
 	scopes := []string{string(claim.AllClusters), string(claim.HomeCluster)}
 	return Annotation{

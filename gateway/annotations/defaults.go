@@ -6,11 +6,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// Defaults are the administrator's values for annotations that an Ingress does not have, or whose wrong value means the default.
+// Defaults are the administrator's default values for Ingress annotations. They apply if an Ingress does not have the annotation,
+// or if its value is invalid and the annotation is Lenient.
 type Defaults struct {
-	// Values are written as in annotations, by name. Each can be parsed.
+	// Values holds annotation values by name, without the prefix. All of them must be valid.
 	Values map[string]string `json:"Values,omitempty"`
-	// Allow and Deny stand for allowlist-source-range and denylist-source-range.
+	// Allow and Deny are the defaults for allowlist-source-range and denylist-source-range.
 	Allow []netip.Prefix `json:"Allow,omitempty"`
 	Deny  []netip.Prefix `json:"Deny,omitempty"`
 }
@@ -29,21 +30,21 @@ func (r *Reader) Parse(texts map[string]string) (*Values, map[string]error) {
 	return values, errs
 }
 
-// preset is what a Reader begins each object with. The lists are shared, because they may be long.
+// preset holds the defaults from which a Reader starts for each object. The IP lists may be long, so all objects share them.
 type preset struct {
 	values  map[string]string
 	ranges  *SourceRanges
 	clients *model.Clients
 }
 
-// WithDefaults returns a Reader that lays the annotations of each object over d.
+// WithDefaults returns a copy of the Reader that starts from d, and lets each object's annotations override it.
 func (r *Reader) WithDefaults(d Defaults) *Reader {
 	next := *r
 	next.preset = preset{values: d.Values}
 	if len(d.Allow)+len(d.Deny) > 0 {
 		ranges := &SourceRanges{Deny: d.Deny}
 		if len(d.Allow) > 0 {
-			ranges.Whitelist = d.Allow // the weaker of the two names, so that either replaces it
+			ranges.Whitelist = d.Allow // Whitelist has lower precedence than Allowlist, so either annotation overrides the default
 		}
 		next.preset.ranges, next.preset.clients = ranges, ranges.Clients()
 	}
@@ -51,19 +52,19 @@ func (r *Reader) WithDefaults(d Defaults) *Reader {
 }
 
 func (r *Reader) defaults() Values {
-	if len(r.preset.values) == 0 { // what a parser sees is allocated
+	if len(r.preset.values) == 0 { // fast path: passing &values to a parser would move it to the heap
 		return Values{SourceRanges: r.preset.ranges}
 	}
 	values := Values{SourceRanges: r.preset.ranges}
 	for name, value := range r.preset.values {
 		if a, known := r.known[name]; known {
-			_ = a.Parse(value, &values) // the configuration has checked it
+			_ = a.Parse(value, &values) // validated when the configuration was loaded
 		}
 	}
 	return values
 }
 
-// Clients is v.SourceRanges.Clients, computed only once for the default lists.
+// Clients returns the client IPs that the values allow. For the default lists, it returns a precomputed result.
 func (r *Reader) Clients(v *Values) *model.Clients {
 	if v.SourceRanges == r.preset.ranges {
 		return r.preset.clients

@@ -12,7 +12,7 @@ import (
 	"headgate/internal/units"
 )
 
-// The limits of ejection.
+// The allowed ranges of the eject annotations.
 const (
 	maxEjectFailures = 1000
 	minEjectTime     = 100 * time.Millisecond
@@ -21,6 +21,7 @@ const (
 	maxEjectStatuses = 32
 )
 
+// ejectFamily declares the Service annotations for passive health checks, which temporarily eject failing endpoints.
 func ejectFamily() []Annotation {
 	return []Annotation{{
 		Name: "eject",
@@ -90,6 +91,7 @@ func ejectFamily() []Annotation {
 	}}
 }
 
+// ejectedNever explains that an annotation has no effect because ejection is turned off. Otherwise it returns "".
 func ejectedNever(v *Values) string {
 	if e := v.Balancing.Eject; e != nil && !*e {
 		return `there is headgate.io/eject: "off"; remove one of the two`
@@ -97,7 +99,7 @@ func ejectedNever(v *Values) string {
 	return ""
 }
 
-// parseStatuses gives the statuses sorted, each once.
+// parseStatuses parses a list such as "502 503", and returns it sorted and without duplicates.
 func parseStatuses(value string) ([]uint16, error) {
 	words := strings.FieldsFunc(value, separates)
 	var statuses []uint16
@@ -119,5 +121,4 @@ func parseStatuses(value string) ([]uint16, error) {
 	return statuses, nil
 }
 
-// separates reports whether a byte stands between the items of a list.
 func separates(r rune) bool { return r == ' ' || r == ',' || r == '\t' || r == '\n' }

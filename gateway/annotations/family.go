@@ -5,8 +5,9 @@ import (
 	"reflect"
 )
 
-// Family makes annotations of a filter, which are parsed into a value of its own type. That value begins as usual, and only a valid
-// annotation changes it. Scope may be left out for Paths.
+// Family adapts the annotations of a filter, such as CORS, so that a Reader can parse them. The members are parsed into the
+// filter's own settings type S, and the result is stored in Values.Families. The settings start as a copy of defaults, and only
+// a valid annotation changes them. A member's Scope defaults to Paths.
 func Family[S any](usual S, members []Of[S]) []Annotation {
 	current := func(v *Values) *S {
 		if s, set := Lookup[S](v); set {
@@ -33,7 +34,7 @@ func Family[S any](usual S, members []Of[S]) []Annotation {
 	return list
 }
 
-// ask turns a question about the value of a family into one about Values. nil stays nil.
+// ask converts a callback on a filter's settings into a callback on Values. A nil callback stays nil.
 func ask[S, A any](question func(*S) A, current func(*Values) *S) func(*Values) A {
 	if question == nil {
 		return nil
@@ -41,19 +42,19 @@ func ask[S, A any](question func(*S) A, current func(*Values) *S) func(*Values) 
 	return func(v *Values) A { return question(current(v)) }
 }
 
-// Lookup returns the value of a Family, and whether one of its annotations is set.
+// Lookup returns the settings of type S, and whether any annotation of their Family is set.
 func Lookup[S any](v *Values) (value S, set bool) {
 	value, set = v.Families[reflect.TypeFor[S]()].(S)
 	return value, set
 }
 
-// Get is Lookup for a Family whose zero value asks for nothing.
+// Get returns the settings of type S, or their zero value if no annotation of their Family is set.
 func Get[S any](v *Values) S {
 	value, _ := Lookup[S](v)
 	return value
 }
 
-// Put replaces the value of a Family.
+// Put replaces the settings of type S.
 func Put[S any](v *Values, value S) {
 	if v.Families == nil {
 		v.Families = map[reflect.Type]any{}

@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// fastCGIIndex declares the Ingress annotation for the default script of a FastCGI backend.
 func fastCGIIndex() Annotation {
 	return Annotation{
 		Name:    "fastcgi-index",
@@ -32,6 +33,7 @@ func fastCGIIndex() Annotation {
 	}
 }
 
+// fastCGIParams declares the Ingress annotation that names a ConfigMap with further FastCGI parameters.
 func fastCGIParams() Annotation {
 	return Annotation{
 		Name: "fastcgi-params-configmap",

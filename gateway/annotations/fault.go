@@ -11,22 +11,22 @@ type FaultKind string
 
 // The kinds of faults. Only Invalid keeps the new version of the object from being served.
 const (
-	Invalid   FaultKind = "invalid"   // the value does not parse, or cannot go with the others
-	Unknown   FaultKind = "unknown"   // nobody knows the name
-	Idle      FaultKind = "idle"      // it does nothing beside the others
+	Invalid   FaultKind = "invalid"   // the value does not parse, or conflicts with other annotations
+	Unknown   FaultKind = "unknown"   // headgate has no annotation of this name
+	Idle      FaultKind = "idle"      // the annotation has no effect, for example because it depends on a missing one
 	Defaulted FaultKind = "defaulted" // the value does not parse, and the default is used
 )
 
-// Fault is one annotation that cannot be served as it is written.
+// Fault describes a problem with one annotation of an object.
 type Fault struct {
 	Name    string // with the prefix, as written
 	Kind    FaultKind
 	Message string // what is wrong and what to write instead
-	// Closes is set if an Invalid one controls access: the paths return 503.
+	// Closes is set if an Invalid annotation restricts access. The paths then fail closed and return 503.
 	Closes bool
 }
 
-// Field names an annotation, with its prefix, as a field of its object.
+// Field returns the field path of an annotation for problem reports. The name includes its prefix.
 func Field(name string) string { return fmt.Sprintf("metadata.annotations[%s]", name) }
 
 // Reason gives the reason under which a fault is reported.

@@ -1,5 +1,6 @@
 package annotations
 
+// forceSSLRedirect declares the Ingress annotation that always redirects HTTP to HTTPS.
 func forceSSLRedirect() Annotation {
 	return Annotation{
 		Name: "force-ssl-redirect",

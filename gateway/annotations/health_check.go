@@ -12,7 +12,7 @@ import (
 	"headgate/internal/units"
 )
 
-// The limits of active health checks, and the defaults that the zero values of model.HealthCheck mean.
+// The allowed ranges for active health checks, and the defaults that apply to zero values in model.HealthCheck.
 const (
 	minCheckInterval     = time.Second
 	maxCheckInterval     = time.Hour
@@ -25,8 +25,8 @@ const (
 	maxStatusRanges      = 16
 )
 
-// check gives the check that the annotations of the family fill in. Without health-check itself it stays without a
-// protocol, and is none.
+// check returns the health check that these annotations fill in, and allocates it if necessary. Only the annotation
+// health-check sets its Protocol, and a check without a Protocol is disabled.
 func (v *Values) check() *model.HealthCheck {
 	if b := v.balancing(); b.Check == nil {
 		b.Check = &model.HealthCheck{}
@@ -34,6 +34,7 @@ func (v *Values) check() *model.HealthCheck {
 	return v.Balancing.Check
 }
 
+// withoutCheck explains that an annotation has no effect because health checks are off. Otherwise it returns "".
 func withoutCheck(v *Values) string {
 	if v.Balancing.Check.Protocol == "" {
 		return `there is no headgate.io/health-check; write it, or remove this one`
@@ -41,7 +42,7 @@ func withoutCheck(v *Values) string {
 	return ""
 }
 
-// withoutHTTP is for what a check of TCP does not have.
+// withoutHTTP is like requiresHealthCheck, for the annotations that do not apply to a TCP check.
 func withoutHTTP(v *Values) string {
 	if v.Balancing.Check.Protocol == model.ProtocolTCP {
 		return `headgate.io/health-check is "tcp", which asks nothing over the connection`
@@ -49,6 +50,7 @@ func withoutHTTP(v *Values) string {
 	return withoutCheck(v)
 }
 
+// healthCheck declares the Service annotation that enables active health checks.
 func healthCheck() Annotation {
 	words := []string{string(model.ProtocolHTTP), string(model.ProtocolHTTPS), string(model.ProtocolTCP)}
 	return Annotation{
@@ -64,6 +66,7 @@ func healthCheck() Annotation {
 	}
 }
 
+// healthCheckFamily declares the Service annotations that configure the health checks.
 func healthCheckFamily() []Annotation {
 	return []Annotation{{
 		Name:    "health-check-path",
@@ -171,7 +174,7 @@ func healthCheckFamily() []Annotation {
 	}}
 }
 
-// checkRequestTarget accepts what may stand in a request line (RFC 9112 section 3.2.1).
+// checkRequestTarget checks that a path is valid in an HTTP request line (RFC 9112 section 3.2.1).
 func checkRequestTarget(value string) error {
 	if !strings.HasPrefix(value, "/") {
 		return fmt.Errorf("%s is not a path; begin it with \"/\"", problem.Quote(value))
@@ -216,5 +219,5 @@ func parseStatus(s string) (uint16, error) {
 	if err == nil && (n < 100 || n > 599) {
 		return 0, strconv.ErrRange
 	}
-	return uint16(n), err //nolint:wrapcheck // the caller says more
+	return uint16(n), err //nolint:wrapcheck // the caller writes its own message
 }

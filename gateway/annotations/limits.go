@@ -2,7 +2,7 @@ package annotations
 
 import "time"
 
-// The ranges of the limits of a Service.
+// The allowed ranges of the annotations below.
 const (
 	mostRequestsPerPeer = 1_000_000
 	mostRequests        = 10_000_000
@@ -12,6 +12,8 @@ const (
 	maxSlowStart        = time.Hour
 )
 
+// limitFamily declares the Service annotations that protect endpoints ("peers") from overload: concurrency limits,
+// the request queue, and slow start.
 func limitFamily() []Annotation {
 	return []Annotation{{
 		Name: "max-requests-per-peer",

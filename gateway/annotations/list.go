@@ -8,10 +8,10 @@ import (
 	"unicode"
 )
 
-// MaxEntries bounds a List.
+// MaxEntries is the maximum length of a List.
 const MaxEntries = 256
 
-// List holds the usable entries of a list in which a wrong entry costs only itself.
+// List is the parsed value of a list annotation in which an invalid entry is skipped, and the other entries still apply.
 type List struct {
 	Entries []string
 	// Skipped says what is wrong with the first entry that was left out, or is "".
@@ -23,7 +23,8 @@ func SplitEntries(value string) []string {
 	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// Entries makes a parse function for a List; entry checks and normalizes one entry.
+// Entries returns the Parse function for a List. parseEntry validates and normalizes one entry,
+// and field selects the List in the settings S that receives the result.
 func Entries[S any](entry func(string) (string, error), field func(*S) *List) func(string, *S) error {
 	return func(value string, into *S) error {
 		words := SplitEntries(value)

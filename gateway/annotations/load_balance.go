@@ -2,7 +2,7 @@ package annotations
 
 import "headgate/gateway/model"
 
-// algorithmValues documents what load-balance takes on Ingresses and Services.
+// algorithmValues documents the allowed values of load-balance, on both Ingresses and Services.
 const algorithmValues = `"round_robin" (in turn, by weight), "least_conn" (fewest requests in flight), "p2c" (the less loaded of two random ones), ` +
 	`"ewma" (the faster of two random ones, by response time) or "random"`
 
@@ -12,6 +12,7 @@ func algorithms() []string {
 	}
 }
 
+// loadBalance declares the Ingress annotation that selects the load-balancing algorithm.
 func loadBalance() Annotation {
 	return Annotation{
 		Name: "load-balance",
@@ -26,6 +27,7 @@ func loadBalance() Annotation {
 	}
 }
 
+// serviceLoadBalance declares the same annotation for a Service.
 func serviceLoadBalance() Annotation {
 	return Annotation{
 		Name:    "load-balance",

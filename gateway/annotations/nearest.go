@@ -8,8 +8,8 @@ import (
 	"headgate/internal/spelling"
 )
 
-// nearest gives the known name that differs least from name, or "" when none is near. Ties go to the
-// name that sorts first.
+// nearest returns the known annotation name with the smallest edit distance to name, or "" if none is similar enough.
+// It allows one edit for every three characters, up to three edits. Ties go to the name that sorts first.
 func (r *Reader) nearest(name string) string {
 	if len(name) > 2*maxNameBytes {
 		return ""
@@ -29,7 +29,8 @@ func (r *Reader) nearest(name string) string {
 // maxNameBytes is the longest name part that Kubernetes accepts in an annotation.
 const maxNameBytes = 63
 
-// unknown reports an annotation that the reader does not know, unless it is somebody else's.
+// unknown returns the fault for an annotation that the reader does not know, or false if the annotation belongs to another product.
+// A misspelled access restriction makes the paths fail closed, because ignoring it would open them to everybody.
 func (r *Reader) unknown(full string, in map[string]string) (Fault, bool) {
 	if _, misplaced := r.elsewhere[full]; misplaced {
 		return Fault{Name: full, Kind: Idle,
@@ -51,7 +52,7 @@ func (r *Reader) unknown(full string, in map[string]string) (Fault, bool) {
 	return Fault{}, false
 }
 
-// readers has one for each prefix that the object may use.
+// readers returns one Reader for each annotation prefix that the object may use.
 func (r *Reader) readers() []*Reader {
 	if r.typed == nil {
 		return []*Reader{r}
@@ -59,9 +60,10 @@ func (r *Reader) readers() []*Reader {
 	return []*Reader{r, r.typed}
 }
 
-// meantGuard names the annotation that restricts access of which full is a slip, in its prefix or by one letter of its name, unless
-// that is set as well.
+// meantGuard returns the access-restricting annotation that fullName is probably a misspelling of, or "". The mistake may be in
+// the prefix, or in one letter of the name, as in "auth-ur" for "auth-url". It returns "" if the correct annotation is also set.
 func (r *Reader) meantGuard(full string, in map[string]string) string {
+	// The name starts after the last slash, or else after a dot or backslash that was typed instead of the slash.
 	cut := cmp.Or(strings.LastIndexByte(full, '/')+1, strings.LastIndexAny(full, `.\`)+1)
 	if len(full) > 2*maxNameBytes || strings.TrimSpace(in[full]) == "" || !r.meantPrefix(strings.ToLower(full[:cut])) {
 		return ""
@@ -76,8 +78,8 @@ func (r *Reader) meantGuard(full string, in map[string]string) string {
 	return ""
 }
 
-// meantPrefix reports whether a prefix, with its slash, is one of ours, a slip of one, or missing. DefaultPrefix is no slip: where
-// another one is configured, it is that of another product.
+// meantPrefix reports whether a prefix, including its slash, is correct, misspelled or missing. DefaultPrefix never counts as
+// a misspelling: if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
 func (r *Reader) meantPrefix(prefix string) bool {
 	if prefix == r.prefix || r.typed == nil || prefix == DefaultPrefix+"/" {
 		return prefix == r.prefix

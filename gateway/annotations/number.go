@@ -8,13 +8,13 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Number makes a parse function for a whole number within low and high, both not below 0. A sign is refused: "-0"
-// means nothing that "0" does not.
+// Number returns the Parse function for an annotation whose value is an integer from low to high. Neither bound may be negative.
+// It calls set to store a valid value in the settings S. A sign is always rejected, even in "-0".
 func Number[S any](low, high int, set func(*S, int)) func(string, *S) error {
 	return func(value string, into *S) error {
 		n, err := strconv.ParseUint(value, 10, strconv.IntSize-1)
 		switch {
-		case errors.Is(err, strconv.ErrRange):
+		case errors.Is(err, strconv.ErrRange): // too large: reported as a rangeError below
 		case err != nil:
 			return fmt.Errorf("%s is not a whole number; write one from %d to %d", problem.Quote(value), low, high)
 		case n >= uint64(low) && n <= uint64(high): //nolint:gosec // not below 0

@@ -1,6 +1,6 @@
 package annotations
 
-// obsoleteFamily lists the annotations that are accepted, reported, and have no effect.
+// obsoleteFamily declares annotations of ingress-nginx that headgate accepts but ignores. Using one is reported as a problem.
 func obsoleteFamily() []Annotation {
 	obsolete := func(name, why string) Annotation {
 		return Annotation{

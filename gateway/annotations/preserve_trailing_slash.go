@@ -1,5 +1,6 @@
 package annotations
 
+// preserveTrailingSlash declares the Ingress annotation that keeps the trailing slash in a redirect to HTTPS.
 func preserveTrailingSlash() Annotation {
 	return Annotation{
 		Name:    "preserve-trailing-slash",

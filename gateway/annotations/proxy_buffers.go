@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// The limits of buffers. A tenant decides what a connection of everybody's proxy may hold in memory.
+// The allowed buffer sizes. They are limited because tenants choose the values, but all tenants share the proxy's memory.
 const (
 	maxBufferBytes  = mib
 	minBuffers      = 2
@@ -19,6 +19,7 @@ const (
 	noTemporaryFile = -1
 )
 
+// bufferFamily declares the Ingress annotations for the buffering of requests and responses, the HTTP version and the body size.
 func bufferFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-buffering",
@@ -155,7 +156,7 @@ func bufferFamily() []Annotation {
 	}}
 }
 
-// buffersOf gives size (in KiB) and number, the defaults where they are not set.
+// buffersOf returns the size in KiB and the number of the response buffers, with defaults for values that are not set.
 func buffersOf(p *claim.Proxying) (size, number uint16) {
 	if p != nil {
 		size = p.BufferSize

@@ -10,8 +10,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// UnlimitedTries is how many attempts "0" of proxy-next-upstream-tries allows: more than any upstream has peers
-// that are worth to be asked.
+// UnlimitedTries is the number of tries that `proxy-next-upstream-tries: "0"` stands for. It is more than any request can use in practice.
 const UnlimitedTries = 1000
 
 const (
@@ -19,7 +18,7 @@ const (
 	maxRetryTotal = time.Hour
 )
 
-// condition is a word of proxy_next_upstream.
+// condition maps a keyword of nginx's proxy_next_upstream to its retry flag.
 type condition struct {
 	word string
 	on   model.RetryOn
@@ -36,6 +35,7 @@ func conditions() []condition {
 // nonIdempotent is the word that allows a retry of POST, LOCK and PATCH.
 const nonIdempotent = "non_idempotent"
 
+// proxyNextUpstream declares the Ingress annotation that selects the failures after which a request is retried on another endpoint.
 func proxyNextUpstream() Annotation {
 	var words []string
 	for _, c := range conditions() {
@@ -62,7 +62,7 @@ func proxyNextUpstream() Annotation {
 	}
 }
 
-// NextUpstream writes a value that ParseNextUpstream reads; 0 is the default one.
+// NextUpstream is the inverse of ParseNextUpstream. A RetryOn of 0 yields the default, "error timeout".
 func NextUpstream(on model.RetryOn, alsoNonIdempotent bool) string { //nolint:revive // flag-parameter: a value
 	if on == 0 {
 		on = model.RetryError | model.RetryTimeout
@@ -120,6 +120,7 @@ func conditionOf(word string) model.RetryOn {
 	return 0
 }
 
+// nextUpstreamFamily declares the Ingress annotations that limit the number and duration of retries.
 func nextUpstreamFamily() []Annotation {
 	return []Annotation{{
 		Name:    "proxy-next-upstream-tries",

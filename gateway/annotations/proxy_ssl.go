@@ -10,12 +10,13 @@ import (
 	"headgate/gateway/problem"
 )
 
-// MaxVerifyDepth bounds the intermediate authorities of a chain of certificates.
+// MaxVerifyDepth is the maximum number of intermediate CAs in a certificate chain.
 const MaxVerifyDepth = 100
 
 const maxSecretNameBytes = 253
 
-// withoutSecret follows ingress-nginx, where proxy-ssl-secret turns on all the others.
+// withoutSecret explains why a proxy-ssl-… annotation has no effect, or returns "" if it has one.
+// As in ingress-nginx, all of these annotations require proxy-ssl-secret.
 func withoutSecret(v *Values) string {
 	if v.PeerTLS.Secret == "" {
 		return "there is no proxy-ssl-secret, and as in ingress-nginx all of proxy-ssl-… counts only with it; name a Secret with ca.crt or tls.crt and tls.key"
@@ -30,6 +31,7 @@ func withoutTLS(v *Values) string {
 	return ""
 }
 
+// proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the endpoints.
 func proxySSLFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-ssl-secret",
@@ -49,7 +51,8 @@ func proxySSLFamily() []Annotation {
 				name = value
 			}
 			if !IsObjectName(name) || (found && !IsObjectName(namespace)) {
-				return errors.New("the value names no Secret; write namespace/name") // it may be the private key itself
+				// do not quote the value: a user may have pasted the private key
+				return errors.New("the value names no Secret; write namespace/name")
 			}
 			into.peerTLS().SecretNamespace, into.peerTLS().Secret = namespace, name
 			return nil
@@ -159,7 +162,7 @@ func IsObjectName(s string) bool {
 
 func tlsVersions() []string { return []string{"TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"} }
 
-// parseTLSVersions gives the versions in rising order, each once.
+// parseTLSVersions parses a list such as "TLSv1.3 TLSv1.2", and returns it sorted and without duplicates.
 func parseTLSVersions(value string) ([]string, error) {
 	words := strings.Fields(value)
 	for _, w := range words {

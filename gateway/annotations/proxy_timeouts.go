@@ -2,13 +2,14 @@ package annotations
 
 import "time"
 
-// The ranges of the time-outs. nginx counts milliseconds in 31 bits.
+// The allowed ranges of the timeouts. The maximum is 24 days, because nginx stores milliseconds in 31 bits.
 const (
 	minProxyTimeout   = time.Millisecond
 	maxConnectTimeout = time.Hour
 	maxProxyTimeout   = 24 * 24 * time.Hour
 )
 
+// timeoutFamily declares the Ingress annotations for the timeouts of requests to endpoints.
 func timeoutFamily() []Annotation {
 	return []Annotation{{
 		Name:    "proxy-connect-timeout",

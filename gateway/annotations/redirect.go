@@ -1,6 +1,6 @@
 package annotations
 
-// redirectFamily changes the redirects that several features send.
+// redirectFamily declares the Ingress annotations that change the format of the Location header in headgate's redirects.
 func redirectFamily() []Annotation {
 	return []Annotation{{
 		Name:   "relative-redirects",

@@ -22,7 +22,7 @@ func ParseRef(value string) (claim.Ref, error) {
 	return claim.Ref{Namespace: namespace, Name: name}, nil
 }
 
-// Reference makes a parse function for the name of another object.
+// Reference returns the Parse function for an annotation that names another object. field selects where the result is stored.
 func Reference[S any](field func(*S) *claim.Ref) func(string, *S) error {
 	return func(value string, into *S) error {
 		ref, err := ParseRef(value)

@@ -15,12 +15,14 @@ import (
 
 var (
 	hostVariable = regexp.MustCompile(`\$\{(?:host|http_host|best_http_host|server_name)\}`)
-	// The groups are scheme, host, port and target. No variable that a client could fill with another server is part of the host.
+	// remoteURL captures the scheme, host, port and request target. The only variables allowed in the host are the ones for the
+	// request's own hostname, so that a client cannot direct the proxy to another server.
 	remoteURL = regexp.MustCompile(`^((?i:https?))://(\[[0-9A-Fa-f:.]+\]|(?:[A-Za-z0-9.-]|` + hostVariable.String() + `)+)(?::([0-9]+))?` +
 		`((?:[/?]|\$\{(?:request_uri|uri)\})[^ #]*)?$`)
 )
 
-// ParseRemoteURL reads the URL of a server that the proxy sends requests to. Errors quote at most its host: the rest may hold a token.
+// ParseRemoteURL parses the URL of a server that the proxy itself calls, such as "https://auth.example.com/check?to=$request_uri".
+// Errors never quote the path or query, which may contain a token.
 func ParseRemoteURL(value string) (*claim.URL, error) {
 	text, err := model.ParseTemplate(strings.TrimSpace(value))
 	if err != nil {

@@ -12,12 +12,13 @@ import (
 	"headgate/gateway/redact"
 )
 
-// The limits of rewrite-target. Nobody writes so much by hand; they bound what a request can cost.
+// The limits of rewrite-target. They are far above normal use, and bound the work for each request.
 const (
 	maxRewriteBytes = 2048
 	maxRewriteParts = 32
 )
 
+// rewriteTarget declares the Ingress annotation that rewrites the request path, or redirects to a URL.
 func rewriteTarget() Annotation {
 	return Annotation{
 		Name: "rewrite-target",
@@ -50,13 +51,13 @@ func rewriteTarget() Annotation {
 
 var (
 	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
-	// Whatever follows the host begins with "/", so that no link can lead to another one.
+	// The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another site.
 	urlWithVariables = regexp.MustCompile(`^(https?|\$scheme)://([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+(:[0-9]+)?((/|\$(request_)?uri\b)[^ #]*)?$`)
 	withQuery        = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
 )
 
-// parseRewriteURL makes a redirect of a URL with variables. As in nginx the client's query is added, unless the URL ends in "?";
-// unlike there, it is never written twice.
+// parseRewriteURL parses a redirect URL with variables. As in nginx, the client's query is appended unless the URL ends in "?".
+// Unlike nginx, it is not appended if a variable in the URL already contains the query.
 func parseRewriteURL(value string, into *Values) error {
 	value, dropsQuery := strings.CutSuffix(value, "?")
 	to, err := model.ParseTemplate(value, model.Captures()...)
@@ -73,8 +74,8 @@ func parseRewriteURL(value string, into *Values) error {
 	return nil
 }
 
-// cutOrigin splits a URL into its origin and its path, which is "/" where there is none. Anything else is a path. The host is
-// never the client's to choose: no capture group may stand in it.
+// cutOrigin splits a URL into its origin and its path, which defaults to "/". A value that is not a URL is returned as the path.
+// The host must not contain a capture group, because the client could then choose the host.
 func cutOrigin(value string) (origin, path string, err error) {
 	scheme, rest, found := strings.Cut(value, "://")
 	if !found || (scheme != "http" && scheme != "https") {
@@ -91,8 +92,8 @@ func cutOrigin(value string) (origin, path string, err error) {
 	return scheme + "://" + host, "/" + path, nil
 }
 
-// ParseRewriteTarget splits a rewrite-target into literals and capture groups. Two literals never follow
-// each other, no literal is empty. A "$" that does not begin a group is refused: nginx would read a variable.
+// ParseRewriteTarget splits a rewrite-target into literals and capture groups: "/api/$1" becomes "/api/" and group 1.
+// Literals are never empty or adjacent. Any other use of "$" is rejected, because nginx would treat it as a variable.
 func ParseRewriteTarget(s string) ([]model.RewritePart, error) {
 	if s == "" {
 		return nil, errors.New("the value is empty; write a path or remove the annotation")
