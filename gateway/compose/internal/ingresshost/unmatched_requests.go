@@ -10,9 +10,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// restOf makes model.Host.Rest. In ingress-nginx, what no path matches has the annotations of the oldest object of the host. Here it has
-// those that can lead a client somewhere. No backend is reached without a new match, so it has only the check that goes before
-// such answers: that of client certificates.
+// routeForUnmatched builds the route for requests that match no path (model.Host.Rest), or returns nil if none is needed.
+//
+// ingress-nginx applies all annotations of the host's oldest Ingress to such requests. headgate applies only its redirects and snippet
+// rules. The route never reaches a backend unless the request is matched again, so the only access check that it needs is the client
+// certificate, which is verified before any response.
 func (h *ingressBuild) restOf(host *model.Host, candidates []candidate) *model.Route {
 	e := h.entries[0]
 	matchesAll := func(c candidate) bool { return c.Value == "/" && !c.Path.Exact }
@@ -25,19 +27,20 @@ func (h *ingressBuild) restOf(host *model.Host, candidates []candidate) *model.R
 		Timeouts: h.Options.Defaults.Timeouts, Retry: h.Options.Defaults.Retry, MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
 		Profile: h.DefaultProfile, Source: e.Served.Source(),
 	}
-	if e.Closed == "" {
+	if e.Closed == "" { // The Ingress is served normally, instead of failing closed.
 		r.Filters = core.AnsweringFilters(e.Served.Rest.List)
 	}
 	if r.Filters != nil && (h.requireCertificate(c, r) != "" || !h.hasRoomFor(host, r)) {
 		r.Filters = nil
 	}
-	r.Profile.Steps = r.Filters != nil
+	r.Profile.Steps = r.Filters != nil // Enable the nginx phases that run filters.
 	if r.Filters == nil && r.Inline == nil {
 		return nil
 	}
 	return r
 }
 
+// hasRoomFor reports whether the route still fits into the host's size limit. It tries a cheap estimate before the exact size.
 func (h *ingressBuild) hasRoomFor(host *model.Host, r *model.Route) bool {
 	room := h.HostBytes - int64(luastate.FiltersSize([]*model.Route{r}))
 	return atMost(host) <= room || routing.BytesOf(host.Routes, h.DefaultProfile) <= room

@@ -8,8 +8,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// borrowCertificate is configuredCertificate for a host whose objects have no section for it. As in ingress-nginx, the host still has TLS
-// if an object has any section, or if its wildcard has TLS; but here only with a certificate that is valid for it.
+// borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
+// certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS if a matching wildcard host has it, or if one of
+// its Ingresses has any spec.tls entry. Unlike ingress-nginx, the certificate must be valid for the host.
 func (h *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
 	if id, found := h.certificateOfWildcard(); found {
 		h.tls.add(h.entries[0])
@@ -23,8 +24,8 @@ func (h *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
 	return "", h.tls.any()
 }
 
-// certificateOfWildcard looks only at the namespace of the host's oldest object: nobody else may choose its certificate, or have its
-// clients redirected.
+// certificateOfWildcard returns the certificate of a wildcard Ingress that covers the host. Only the namespace of the host's oldest
+// Ingress counts, so that other namespaces can neither choose its certificate nor redirect its clients to HTTPS.
 func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	wildcard, found := urlmatch.WildcardOf(h.Name)
 	if !found || len(h.entries) == 0 {
@@ -38,7 +39,7 @@ func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 		switch {
 		case !ok:
 		case c.section.Secret != "":
-			// Of a Secret that broke while the daemon was down, only the proxy has the last good certificate.
+			// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
 			if cert, err := h.lookUp(c.secret()); cert == nil && err != nil || h.fits(c) {
 				return certs.ID(c.secret()), true
 			}
@@ -49,8 +50,8 @@ func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	return "", false
 }
 
-// markBorrowers marks the hosts below wildcards whose TLS has changed, and all hosts if the default certificate is for other names now.
-// No index leads to them, because it would hold nearly every host.
+// markBorrowers marks for rebuilding the hosts below a wildcard whose TLS has changed, or all hosts if the names in a default
+// certificate have changed. It scans all hosts, because an index would contain almost all of them anyway.
 func (st *Stage) markBorrowers() {
 	in := &st.Inputs
 	all := st.readDefaultCertificate("")
@@ -75,14 +76,14 @@ func (st *Stage) markBorrowers() {
 	in.DirtyWildcards = nil
 }
 
-// readDefaultCertificate reports whether the default certificate of a class is for other names than in the last build.
+// readDefaultCertificate reads the default certificate of an Ingress class, and reports whether its hostnames have changed.
 func (st *Stage) readDefaultCertificate(class model.ClassName) (changed bool) {
 	id := st.Options.Settings.DefaultCertificateOf(class)
 	if id == "" {
 		return false
 	}
 	last := st.defaultCertificates[class]
-	st.defaultCertificates[class], _ = st.certs.Read(certs.KeyOf(id)) // a broken Secret is reported where it is served
+	st.defaultCertificates[class], _ = st.certs.Read(certs.KeyOf(id)) // The certs stage reports an invalid Secret.
 	return !sameNames(last, st.defaultCertificates[class])
 }
 

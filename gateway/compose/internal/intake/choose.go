@@ -12,10 +12,11 @@ import (
 	"headgate/gateway/problem"
 )
 
-// chooseVersion sets Entry.Ours, Served and Closed, and returns the problems of the object that do not depend on its hosts.
+// chooseVersion decides whether an object is meant for this gateway (Entry.Ours), which version is served (Served), and whether its
+// paths must return 503 (Closed). It returns the object's problems, except for those that are found when its hosts are built.
 func (st *Stage) chooseVersion(e *core.Entry) []problem.Problem {
 	id := e.Parsed.ID()
-	if d := st.Options.Dashboard; d.Refuses(st.lastGood[id]) { // from before the host was reserved
+	if d := st.Options.Dashboard; d.Refuses(st.lastGood[id]) { // The version predates the reservation of the dashboard's hostname.
 		delete(st.lastGood, id)
 	}
 	last := st.lastGood[id]
@@ -42,11 +43,11 @@ func (st *Stage) chooseVersion(e *core.Entry) []problem.Problem {
 		if newest == e.Parsed {
 			return problems
 		}
-		// The edit that has a mistake also makes the object ours.
+		// An invalid edit moves the object to this gateway. Serve an empty version, so that its protected paths can fail closed.
 		e.Served = versions.New(&claim.Claim{Kind: newest.Kind, Meta: newest.Meta, Object: newest.Object, Derived: newest.Derived})
 		return slices.Concat(problems, st.policies.Attach(e), st.protect(e))
 	}
-	problems = append(problems, e.Parsed.Problems...) // a copy: messages change below
+	problems = append(problems, e.Parsed.Problems...) // Copy them, because the loop below changes their messages.
 	problems = append(problems, st.regexProblems(e.Parsed)...)
 	st.pickServed(e, last)
 	problems = append(problems, st.policies.Attach(e)...)
@@ -63,12 +64,12 @@ func (st *Stage) chooseVersion(e *core.Entry) []problem.Problem {
 	return problems
 }
 
-// pickServed serves the newest version if it is valid. Otherwise it falls back to the last good one, which may be nil, unless that
-// would admit clients that the newest version refuses. In that case the object is closed.
+// pickServed serves the newest version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
+// would admit clients that the newest version rejects, the object fails closed.
 func (st *Stage) pickServed(e *core.Entry, last *versions.Version) {
 	id := e.Parsed.ID()
 	switch why := cmp.Or(e.Parsed.Withheld, e.Parsed.Invalid); {
-	case e.Parsed.Derived: // the source of Gateway API keeps last good rules itself
+	case e.Parsed.Derived: // The Gateway API translator handles last good rules itself.
 		e.Served = e.Parsed
 	case why == "" && st.RegexesAccepted(e.Parsed):
 		e.Served = e.Parsed
@@ -78,7 +79,7 @@ func (st *Stage) pickServed(e *core.Entry, last *versions.Version) {
 		e.Served = last
 		e.Clients = last.Clients.Within(e.Parsed.Clients)
 	default:
-		if e.Parsed.NamedGuards()+e.Parsed.Withheld != "" { // the last good version may admit whom this one keeps out
+		if e.Parsed.NamedGuards()+e.Parsed.Withheld != "" { // The last good version may admit clients that this one rejects.
 			delete(st.lastGood, id)
 		}
 		e.Served = e.Parsed
@@ -86,7 +87,7 @@ func (st *Stage) pickServed(e *core.Entry, last *versions.Version) {
 	}
 }
 
-// newestOf returns the version that says what is protected.
+// newestOf returns the version whose access control counts. If the newest manifest has a mistake, that is the part that could be read.
 func (st *Stage) newestOf(e *core.Entry) *versions.Version {
 	if newest := e.Parsed.NewestVersion; newest != nil && !st.Options.Dashboard.Refuses(newest) {
 		if ours, _ := st.readers[e.Source].Owns(newest.Claim, nil); ours {

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// keepVersions has each source store its versions, sorted by key, and its own memory.
+// exportVersions converts versions of objects into their storable form. The reader of each kind adds its own objects, sorted by key,
+// and any other state that it needs after a restart.
 func (st *Stage) keepVersions(list []*versions.Version) snapshot.Kept {
 	byKind := map[string][]*claim.Claim{}
 	for _, v := range list {
@@ -24,7 +25,7 @@ func (st *Stage) keepVersions(list []*versions.Version) snapshot.Kept {
 	return kept
 }
 
-// restoreVersions has each source read its versions again, and leaves out those that have become invalid.
+// restoreVersions parses stored versions, and leaves out those that are invalid under the current options.
 func (st *Stage) restoreVersions(kept snapshot.Kept) []*versions.Version {
 	var restored []*versions.Version
 	for _, reader := range st.readers {
@@ -37,12 +38,13 @@ func (st *Stage) restoreVersions(kept snapshot.Kept) []*versions.Version {
 	return restored
 }
 
-// Kept returns the earlier versions that are served in place of broken ones, and what the sources remember.
+// Kept returns the state that must survive a restart: the last good versions of invalid objects, and the state of the readers.
 func (st *Stage) Kept() snapshot.Kept {
 	var earlier []*versions.Version
 	for e := range st.Inputs.StandIns {
 		id := e.Parsed.ID()
-		if v := cmp.Or(st.lastGood[id], st.lastRegexes[id]); v != nil && v != e.Parsed { // stillClosing needs the second
+		// Without a last good version, store the last version with valid regexes. It is needed to keep their paths blocked.
+		if v := cmp.Or(st.lastGood[id], st.lastRegexes[id]); v != nil && v != e.Parsed {
 			earlier = append(earlier, v)
 		}
 	}
@@ -53,7 +55,7 @@ func (st *Stage) Kept() snapshot.Kept {
 func (st *Stage) Remember(kept snapshot.Kept) {
 	for _, v := range st.restoreVersions(kept) {
 		st.rememberRegexes(v)
-		if v.Withheld == "" {
+		if v.Withheld == "" { // A version whose access control cannot be enforced never counts as good.
 			st.lastGood[v.ID()] = v
 		}
 	}

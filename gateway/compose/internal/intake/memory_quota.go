@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// LimitMemory makes all objects fit into the proxy's memory; a full proxy would accept no more changes from anybody. If a
-// namespace asks for more than its fair share, the paths of its youngest objects return 503.
+// LimitMemory makes all objects fit into the proxy's memory, because a full proxy would reject every further change. If a namespace
+// needs more than its fair share, the paths of its youngest objects return 503.
 func (st *Stage) LimitMemory() {
 	in := &st.Inputs
 	if !in.SizeChanged || in.TotalSize <= fairshare.Most(st.StateBytes) && in.OverQuota == 0 {
@@ -32,7 +32,7 @@ func (st *Stage) LimitMemory() {
 	in.OverQuota = 0
 	for n, e := range entries {
 		share := fairshare.Served
-		if verdicts != nil {
+		if verdicts != nil { // nil means that everything fits.
 			share = verdicts[n]
 		}
 		if share != fairshare.Served {
@@ -42,6 +42,7 @@ func (st *Stage) LimitMemory() {
 	}
 }
 
+// applyQuotaDecision serves, blocks or drops an object according to the quota decision, and updates its indexes and its problem.
 func (st *Stage) giveShare(e *core.Entry, share fairshare.Verdict) {
 	if share == e.Share {
 		return

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// protect makes sure that the served version opens nothing that the newest version protects. If a last good version is served, the
-// paths that only the newest one protects are added to it as closed paths.
+// enforceNewestProtection makes sure that serving an older version never exposes a path that the newest version protects. If a last
+// good version is served, the paths that only the newest version protects are added to it as closed paths, which reject all requests.
 func (st *Stage) protect(e *core.Entry) []problem.Problem {
 	newest := e.Newest
 	e.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(e.Served))
@@ -29,7 +29,8 @@ func (st *Stage) protect(e *core.Entry) []problem.Problem {
 		e.Clients = e.Clients.Within(newest.Clients)
 		e.Served, closed = e.Served.Covering(newest)
 	} else {
-		// The newest version is a draft, and may have lost paths to its mistake.
+		// The older version is not a safe substitute. Close its paths too, because the newest manifest could be read only in part, and some
+		// of its paths may be missing.
 		e.Served = newest.WithPathsOf(e.Served, anyPath)
 		e.Closed = versions.UnservedVersion
 		e.Clients = newest.Clients
@@ -51,8 +52,8 @@ func closedByMistake(v *versions.Version, what string) problem.Problem {
 		v.Kind, what))
 }
 
-// stillClosing gives what is closed of a version with access control that is not served. Where one of its regexes cannot be run,
-// nobody knows what it would match: what the regexes of the version before matched stays closed, too.
+// withEarlierRegexPaths handles a version that has access control. If one of its regexes cannot be run, it is unknown which requests
+// that regex should protect. The regex paths of the previous version are then added as closed paths.
 func (st *Stage) stillClosing(v *versions.Version) *versions.Version {
 	if st.RegexesAccepted(v) {
 		st.rememberRegexes(v.AsWritten())
@@ -66,7 +67,8 @@ func (st *Stage) stillClosing(v *versions.Version) *versions.Version {
 
 func anyPath(*claim.Path) bool { return true }
 
-// protectedServices lists the backends of protected paths. Those of canaries count, because they get the checks of other paths.
+// protectedServices lists the backends of the paths that have access control. A canary's backends always count, because a canary
+// inherits the access control of its main Ingress.
 func (st *Stage) protectedServices(e *core.Entry) (services []snapshot.Key) {
 	if e.Served == nil {
 		return nil

@@ -11,8 +11,10 @@ import (
 	"headgate/gateway/redact"
 )
 
-// maxIdleVerdicts is how many verdicts on regexes that nobody writes any more are kept before they
-// are swept.
+// nginx runs regexes with PCRE, so the proxy validates each pattern before it is served. Its result is called a verdict: the compile
+// error, or "" for a valid pattern. RegexVerdicts caches the verdicts.
+//
+// maxIdleVerdicts is how many unused verdicts may accumulate before they are evicted.
 const maxIdleVerdicts = 10_000
 
 // regexProblems reports which regexes of the version the proxy has rejected.
@@ -25,7 +27,7 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 	}
 	problems := st.patternProblems(v, v.Patterns...)
 	if v.HasRules() {
-		return problems // see judgeRegex
+		return problems // The Gateway API translator reports invalid regexes in route matches.
 	}
 	for i := range v.Hosts {
 		for j := range v.Hosts[i].Paths {
@@ -39,14 +41,14 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 	return problems
 }
 
-// rememberRegexes keeps a version whose regexes the proxy has accepted.
+// rememberRegexes records a version as the latest one whose regexes are all valid.
 func (st *Stage) rememberRegexes(v *versions.Version) {
 	if len(v.Regexes) > 0 {
 		st.lastRegexes[v.ID()] = v
 	}
 }
 
-// UnknownRegexes lists the patterns of our objects without a verdict, sorted.
+// UnknownRegexes lists the patterns that the proxy has not validated yet, sorted.
 func (st *Stage) UnknownRegexes() []string {
 	unknown := map[string]struct{}{}
 	st.eachPattern(func(pattern string) {
@@ -57,7 +59,7 @@ func (st *Stage) UnknownRegexes() []string {
 	return slices.Sorted(maps.Keys(unknown))
 }
 
-// eachPattern visits the regexes of the versions that are served or wait to be.
+// eachPattern visits the regexes in the newest and the served version of each object that is meant for this gateway.
 func (st *Stage) eachPattern(visit func(string)) {
 	for e := range st.Inputs.WithPatterns {
 		if !e.Ours {
@@ -70,7 +72,7 @@ func (st *Stage) eachPattern(visit func(string)) {
 	}
 }
 
-// ForgetRegexes sweeps verdicts that nobody needs once there are many.
+// ForgetRegexes evicts the unused verdicts once there are too many.
 func (st *Stage) ForgetRegexes() {
 	if len(st.RegexVerdicts) <= maxIdleVerdicts {
 		return
@@ -86,8 +88,7 @@ func (st *Stage) ForgetRegexes() {
 	})
 }
 
-// LearnRegexes takes the proxy's verdict on patterns of Result.UnknownRegexes: "" for one that compiles,
-// else the error text. The next Build uses it.
+// LearnRegexes stores new verdicts, and marks the objects that use those patterns for the next build.
 func (st *Stage) LearnRegexes(verdicts map[string]string) {
 	changed := map[string]bool{}
 	for pattern, verdict := range verdicts {
@@ -110,7 +111,7 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 	}
 }
 
-// rulesHeldBack says why a regular expression of the rules cannot be run, or returns "".
+// annotationRegexError explains why a regex in an annotation, such as a snippet, cannot be run, or returns "".
 func (st *Stage) rulesHeldBack(v *versions.Version) string {
 	for _, pattern := range v.Patterns {
 		switch verdict, known := st.RegexVerdicts[pattern.Text]; {

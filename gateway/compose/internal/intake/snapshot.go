@@ -49,7 +49,8 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 	in.Last = s
 }
 
-// takeClaims takes in what has changed for one source.
+// readClaims reads the changed objects of one source. A claim is the translated form of an object: the hosts, paths and ports that it
+// asks for. If ownership may have changed, for example through an IngressClass, all objects of the source are re-evaluated.
 func (st *Stage) takeClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
 	ownersChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { st.takeClaim(kind, key, c) })
 	if !ownersChanged {
@@ -68,7 +69,8 @@ func (st *Stage) takeClaim(source string, key claim.Key, c *claim.Claim) {
 	old := in.Entries[key]
 	var next *core.Entry
 	if c != nil {
-		next = &core.Entry{Source: source, Parsed: versions.New(c), Ours: old != nil && old.Ours} // as inputs.served has it; settle decides
+		// Carry over Ours and Shadowed, so that they still agree with the lists in Inputs. ChooseVersions updates both.
+		next = &core.Entry{Source: source, Parsed: versions.New(c), Ours: old != nil && old.Ours}
 		next.Shadowed = old != nil && old.Shadowed
 		in.Unsettled[next] = struct{}{}
 	}
@@ -79,6 +81,7 @@ func (st *Stage) takeClaim(source string, key claim.Key, c *claim.Claim) {
 	in.Forget(old)
 	st.policies.SetUser(old, nil)
 	st.AllProblems.Set("state", key.String(), nil)
+	// The last good version must not outlive its object, or pass to a new object with the same name.
 	if id := old.Parsed.ID(); next == nil || next.Parsed.ID() != id {
 		delete(st.lastGood, id)
 		delete(st.lastRegexes, id)

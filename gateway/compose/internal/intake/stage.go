@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stage holds the readers of all sources, and the last good versions of their objects.
+// Stage is the first build stage. It has a reader for each kind of object, and keeps the last good version of each object.
 type Stage struct {
 	*core.State
 	certs     *certs.Stage
@@ -23,7 +23,7 @@ type Stage struct {
 	readers map[string]claim.Reader // by kind
 	// lastGood has the newest version of each object that could be served.
 	lastGood map[versions.ID]*versions.Version
-	// lastRegexes has the newest version whose regular expressions the proxy accepted, whether it was served or closed.
+	// lastRegexes has the newest version of each object whose regexes were all valid, even if that version returned 503 for another reason.
 	lastRegexes map[versions.ID]*versions.Version
 }
 
@@ -48,10 +48,11 @@ func New(
 	return st
 }
 
-// Reserve makes room for so many objects before the first build.
+// Reserve preallocates memory for the given number of objects before the first build.
 func (st *Stage) Reserve(objects int) { collection.Reserve(&st.lastGood, objects) }
 
-// Report has the source of Gateway API compute its statuses. It also returns the Secrets and ConfigMaps that the source references.
+// Report asks the Gateway API reader to compute the statuses of its objects. It also returns the Secrets and ConfigMaps that they
+// reference.
 func (st *Stage) Report(findings claim.Findings) (report claim.Report, secrets, configMaps []snapshot.Key) {
 	for _, reader := range st.readers {
 		if reporter, ok := reader.(claim.Reporter); ok {
@@ -64,6 +65,7 @@ func (st *Stage) Report(findings claim.Findings) (report claim.Report, secrets, 
 	return report, secrets, configMaps
 }
 
+// shareRegexVerdicts lets the Gateway API reader look up which regexes the proxy has accepted.
 func (st *Stage) shareRegexVerdicts() {
 	for _, reader := range st.readers {
 		if reporter, ok := reader.(claim.Reporter); ok {

@@ -17,17 +17,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// DirectReturn says which ports hand their packets to nodes. It is not part of the model, because only the kernel needs it.
+// DirectReturn says which load balancer ports use direct server return (DSR). With DSR, the edge host forwards packets unchanged to a
+// node, so pods see the client IP. Nodes accept those packets only if the Service's status lists the address with "ipMode: VIP".
+// DirectReturn is not part of the model, because only the kernel's rules need it.
 type DirectReturn struct {
-	// Ports are those that ask for it, and whose nodes are known.
+	// Ports holds the ports that request DSR and whose nodes are known.
 	Ports map[forward.Key]*forward.Direct
-	// Obstacles say why ports that ask for it do not have it.
+	// Obstacles explains why a port that requests DSR does not have it.
 	Obstacles map[forward.Key]string
-	// Addresses are those of each Service that need the ipMode VIP.
+	// Addresses lists the addresses of each Service that need "ipMode: VIP" in its status.
 	Addresses map[snapshot.Key][]netip.Addr
-	// Draining are those of Addresses whose direct return has ended. They keep the ipMode VIP for the connections that are still open.
+	// Draining marks the addresses that no longer use DSR, but keep "ipMode: VIP" until their open connections end.
 	Draining map[netip.Addr]bool
-	// faults has the verdicts of the ports with nodes that fail their probes.
+	// faults holds the probe results of the ports for which some nodes fail.
 	faults map[forward.Key]forward.Verdict
 }
 
@@ -69,23 +71,23 @@ func leftOutMessage(port forward.Key, v forward.Verdict) string {
 	return fmt.Sprintf("%s no new connections to %s, because %s", nodes, port.Address.Addr(), v.Fault)
 }
 
-// UseDirectVerdicts sets what the VIP process has found out about the hosts, for the next Build. The map must not change afterwards.
-// It is nil while that process has not answered.
+// UseDirectVerdicts sets the results of the DSR probes for the next build. The map must not change afterwards. It is nil until the VIP
+// process, which runs the probes, has responded.
 func (st *Stage) UseDirectVerdicts(verdicts map[forward.Key]forward.Verdict) {
 	st.directVerdicts = verdicts
 }
 
-// directRequest is one address of a Service that asks for direct return. The ipMode holds for all its ports.
+// directRequest is one address of a Service that requests DSR. All its ports are decided together, because ipMode applies to the address.
 type directRequest struct {
 	entry   *core.Entry
 	service *snapshot.Service
 	address netip.Addr
 	streams []*model.Stream
-	// insists is set if an annotation asks for it.
+	// explicit is set if an annotation requests DSR, rather than the configured default.
 	insists bool
 	// ending is set if the Service no longer asks for direct return, but still has the ipMode VIP from it.
 	ending bool
-	// sharers are the other objects on the address.
+	// sharers are the other objects that use the same address.
 	sharers []claim.Key
 }
 
@@ -95,8 +97,8 @@ const (
 	oneSource    = "all clients share one source address, and with it the bans and limits of the application; "
 )
 
-// requestDirect notes the addresses of a load balancer that ask for direct return. It warns if pods expect the addresses of their
-// clients, and will not get them.
+// collectDirectRequests records the addresses of a load balancer that request DSR. It warns if the Service expects its pods to see
+// client IPs (externalTrafficPolicy: Local), but they will not.
 func (s *streamBuild) requestDirect(e *core.Entry) {
 	service := s.Inputs.Services[e.Served.Meta.Key]
 	if e.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
@@ -123,20 +125,21 @@ func (s *streamBuild) requestDirect(e *core.Entry) {
 			"do without them, or set " + annotations.ProxyProtocol + ": v2")
 	case proxied && has(model.UDP):
 		warn("the PROXY protocol names them only on TCP ports; move the UDP ports to a Service with direct return")
-	case proxied:
+	case proxied: // The PROXY protocol carries the client IP.
 	case options.DirectReturn == claim.No || options.DirectReturn == claim.Unsaid && !s.Options.DirectReturn:
 		warn("set " + annotations.DirectReturn + `: "true", or write Cluster to end this warning`)
 	default:
 		s.addRequests(directRequest{entry: e, service: service, insists: options.DirectReturn == claim.Yes})
 		return
 	}
-	// While the ipMode is VIP, kube-proxy leads clients in the cluster straight to the pods, without the header of the PROXY protocol.
+	// Drain the old DSR connections, unless the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster
+	// clients straight to the pods, without a PROXY header.
 	if status := service.LoadBalancer.Status; status.Ours && len(status.Direct) > 0 && options.SendProxy == 0 {
 		s.addRequests(directRequest{entry: e, service: service, ending: true})
 	}
 }
 
-// addRequests adds one for each address that has ports.
+// addRequests adds a copy of the request for each address on which the Service has ports.
 func (s *streamBuild) addRequests(template directRequest) {
 	served := template.entry.Served
 	for _, a := range ipam.Addresses(s.leases[served.Key()]) {
@@ -169,18 +172,18 @@ func (s *streamBuild) findSharers() {
 	}
 }
 
-// directPlan is the work on one wish.
+// directPlan is the decision about one directRequest.
 type directPlan struct {
 	*directRequest
 	ports    map[forward.Key]*forward.Direct
-	obstacle string
-	ready    bool // all hosts can serve all its ports
-	// draining is set if the ipMode must stay VIP for open connections, should direct return be off.
+	obstacle string // why DSR is not possible, or ""
+	ready    bool   // all hosts can serve all its ports
+	// draining is set if DSR connections may still be open, so that ipMode must stay VIP even if DSR is turned off.
 	draining bool
 	faults   map[forward.Key]forward.Verdict
 }
 
-// PlanDirectReturn runs in each build, because it depends on endpoints, nodes and verdicts.
+// PlanDirectReturn decides which ports use DSR. It runs in every build, because it depends on endpoints, nodes and probe results.
 func (st *Stage) PlanDirectReturn() DirectReturn {
 	if len(st.built.direct) == 0 {
 		st.AllProblems.Set("direct", "", nil)
@@ -242,7 +245,7 @@ func (d DirectReturn) drain(p directPlan) {
 	}
 }
 
-// warnings returns at most one problem for an address, because its ports usually share their fault.
+// warnings returns at most one problem per address, because its ports usually fail for the same reason.
 func (d DirectReturn) warnings(p directPlan) []problem.Problem {
 	obstacle := p.obstacle
 	leftOut := ""
@@ -268,6 +271,7 @@ func (p *directPlan) inStatus() bool {
 	return slices.Contains(p.service.LoadBalancer.Status.Direct, p.address)
 }
 
+// refuseSharing disables DSR because another user of the address does not use it, unless an annotation explicitly requests DSR.
 func (p *directPlan) refuseSharing(with string) {
 	if !p.insists {
 		p.draining = false // the ipMode VIP harms the other user of the address
@@ -276,7 +280,8 @@ func (p *directPlan) refuseSharing(with string) {
 	}
 }
 
-// add leaves the ipMode as it is while the hosts have not all answered.
+// addPlan records a decision. DSR starts in two steps: ipMode becomes VIP once all edge hosts are ready, and the ports switch once the
+// status shows that. While some hosts have not responded, ipMode stays as it is.
 func (d DirectReturn) add(p directPlan) {
 	on := p.obstacle == "" && p.inStatus()
 	if on || p.obstacle == "" && p.ready {
@@ -327,7 +332,8 @@ func (st *Stage) planRequest(w *directRequest) directPlan {
 	return p
 }
 
-// clusterIPFor prefers that of the API server: all nodes have had it for a long time, and one probe serves all Services.
+// clusterIPFor returns an IPv4 cluster IP to probe nodes with. It prefers the API server's Service, because all nodes have long known
+// that address, and one probe then covers all Services.
 func (st *Stage) clusterIPFor(w *directRequest) netip.Addr {
 	for _, s := range []*snapshot.Service{st.Inputs.Services[snapshot.Key{Namespace: "default", Name: "kubernetes"}], w.service} {
 		if s == nil || w.address.Is6() {
@@ -340,8 +346,8 @@ func (st *Stage) clusterIPFor(w *directRequest) netip.Addr {
 	return netip.Addr{}
 }
 
-// nodesOf weighs the nodes of a stream by their pods. A pod that is not probed or not reachable from here counts: only its node must be.
-// It also returns the value of forward.Direct.Controls.
+// nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if it is not probed or cannot be reached
+// from this host, because DSR only needs to reach its node. controls maps nodes to a healthy endpoint (see forward.Direct.Controls).
 func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[netip.Addr]netip.AddrPort, obstacle string) {
 	if st.upstreams.ShiftedFromHome(s.Upstream) {
 		return nil, nil, "another cluster shares its traffic, and only nodes of the home cluster accept the address: " +
@@ -400,6 +406,7 @@ func (st *Stage) nodeNamed(name string) *snapshot.Node {
 	return nil
 }
 
+// nodeAddress returns an address of the node to which packets may be forwarded, in the endpoint's IP family.
 func (st *Stage) nodeAddress(node *snapshot.Node, e reach.Endpoint) (a netip.Addr, obstacle string) {
 	var probed []netip.Addr
 	if state := st.upstreams.Ways.Nodes[e.Node]; state != nil {

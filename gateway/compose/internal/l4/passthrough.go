@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// composePassthrough adds the streams of the passthrough hosts, those of the oldest objects first.
+// addPassthroughStreams adds a TCP stream for each Ingress host with ssl-passthrough, oldest Ingress first.
 func (s *streamBuild) composePassthrough() {
 	all := slices.SortedFunc(maps.Values(s.ingresses.Passthroughs), func(a, b *ingresshost.Passthrough) int {
 		return cmp.Or(core.CompareAge(a.Entry, b.Entry), cmp.Compare(a.Stream.ServerName, b.Stream.ServerName),
@@ -19,6 +19,7 @@ func (s *streamBuild) composePassthrough() {
 	})
 	var sources []netip.Prefix
 	for i, p := range all {
+		// Compute the allowed client ranges only once per Ingress. The sorting keeps its hosts together.
 		if i == 0 || p.Entry != all[i-1].Entry {
 			sources = p.Entry.Clients.Within(s.unblocked()).Prefixes()
 		}
@@ -26,7 +27,7 @@ func (s *streamBuild) composePassthrough() {
 	}
 }
 
-// unblocked are the clients that the administrator lets use the proxy; nil means all.
+// globalAllowList returns the client IPs that the configuration allows to use the proxy. nil allows all.
 func (s *streamBuild) unblocked() *model.Clients {
 	if rules := s.Options.Settings.Rules; rules != nil {
 		return rules.Clients

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// addressesOf lists where a stream is to be served.
+// addressesOf returns the addresses and ports on which a TCP or UDP stream listens.
 func (s *streamBuild) addressesOf(e *core.Entry, c *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
 	switch c.On {
@@ -24,7 +24,7 @@ func (s *streamBuild) addressesOf(e *core.Entry, c *claim.Stream) []netip.AddrPo
 		addresses = ipam.Addresses(s.leases[e.Served.Key()])
 	case claim.OnListeners:
 		addresses = s.listenerAddresses(e, c)
-	case claim.OnGateway: // see composeRoute
+	case claim.OnGateway: // Gateway API routes use the addresses of their listener instead.
 	}
 	var all []netip.AddrPort
 	for _, a := range addresses {
@@ -52,7 +52,8 @@ func (s *streamBuild) httpsListeners(class model.ClassName) []netip.AddrPort {
 	return all
 }
 
-// listenerAddresses returns only the VIPs for a port that the hosts need: forwarding port 22 must not lock the administrator out.
+// listenerAddresses returns the addresses of the proxy's listeners. If the edge hosts need the port themselves, it returns only the
+// VIPs, so that forwarding port 22, for example, cannot lock the administrator out.
 func (s *streamBuild) listenerAddresses(e *core.Entry, c *claim.Stream) []netip.Addr {
 	var addresses []netip.Addr
 	for _, l := range s.listenersOf(c.Class) {
@@ -73,13 +74,13 @@ func (s *streamBuild) listenerAddresses(e *core.Entry, c *claim.Stream) []netip.
 	return vips
 }
 
-// portIsFree reports a problem if an older stream or a listener of the proxy has the port.
+// portIsFree returns false, and records a problem, if an older stream or a listener already uses the stream's port.
 func (s *streamBuild) portIsFree(e *core.Entry, c *claim.Stream, stream *model.Stream) bool {
 	address := stream.Address.Addr()
 	pooled := c.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, address)
 	key := keyOfStream(stream)
 	onVIP := c.On == claim.OnAllocated && !pooled || c.On == claim.OnListeners && c.Class != ""
-	if s.byKey[key] == nil && onVIP { // a stream on all addresses has the configured VIPs, too
+	if s.byKey[key] == nil && onVIP { // A stream on 0.0.0.0 or :: also occupies the configured VIPs, so look for one.
 		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), c.Port)
 	}
 	if owner := s.byKey[key]; owner != nil {
@@ -116,18 +117,19 @@ func (s *streamBuild) portIsFree(e *core.Entry, c *claim.Stream, stream *model.S
 	return true
 }
 
-// What the streams of one namespace may take. A port counts once for each of its addresses, and a source range once for each port.
+// These are the quotas of one namespace. A port counts once for each of its addresses, and a source range once for each port.
 const (
 	maxStreams      = 8192
 	maxSockets      = 256
 	maxSourceRanges = 65536
 	maxServerNames  = 65536
-	// splitStreams is what a port with several backends counts as: it has that many times the slots in the kernel.
+	// A port with several backends counts as multiBackendCost ports, because it needs that many times the slots in the kernel.
 	splitStreams = 8
 )
 
 type streamShare struct{ streams, sockets, sourceRanges, serverNames int }
 
+// chargeQuota counts a stream against its namespace's quota. If it does not fit, it records a problem and returns false.
 func (s *streamBuild) withinShare(e *core.Entry, stream *model.Stream) bool {
 	used := s.used[stream.Namespace]
 	used.streams++

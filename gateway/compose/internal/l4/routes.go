@@ -14,20 +14,22 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// RoutePlace is what one route gets: a server name of a TLS listener, or with "" a whole TCP or UDP listener.
+// RouteSlot is the part of a Gateway listener that only one route can own: a server name on a TLS listener, or a whole TCP or UDP
+// listener if Name is "".
 type RoutePlace struct {
 	Listener model.ListenerID
 	Name     model.HostName
 }
 
-// routeBackend is a backend of a route. With port 0, its share is refused.
+// routeBackend is a backend of a route. Port 0 means that it is unusable, and its share of the connections is refused.
 type routeBackend struct {
 	model.StreamBackend
 	service *snapshot.Service
 	port    uint16
 }
 
-// composeRoute adds a stream for each address of the listener of a Gateway. Routes come in the order of their age.
+// addRouteStreams adds the streams of a TCPRoute, UDPRoute or TLSRoute, one for each address of its listener. Call it for the oldest
+// route first, because the first route wins a conflict.
 func (s *streamBuild) composeRoute(e *core.Entry, c *claim.Stream) {
 	l := s.placement.Gateways.Placed[c.Listener]
 	if l == nil {
@@ -37,6 +39,7 @@ func (s *streamBuild) composeRoute(e *core.Entry, c *claim.Stream) {
 	var refused []model.HostName
 	allowed.ServerNames, refused = s.keepFromRoute(e, c, c.ServerNames)
 	if len(refused) > 0 && len(allowed.ServerNames) > 0 && !s.isolated(l, refused[0]) {
+		// A stream without backends refuses the connections for the dashboard's hostname.
 		s.addRoute(e, &claim.Stream{Field: c.Field, On: c.On, Transport: c.Transport, Listener: c.Listener}, l, refused)
 	}
 	s.addRoute(e, c, l, s.takePlaces(e, &allowed, l))
@@ -76,7 +79,8 @@ func (s *streamBuild) addRoute(e *core.Entry, c *claim.Stream, l *placement.List
 	}
 }
 
-// takePlaces returns the names that no older route has, and whose connections no more specific listener gets.
+// claimServerNames assigns server names to the route, and returns them. It skips names that an older route owns, or whose connections
+// go to a more specific listener.
 func (s *streamBuild) takePlaces(e *core.Entry, c *claim.Stream, l *placement.Listener) (names []model.HostName) {
 	wanted := c.ServerNames
 	if l.Protocol != claim.ListenTLS {
@@ -104,8 +108,8 @@ func (s *streamBuild) takePlaces(e *core.Entry, c *claim.Stream, l *placement.Li
 	return names
 }
 
-// isolated reports whether, on all addresses of a listener, a more specific one gets the connections for a name. Between
-// the Gateways of two namespaces, hostNames decides.
+// isShadowed reports whether a more specific listener gets the connections for a name on all addresses of this listener. It considers
+// only Gateways in the same namespace; the conflict stage decides between namespaces.
 func (s *streamBuild) isolated(l *placement.Listener, name model.HostName) bool {
 	return !slices.ContainsFunc(l.Addresses, func(a netip.AddrPort) bool {
 		listeners := s.placement.Gateways.Slots.Sharing(l, a.Addr())
@@ -120,7 +124,8 @@ func (s *streamBuild) isolated(l *placement.Listener, name model.HostName) bool 
 	})
 }
 
-// routeBackends looks the backends up, and gives the stream what their Services ask for. Upstreams depend on its address, and come later.
+// resolveBackends looks up the route's Services, and copies the options from their annotations to the stream. Upstreams are assigned
+// later, because they depend on the stream's address.
 func (s *streamBuild) routeBackends(e *core.Entry, c *claim.Stream, stream *model.Stream) (backends []routeBackend) {
 	for _, claimed := range c.Backends {
 		one := claim.Stream{
@@ -147,7 +152,7 @@ func (s *streamBuild) routeBackends(e *core.Entry, c *claim.Stream, stream *mode
 	return backends
 }
 
-// useBackends names the upstreams, and adds up the weights of equal ones.
+// assignUpstreams sets the upstream of each backend, and merges backends with the same upstream by adding their weights.
 func (s *streamBuild) useBackends(stream *model.Stream, backends []routeBackend) (list []model.StreamBackend) {
 	for _, b := range backends {
 		if b.port != 0 {
@@ -164,7 +169,7 @@ func (s *streamBuild) useBackends(stream *model.Stream, backends []routeBackend)
 	return list
 }
 
-// processMayListen reports a problem if a TCP route needs a socket on a port that the proxy has on all addresses.
+// canOpenSocket returns false, and records a problem, if a TCP route needs a socket on a port that nginx listens on for all addresses.
 func (s *streamBuild) processMayListen(e *core.Entry, c *claim.Stream, stream *model.Stream) bool {
 	if stream.InKernel() || stream.ServerName != "" || stream.Transport != model.TCP ||
 		!slices.ContainsFunc(s.placement.ModelListeners(), func(l model.Listener) bool { return l.Covers(stream.Address) }) {
@@ -176,9 +181,9 @@ func (s *streamBuild) processMayListen(e *core.Entry, c *claim.Stream, stream *m
 	return false
 }
 
-// keepFromRoute takes the reserved host out of the server names of another namespace's TLSRoute. If a wildcard covers the host, and
-// nobody has it on that listener, refused is the name of a stream that must refuse it. For HTTP,
-// lua/headgate/route/protection/reserved.lua does this.
+// excludeDashboardHost removes the dashboard's reserved hostname from the server names of a TLSRoute in another namespace. A wildcard
+// of the route could still match it. Unless the dashboard's own route is on the same listener, the hostname is therefore returned in
+// refused, and the caller must block it. lua/headgate/route/protection/reserved.lua does the same for HTTP.
 func (s *streamBuild) keepFromRoute(e *core.Entry, c *claim.Stream, names []model.HostName) (rest, refused []model.HostName) {
 	d := s.Options.Dashboard
 	covers := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }

@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/forward"
 )
 
-// Stage holds the streams of the previous build.
+// Stage is the build stage for streams, which are forwarded TCP and UDP ports. It keeps the streams of the previous build.
 type Stage struct {
 	*core.State
 	upstreams *upstream.Stage
@@ -16,7 +16,7 @@ type Stage struct {
 	placement *placement.Stage
 
 	built          streamOutputs
-	directVerdicts map[forward.Key]forward.Verdict
+	directVerdicts map[forward.Key]forward.Verdict // results of the probes for direct server return
 }
 
 // New returns the stage as it is before the first build.

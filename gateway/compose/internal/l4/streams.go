@@ -18,22 +18,22 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// streamOutputs are the streams of the last model, and what they were made from. Streams compete for addresses and ports, so all are
-// composed again when one changes. A change of endpoints reaches only upstreams.
+// streamOutputs holds the streams (forwarded TCP and UDP ports) of the last build, and their dependencies. Streams compete for
+// addresses and ports, so all are rebuilt when one changes. Changed endpoints affect only the upstreams.
 type streamOutputs struct {
 	streamParts
-	all, open []*model.Stream // sorted; see claim.Stream.OnlyWithPeers
+	all, open []*model.Stream // sorted; open omits the streams that are waiting for endpoints
 }
 
 type streamParts struct {
 	byKey         map[streamKey]*model.Stream
-	onlyWithPeers map[streamKey]bool
-	refs          map[upstream.Ref]struct{}
-	services      map[snapshot.Key]struct{} // looked at, existing or not
-	direct        []*directRequest
+	onlyWithPeers map[streamKey]bool        // streams that listen only while they have endpoints
+	refs          map[upstream.Ref]struct{} // the upstreams in use
+	services      map[snapshot.Key]struct{} // the Services that were looked up, even if they do not exist
+	direct        []*directRequest          // requests for direct server return
 }
 
-// streamKey is what may exist once.
+// streamKey identifies a stream. Two streams with the same key conflict.
 type streamKey struct {
 	address    netip.AddrPort
 	transport  model.Transport
@@ -45,14 +45,14 @@ func keyOfStream(s *model.Stream) streamKey {
 	return streamKey{s.Address, s.Transport, s.ServerName, s.Listener}
 }
 
-// streamBuild is the work on all streams.
+// streamBuild holds the temporary state while all streams are rebuilt.
 type streamBuild struct {
 	*Stage
 	streamParts
-	leases    map[claim.Key][]model.ServiceAddress
-	used      map[string]streamShare // by namespace
+	leases    map[claim.Key][]model.ServiceAddress // the addresses assigned to each object
+	used      map[string]streamShare               // quota usage, by namespace
 	places    map[RoutePlace]*core.Entry
-	overShare *core.Entry // its further ports are not looked at
+	overShare *core.Entry // the object that has just exceeded its quota; its other ports are skipped
 	problems  []problem.Problem
 }
 
@@ -105,7 +105,8 @@ func (st *Stage) Build() map[RoutePlace]*core.Entry {
 	return s.places
 }
 
-// Streams returns the streams of the model, in the same list as before while they are the same, and those that wait for peers.
+// Streams returns the streams to serve, and the streams that are waiting for endpoints. If the open streams have not changed, it
+// returns the same slice as before.
 func (st *Stage) Streams() (open, closed []*model.Stream) {
 	out := &st.built
 	open = out.all
@@ -124,7 +125,7 @@ func (st *Stage) Streams() (open, closed []*model.Stream) {
 	return out.open, closed
 }
 
-// compose adds one stream for each address of a claimed one.
+// addStreams adds a stream for each address on which the requested port listens. sources are the allowed client IP ranges.
 func (s *streamBuild) compose(e *core.Entry, c *claim.Stream, sources []netip.Prefix) {
 	addresses := s.addressesOf(e, c)
 	if len(addresses) == 0 {
@@ -151,7 +152,8 @@ func (s *streamBuild) compose(e *core.Entry, c *claim.Stream, sources []netip.Pr
 		}
 		if port != 0 && e.Closed == "" {
 			ref := upstream.StreamRef(service.Key, port, &stream)
-			readsCluster := !s.Options.Addresses.ByHash // ByStatus would not do: a preview turns it off
+			// ByHash is off if there is a cluster. ByStatus cannot be used for this test, because previews turn it off.
+			readsCluster := !s.Options.Addresses.ByHash
 			if c.On == claim.OnAllocated && service.Applied() && readsCluster {
 				ref = ref.ForAppliedService()
 			}
@@ -170,12 +172,12 @@ func (s *streamBuild) add(stream *model.Stream) {
 	s.byKey[key] = collection.ReuseIfEqual(s.built.byKey[key], stream)
 }
 
-// hasFamily takes a Service that names no family for one of IPv4.
+// hasFamily reports whether a Service supports the IP family of an address. A Service that lists no families counts as IPv4.
 func hasFamily(service *snapshot.Service, a netip.Addr) bool {
 	return slices.Contains(service.Families, snapshot.FamilyOf(a)) || len(service.Families) == 0 && a.Is4()
 }
 
-// setOptions joins what the claim and the Service say.
+// setOptions merges the options of the requested stream with those from the Service's annotations.
 func (s *streamBuild) setOptions(stream *model.Stream, c *claim.Stream, service *snapshot.Service) {
 	if c.Transport != model.TCP {
 		return
@@ -184,14 +186,14 @@ func (s *streamBuild) setOptions(stream *model.Stream, c *claim.Stream, service 
 	if service != nil && s.upstreams.ServiceAnnotations[service.Key] != nil {
 		more = s.upstreams.ServiceAnnotations[service.Key].Stream
 	}
-	// Only the object that has the port says what its clients send.
+	// Only the object that owns the port may declare that its clients send the PROXY protocol.
 	stream.AcceptProxy = c.Options.AcceptProxy || more.AcceptProxy && c.On == claim.OnAllocated
 	stream.SendProxy = cmp.Or(more.SendProxy, c.Options.SendProxy)
 	stream.Retry = c.Options.Retry || more.Retry
 	stream.AccessLog = c.Options.AccessLog || more.AccessLog
 }
 
-// backendOf returns the Service of a stream, or nil, and its port, or 0 if connections are to be refused.
+// backendOf returns the Service and the port of a stream. The port is 0 if connections must be refused, and the Service may then be nil.
 func (s *streamBuild) backendOf(e *core.Entry, c *claim.Stream) (*snapshot.Service, uint16) {
 	const meanwhile = "; until then connections are refused"
 	if c.Backend.Invalid != "" {
@@ -205,7 +207,7 @@ func (s *streamBuild) backendOf(e *core.Entry, c *claim.Stream) (*snapshot.Servi
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
-	// Without our header, pods would believe one that a client sends.
+	// If pods expect a PROXY header and the gateway sends none, they would trust a forged header from the client.
 	if _, expected := service.Annotations[annotations.ProxyProtocol]; expected &&
 		s.upstreams.LacksProxyProtocol(service) && c.Transport == model.TCP {
 		s.report(e, c, problem.InvalidBackend, "Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
@@ -222,5 +224,5 @@ func (s *streamBuild) report(e *core.Entry, c *claim.Stream, reason problem.Reas
 	s.problems = append(s.problems, e.Served.Problem(c.Field, reason, fmt.Sprintf(format, args...)))
 }
 
-// protocolOf spells a transport as Services do.
+// protocolOf returns the name of a transport as it appears in a Service, such as "TCP".
 func protocolOf(t model.Transport) string { return strings.ToUpper(string(t)) }

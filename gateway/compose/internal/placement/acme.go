@@ -13,19 +13,20 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxOrderedBytes keeps the certificates that a listener has for its routes within its pushed object, beside those that it names.
+// maxOrderedBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the list
+// must fit into one record of the proxy's state.
 const maxOrderedBytes = 400 << 10
 
-// ListenerOrder is an order for a listener, or for one of its routes.
+// ListenerOrder is an ACME order for the hostname of a Gateway listener, or of one of its routes.
 type ListenerOrder struct {
 	claim.Order
 	Listener model.ListenerID
 }
 
-// routeOrders is what the listeners that order for their routes were last placed for: the oldest route of each host.
+// routeOrders remembers the oldest route of each hostname, for the listeners that order certificates for their routes.
 type routeOrders map[model.ListenerID]map[model.HostName]*versions.Version
 
-// routeNamesChanged reports whether a listener that orders for its routes has won or lost a name, or another route asks for it.
+// routeNamesChanged reports whether such a listener has gained or lost a hostname, or the oldest route of a hostname has changed.
 func (st *Stage) routeNamesChanged(touched []model.HostKey) bool {
 	return slices.ContainsFunc(touched, func(key model.HostKey) bool {
 		names := st.Gateways.routeOrders[key.Listener]
@@ -41,7 +42,8 @@ func (st *Stage) routeNamesChanged(touched []model.HostKey) bool {
 	})
 }
 
-// order notes what a listener wants of ACME. The certificates of its routes count for no share: else a tenant could close the listener.
+// orderCertificates records the ACME orders of a listener and its routes. The routes' certificates do not count towards the listener's
+// quota, because a tenant could otherwise disable the listener by adding routes.
 func (g *gatewayBuild) order(l *Listener) {
 	if l.Order != "" {
 		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.Order, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
@@ -66,15 +68,15 @@ func (g *gatewayBuild) order(l *Listener) {
 	l.Served.Waiting = append(l.Served.Waiting, list.waiting...)
 }
 
-// routeCertificates collects what a listener offers for the host names of its routes.
+// routeCertificates collects the certificates that a listener serves for the hostnames of its routes.
 type routeCertificates struct {
 	certificates []model.NamedCertificate
 	waiting      []model.HostName
 	listed       map[model.HostName]bool
-	room         int // in bytes
+	room         int
 }
 
-// add has a certificate served for a name. It reports false if there is no room left.
+// add serves a certificate for a hostname. It returns false if the size limit is exceeded.
 func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bool {
 	if r.listed[name] {
 		return true
@@ -89,14 +91,15 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 	return true
 }
 
-// wait has the generated certificate served for a name, as long as there is room.
+// addPending serves the generated fallback certificate for a hostname whose order is pending, if the size limit allows it.
 func (r *routeCertificates) wait(name model.HostName) {
 	if r.room -= len(name) + len(`"",`); r.room >= 0 {
 		r.waiting = append(r.waiting, name)
 	}
 }
 
-// serveRouteHost orders a certificate for one host name of a listener's routes, and chooses what is served for it now.
+// serveRouteHost orders a certificate for one hostname of a route, and chooses the certificate to serve now. A "stored" certificate
+// was obtained through ACME earlier. A listener with OnlyStored may use those, but orders no new ones.
 func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
@@ -111,17 +114,17 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	} else if choice = g.chooseWithoutOrder(l, host, stored); choice.Stored() {
 		warn(problem.CertificateNotRenewed, choice.NotRenewed(host)+": "+why)
 	} else if len(l.offered) == 0 && !l.OnlyStored {
-		warn(problem.CertificateNotIssued, why) // a route is told only if its listener has nothing else to offer
+		warn(problem.CertificateNotIssued, why) // Warn only if the listener has no certificate of its own.
 	}
 	if choice.Certificate == nil {
 		return
 	}
-	// No entry is needed if the listener offers the chosen certificate anyway, and no entry for a wildcard can get in its way.
+	// No entry is needed if the listener serves the chosen certificate anyway, and no wildcard entry can override it.
 	if slices.Contains(l.offered, choice.Key) && (!choice.AnyStored || choice.Stored() && choice.Standing == certs.Valid) {
 		return
 	}
-	// A valid wildcard gets one entry for all its hosts. An entry for a single host takes precedence over that one.
-	// With OnlyStored, such an entry would also displace the valid Secrets of other hosts.
+	// A valid wildcard certificate gets one entry for all its hosts, which entries for single hosts override. OnlyStored is an exception,
+	// because there the wildcard entry would also displace the valid Secrets of other hosts.
 	name := host
 	if choice.Stored() && choice.Standing == certs.Valid && !l.OnlyStored {
 		name = model.HostName(choice.Key.Name)

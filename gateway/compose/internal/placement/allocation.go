@@ -13,7 +13,7 @@ import (
 	"headgate/internal/sorted"
 )
 
-// TakePools has the addresses allocated again if pools, namespaces or nodes differ from those of the previous snapshot.
+// MarkIfPoolsChanged schedules a new allocation of addresses if pools, namespaces or nodes have changed since the previous snapshot.
 func (st *Stage) TakePools(next *snapshot.Snapshot) {
 	old := st.Inputs.Last
 	if st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses ||
@@ -22,7 +22,8 @@ func (st *Stage) TakePools(next *snapshot.Snapshot) {
 	}
 }
 
-// AllocateAddresses gives addresses to the entries that ask for them. It changes the deny-list, so it runs before hosts are built.
+// AllocateAddresses assigns IP addresses to Gateways and LoadBalancer Services. Each assignment is a lease. The addresses join the
+// deny-list for backends, so this must run before the hosts are built.
 func (st *Stage) AllocateAddresses() {
 	if !st.Inputs.DirtyStreams {
 		return
@@ -41,19 +42,23 @@ func (st *Stage) AllocateAddresses() {
 			st.locate(e, &in)
 		case e.Ours:
 			in.Claims = append(in.Claims, e.Parsed.Claim)
-		default:
+		default: // Another controller's object: its addresses must not be assigned again.
 			for _, a := range e.Parsed.Addresses.Status.Addresses {
 				in.Reserved[a] = e.Parsed.Key().String()
 			}
 		}
 	}
-	if in.ByStatus { // hosts without a common record could have different histories, and must still choose alike
+	// Use the history of freed addresses only if the hosts share it through the cluster. Otherwise their histories could differ, and they
+	// would assign different addresses.
+	if in.ByStatus {
 		st.Freed = st.Freed.Merge(ipam.ParseHistory(s.FreedAddresses)).Record(in.Previous, in.Claims)
 		in.History = st.Freed
 	}
 	leases, problems := ipam.Allocate(in)
 	if slices.ContainsFunc(in.Claims, in.ServesAtOnce) && !slices.EqualFunc(leases, in.Previous, ipam.Lease.Equal) {
-		in.Previous = leases // addresses that were given up are free now, and no change of a status will cause another build
+		// Allocate again, to reuse the addresses that were just released. These objects do not wait for a status update, so nothing else
+		// would trigger another build.
+		in.Previous = leases
 		leases, problems = ipam.Allocate(in)
 	}
 	st.Leases = leases
@@ -77,7 +82,7 @@ func (st *Stage) AllocateAddresses() {
 
 const edgeHost = "an edge host"
 
-// reserved names the owners of addresses that a pool may cover by mistake.
+// reservedAddresses returns the addresses that must never be assigned, even if a pool includes them, each with its owner.
 func (st *Stage) reserved() map[netip.Addr]string {
 	o := &st.Options
 	owners := map[netip.Addr]string{}
@@ -87,7 +92,7 @@ func (st *Stage) reserved() map[netip.Addr]string {
 		}
 	}
 	reserve(edgeHost, o.OwnAddresses...)
-	// The host also has the addresses of leases, until a moment after they have ended.
+	// Leased addresses also appear on this host's interfaces, until shortly after their lease ends. They must not count as the host's own.
 	leased := slices.Clone(st.leasedHere)
 	for _, l := range st.Leases {
 		leased = append(leased, ipam.Addresses(l.Served)...)

@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// chooseCertificate picks the best certificate for a hostname, and records the Secrets on which the choice depends.
 func (g *gatewayBuild) choose(host model.HostName, preferred, others []snapshot.Key) certs.Choice {
 	choice := g.certs.Choose(host, slices.Concat(preferred, others))
 	for _, key := range choice.Seen {
@@ -18,8 +19,9 @@ func (g *gatewayBuild) choose(host model.HostName, preferred, others []snapshot.
 	return choice
 }
 
-// chooseWithoutOrder chooses for a host name whose certificate nobody orders, and so prefers the listener's Secrets. A listener that
-// does not ask for ACME at all gets a stored certificate only if clients accept it.
+// chooseWithoutOrder picks the certificate for a hostname that has no ACME order. It prefers the listener's Secrets to the
+// certificates stored from earlier orders. A listener that does not request ACME at all gets a stored certificate only if clients
+// would accept it.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
 	choice := g.choose(host, l.Certificates, stored)
 	if l.OnlyStored && choice.Stored() && choice.Standing < certs.Expiring {
@@ -28,8 +30,8 @@ func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stor
 	return choice
 }
 
-// chooseOffered returns the Secrets that a listener serves with: one certificate from ACME's store, or else all of its certificateRefs.
-// A listener that orders its certificate prefers the store.
+// chooseOffered returns the certificates that a Gateway listener offers: either one stored ACME certificate, or all its
+// certificateRefs. A listener that orders a certificate prefers the stored one.
 func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	var choice certs.Choice
 	switch {
@@ -64,8 +66,8 @@ func (g *gatewayBuild) bestFirst(keys []snapshot.Key) []snapshot.Key {
 	return slices.SortedStableFunc(slices.Values(keys), func(a, b snapshot.Key) int { return cmp.Compare(standing(b), standing(a)) })
 }
 
-// namedAmong describes one of several certificates of a listener. It leaves out the names for which another one is better: otherwise
-// a client that prefers ECDSA would get an expired ECDSA certificate instead of a valid RSA certificate.
+// describeOffered returns the model's entry for one of a listener's certificates. It omits the hostnames for which another certificate
+// is better. Otherwise a client that prefers ECDSA would get an expired ECDSA certificate instead of a valid RSA certificate.
 func (g *gatewayBuild) namedAmong(offered []snapshot.Key, cert *certs.Certificate) model.NamedCertificate {
 	named := cert.Named()
 	if standing := g.certs.StandingOf(cert); standing != certs.Valid {

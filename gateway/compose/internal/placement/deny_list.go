@@ -7,9 +7,9 @@ import (
 	"headgate/gateway/ipam"
 )
 
-// RefuseAddresses replaces Options.OwnAddresses, APIServers and EdgeAddresses, which change while a daemon runs: an
-// interface gets an address, the name of the API server resolves to another one, an edge host joins. The next Build looks at the
-// peers of every upstream again. Equal lists, in equal order, cost nothing.
+// RefuseAddresses updates the addresses that must not be used as backends. They change while the daemon runs, for example when an
+// interface gets an address, the API server's name resolves differently, or an edge host joins. The next build rechecks the endpoints
+// of every upstream. The call does nothing if the lists are unchanged, including their order.
 func (st *Stage) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 	o := &st.Options
 	if slices.Equal(own, o.OwnAddresses) && slices.Equal(apiServers, o.APIServers) && slices.Equal(edge, o.EdgeAddresses) {
@@ -22,7 +22,8 @@ func (st *Stage) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 	st.renewDenyList()
 }
 
-// renewDenyList also refuses the addresses of load balancers, on every host and not only on their owner.
+// rebuildDenyList recomputes the addresses that must not be used as backends. Every host denies the addresses of all load balancers,
+// including those that another host currently announces.
 func (st *Stage) renewDenyList() {
 	o := st.Options
 	o.VIPs = slices.Concat(o.VIPs, ipam.Addresses(st.ServiceAddresses))
