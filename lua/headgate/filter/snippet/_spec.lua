@@ -2,11 +2,13 @@ local dry_run = require "headgate.filter.snippet.dry_run"
 local flow = require "headgate.filter.snippet.flow"
 local request = require "headgate.pdk.request"
 local response = require "headgate.filter.snippet.response"
-local run = require "spec.support.filter"
+local run_filter = require "spec.support.filter"
 local scopes = require "headgate.filter.snippet.scopes"
 
 describe("the flags of cookies", function()
-    local function sent(cookies)
+    -- Return the cookies that the client gets after a rule has added Secure to the backend's cookies. The fake regex matches the name
+    -- "session", and fails for "slow".
+    local function apply_flags(cookies)
         local ngx = { header = { ["Set-Cookie"] = cookies } }
         _G.ngx = ngx
         local function find(name)
@@ -21,30 +23,33 @@ describe("the flags of cookies", function()
     end
 
     it("are added where the name matches", function()
-        assert.same({ "session=1; Secure", "other=2" }, sent({ "session=1", "other=2" }))
+        assert.same({ "session=1; Secure", "other=2" }, apply_flags({ "session=1", "other=2" }))
     end)
 
-    it("are not left off when the regex fails: the cookie is dropped", function()
-        assert.same({ "other=2" }, sent({ "slow=1", "other=2" }))
+    it("fail closed: the cookie is dropped if the regex fails", function()
+        assert.same({ "other=2" }, apply_flags({ "slow=1", "other=2" }))
     end)
 end)
 
-describe("a program", function()
-    it("answers with its variables", function()
-        local seen = run({ rules = { program = { http = {}, server = {}, paths = { actions = {
+describe("a compiled snippet", function()
+    it("expands variables in a response body", function()
+        -- This is the compiled form of: set $a $host; return 200 "hello $a";
+        local result = run_filter({ rules = { program = { http = {}, server = {}, paths = { actions = {
             { verb = "set", name = "a", value = "${host}" },
             { verb = "answer", status = 200, value = "hello ${a}" },
         } } } } })
-        assert.same({ 200, "hello a.test" }, { seen.status, seen.body, seen.backend })
+        assert.same({ 200, "hello a.test" }, { result.status, result.body, result.backend })
     end)
 end)
 
+-- A dry run evaluates a snippet for an alternative interpretation of the request's path, without side effects.
 describe("a dry run", function()
+    -- Report whether a snippet with this one action would respond to the request itself.
     local function refuses(action)
         local conf = { program = { http = {}, server = {}, paths = { actions = { action } } } }
         scopes.prepare(conf.program)
         local route = { steps = { rules = conf }, made_by = { "Ingress", "n", "i" } }
-        _G.ngx = nil -- whatever would reach nginx raises an error
+        _G.ngx = nil -- any use of nginx now raises an error
         local r = setmetatable({ route = route, path = "/b", served = { route = route } },
             request.metatable({
                 get = function() return "/a" end, re = { match = function() return {} end },
@@ -52,7 +57,7 @@ describe("a dry run", function()
         return dry_run.refuses(flow.route, conf, r)
     end
 
-    it("reports an answer, and changes nothing of the request", function()
+    it("reports whether the snippet responds, and does not change the request", function()
         assert.is_true(refuses({ verb = "answer", status = 200, value = "text" }))
         assert.is_true(refuses({ verb = "redirect", status = 302, value = "https://b.test" }))
         assert.is_false(refuses({ verb = "set", name = "args", value = "a=1" }))

@@ -1,17 +1,18 @@
---- Runs a model.Program on another reading of a request's path, to see whether it would refuse
--- that. Nothing of the request changes, and nothing is sent or counted.
+--- Prevents clients from bypassing the rules of an nginx configuration snippet with an ambiguous path. A backend may interpret a path
+-- differently than nginx does, for example /admin;x as /admin. This module runs the compiled snippet (model.Program in Go) on such an
+-- alternative path, to see whether it would be rejected. The dry run does not change the real request, and sends and counts nothing.
 local access = require "headgate.filter.snippet.access"
-local claims = require "headgate.filter.snippet.claims"
+local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 
-local ipairs, lower, match, other_ending = ipairs, string.lower, string.match, text.other_ending
+local ipairs, lower, match, toggle_slash = ipairs, string.lower, string.match, text.other_ending
 
 local _M = {}
 
 local NONE = {}
 
-local function nothing() end
-local function done() return true end
+local function noop() end
+local function return_true() return true end
 local function set_path(r, path) r.path = path end
 
 local function refuse(r)
@@ -19,12 +20,12 @@ local function refuse(r)
     return true
 end
 
---- Let conditions on the path disregard letter case and a trailing slash.
--- @tparam table of_path set of the values that are the path
-local function loosen(r, of_path)
+--- Make conditions on the path ignore letter case and a trailing slash, as some backends do.
+-- @tparam table path_values the set of strings that stand for the path; other values are still compared exactly
+local function match_paths_loosely(r, path_values)
     local re = r.re
     r.re = { match = function(subject, pattern, options)
-        if not of_path[subject] then
+        if not path_values[subject] then
             return re.match(subject, pattern, options)
         end
         local groups, err = re.match(subject, pattern, options .. "i")
@@ -32,30 +33,30 @@ local function loosen(r, of_path)
             return groups, err
         end
         local path, query = match(subject, "^([^?]*)(.*)")
-        return re.match(other_ending(path) .. query, pattern, options .. "i")
+        return re.match(toggle_slash(path) .. query, pattern, options .. "i")
     end }
     function r.alike(value, other)
-        return of_path[value] and (lower(value) == lower(other)
-            or lower(other_ending(value)) == lower(other))
+        return path_values[value] and (lower(value) == lower(other)
+            or lower(toggle_slash(value)) == lower(other))
     end
 end
 
---- Cut a request off from nginx. Whatever would answer it sets r.refused instead.
-local function isolate(r)
+--- Replace the methods of the request `r` that have side effects. Methods that would send a response set r.refused instead.
+local function disable_side_effects(r)
     local get = r.get
     local query = match(get("request_uri"), "%?.*") or ""
     local target = text.encode(r.path, "[^!-~]") .. query
-    local own = { uri = r.path, document_uri = r.path, request_uri = target }
+    local overrides = { uri = r.path, document_uri = r.path, request_uri = target }
     r.answer, r.respond, r.redirect, r.fail = refuse, refuse, refuse, refuse
-    r.restart, r.set_path, r.set_query = done, set_path, nothing
-    r.get = function(name) return own[name] or get(name) end
+    r.restart, r.set_path, r.set_query = return_true, set_path, noop
+    r.get = function(name) return overrides[name] or get(name) end
     if r.loose then
-        loosen(r, { [r.path] = true, [target] = true })
+        match_paths_loosely(r, { [r.path] = true, [target] = true })
     end
 end
 
---- The zones that count a request.
-local function zones(r)
+--- Return the set of limit_req and limit_conn zones that count a request, each as "NAMESPACE ZONE".
+local function limit_zones(r)
     local set = {}
     for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
         for _, list in ipairs({ scope.rates or NONE, scope.inFlight or NONE }) do
@@ -67,49 +68,49 @@ local function zones(r)
     return set
 end
 
---- Would another reading have been rewritten, perhaps to a login page, or counted in a zone, while
--- the request itself is not?
+--- Report whether the real request escapes a rule that applies to an alternative path: a rewrite, for example to a login page, or a limit.
 local function evades(r)
     if r.diverts and not (r.snippet or NONE).internal then
         return true
     end
-    local own = r.snippet and zones(r) or NONE
+    local counted = r.snippet and limit_zones(r) or NONE
     for zone in pairs(r.zones or NONE) do
-        if not own[zone] then
+        if not counted[zone] then
             return true
         end
     end
     return false
 end
 
---- Run the program.
--- @tparam function route of flow.lua
--- @tparam table r a request of filters.lua that is made for this; served: the real one
--- @tparam boolean doubted as for claims.begin
--- @treturn boolean true if the reading would be answered
-function _M.refuses(route, conf, r, doubted)
-    local served, path = r.served, r.path
-    isolate(r)
-    r.carried = served.carried
-    r.removed = served.removed
-    r.withheld = served.withheld
-    r.client_certificate = (served.route.steps or NONE).client_certificate
+--- Run the snippet on an alternative path. Also record on the real request whether that path would be rewritten (diverts) and which
+-- limits would count it (zones), for a later call of r.evades.
+-- @tparam function run_program the interpreter, flow.route
+-- @tparam table r a throwaway request with the alternative path; r.served is the real request
+-- @tparam boolean has_trusted_proxies whether the gateway trusts any proxy's forwarding headers
+-- @treturn boolean true if the snippet would respond itself instead of passing the request on
+function _M.refuses(run_program, conf, r, has_trusted_proxies)
+    local real, path = r.served, r.path
+    disable_side_effects(r)
+    r.carried = real.carried
+    r.removed = real.removed
+    r.withheld = real.withheld
+    r.client_certificate = (real.route.steps or NONE).client_certificate
         and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
     r.snippet = {
         scope = conf.program.paths, values = {}, lists = {}, copied = 0, asked = r.path,
-        internal = served.carried ~= nil,
+        internal = real.carried ~= nil,
     }
-    for name, value in pairs((served.carried or NONE).values or NONE) do
+    for name, value in pairs((real.carried or NONE).values or NONE) do
         r.snippet.values[name] = value
     end
-    claims.begin(r, conf.program, doubted)
-    if not route(conf, r) and not access.check(conf, r) then
-        served.zones = served.zones or {}
-        for zone in pairs(zones(r)) do
-            served.zones[zone] = true
+    original_headers.begin(r, conf.program, has_trusted_proxies)
+    if not run_program(conf, r) and not access.check(conf, r) then
+        real.zones = real.zones or {}
+        for zone in pairs(limit_zones(r)) do
+            real.zones[zone] = true
         end
     end
-    served.diverts, served.evades = served.diverts or r.path ~= path, evades
+    real.diverts, real.evades = real.diverts or r.path ~= path, evades
     return r.refused == true
 end
 

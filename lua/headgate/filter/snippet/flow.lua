@@ -1,6 +1,9 @@
---- Leads a request through the scopes of a model.Program: the server's actions, its locations, the
--- paths, a new lookup after a rewrite, and error pages. Each function that may answer the request
--- returns true if it did.
+--- The control flow of the interpreter for nginx configuration snippets (model.Program in Go). As in nginx, a request `r` passes
+-- through the server's actions, the matching location blocks, and then program.paths, the block for the Ingress's own paths. After a
+-- rewrite, the path is looked up again.
+--
+-- A `scope` is one such block. r.snippet holds the interpreter's state, in which `moved` means that the path was rewritten since the
+-- last lookup. A function that can send a response returns true if it did.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local encode = require("headgate.pdk.text").encode
@@ -12,45 +15,45 @@ local find, match, sub = string.find, string.match, string.sub
 local _M = {}
 
 local NONE = {}
-local FOUND, BAD_REQUEST, NOT_FOUND, FAILED = 302, 400, 404, 500
+local FOUND, BAD_REQUEST, NOT_FOUND, SERVER_ERROR = 302, 400, 404, 500
 local REDIRECTS = { [301] = true, [302] = true, [303] = true, [307] = true, [308] = true }
--- As in nginx.
-local ROUNDS = 10
+-- The most lookups for one request. nginx has the same limit.
+local MAX_LOOKUPS = 10
 
 local function not_found(r, why)
     r:note(why)
     return r:answer(NOT_FOUND, "no-route")
 end
 
---- Run the actions of a location or of the paths.
--- @return as actions.run
-local function enter(r, scope)
-    local s = r.snippet
-    s.scope = scope
-    if scope.internal and not s.internal then
+--- Run the actions of a location or of program.paths.
+-- @return true if a response was sent; "last" or "break" if an action has stopped the run; otherwise nil
+local function enter_scope(r, scope)
+    local state = r.snippet
+    state.scope = scope
+    if scope.internal and not state.internal then
         return not_found(r, "the path is internal")
     end
     local outcome = actions.run(r, scope)
     if outcome == "break" then
-        s.moved, r.keeps_path = false, true
+        state.moved, r.keeps_path = false, true
     end
     return outcome
 end
 
---- A location that passes requests on must not take them past a ban in another one, so all are
--- entered. The first decides about the headers.
--- @return true, or the scope for the headers, or nil
+--- Run all locations that match the path. nginx would run only one, but a location with proxy_pass must not let a request bypass a deny
+-- rule in another location. The header rules come from the first match.
+-- @return true if a response was sent; otherwise the scope whose header rules apply, or nil
 local function enter_locations(conf, r)
-    local s, chosen = r.snippet, nil
+    local state, chosen = r.snippet, nil
     local function matches(path, pattern)
         local groups = variables.match(r, path, pattern)
-        s.groups = groups or s.groups
+        state.groups = groups or state.groups
         return groups
     end
     for location in scopes.locations(conf, r.path, matches, r.loose) do
-        if enter(r, location) == true then
+        if enter_scope(r, location) == true then
             return true
-        elseif s.moved then
+        elseif state.moved then
             return nil
         end
         local list = access.for_method(r, location) or location.own_access
@@ -58,30 +61,31 @@ local function enter_locations(conf, r)
             return access.refused(r, list or location.access)
                 or not_found(r, "the location of this path has no backend")
         end
-        chosen, s.lists[#s.lists + 1] = chosen or s.scope, list
+        chosen, state.lists[#state.lists + 1] = chosen or state.scope, list
     end
     return chosen
 end
 
---- One lookup of a path. It leaves r.snippet.moved set if another is needed.
-local function round(conf, r)
-    local s, program = r.snippet, conf.program
+--- Run the locations and program.paths for the current path. r.snippet.moved stays set if the path must be looked up again.
+local function run_path(conf, r)
+    local state, program = r.snippet, conf.program
     local chosen = (program.server.locations or program.paths.locations)
         and enter_locations(conf, r)
-    if chosen == true or s.moved then
+    if chosen == true or state.moved then
         return chosen
     end
-    s.groups = r.captures or s.groups
-    local outcome = enter(r, program.paths)
-    if s.moved and not outcome and r.route.rewrite then
-        -- rewrite-target is the last rewrite of the location.
-        s.moved = not r:recapture()
+    state.groups = r.captures or state.groups
+    local outcome = enter_scope(r, program.paths)
+    if state.moved and not outcome and r.route.rewrite then
+        -- The annotation rewrite-target acts as the location's last rewrite, so no new lookup is needed if its regex still matches.
+        state.moved = not r:recapture()
     end
-    s.scope = chosen or s.scope
+    state.scope = chosen or state.scope
     return outcome == true
 end
 
---- @treturn string|nil the namespace of a route, and the name of its object
+--- @treturn string|nil the namespace of the Kubernetes object that defines a route
+-- @treturn string|nil the name of that object
 local function owner(route)
     local source = route.made_by or route.source
     if source then
@@ -90,7 +94,7 @@ local function owner(route)
     return match(route.label, "\n([^/\n]*)/([^\n]*)")
 end
 
---- Give the request to the router again. Only another route of the same object gets its state.
+--- Hand the request back to the router. The snippet's state is carried over only if the new route belongs to the same Kubernetes object.
 local function restart(r, route)
     if find(r.path .. "/", "/%.%.?/") or find(r.path, "%z") then
         return r:answer(BAD_REQUEST, "bad-request")
@@ -99,25 +103,25 @@ local function restart(r, route)
     return r:restart(encode(r.path, "[%%?]"), name == r.route.made_by[3] and r.snippet or nil)
 end
 
---- The route of a path, unless it belongs to another namespace.
-local function look_up(r, path)
+--- Return the route for a path, or nil if it belongs to another namespace.
+local function find_own_route(r, path)
     local route, captures = r:find_route(path)
     if route and owner(route) == r.route.made_by[2] then
         return route, captures
     end
 end
 
---- Run the program. A dry run calls this too, so it changes the request only by the methods of r.
+--- Run the program. Dry runs call this function too, so it may change the request only through the methods of r, which they replace.
 function _M.route(conf, r)
-    local s, server = r.snippet, conf.program.server
-    s.scope = server
+    local state, server = r.snippet, conf.program.server
+    state.scope = server
     if (not r.carried or r.is_page) and actions.run(r, server) == true then
         return true
     end
-    for _ = 1, ROUNDS do
-        if s.moved then
-            local route, captures = look_up(r, r.path)
-            s.moved = false
+    for _ = 1, MAX_LOOKUPS do
+        if state.moved then
+            local route, captures = find_own_route(r, r.path)
+            state.moved = false
             if route == r.route then
                 r.captures, r.rerouted = captures, r.path
             elseif route then
@@ -126,41 +130,43 @@ function _M.route(conf, r)
                 return not_found(r, "no route of this namespace has the rewritten path")
             end
         end
-        local answered = round(conf, r)
-        if answered or not s.moved then
-            return answered
+        local responded = run_path(conf, r)
+        if responded or not state.moved then
+            return responded
         end
     end
     r:note("the rewrites go round in a circle")
-    return r:answer(FAILED, "loop-detected")
+    return r:answer(SERVER_ERROR, "loop-detected")
 end
 
+-- Serve the error page at r.path. A route of the same object handles it as a new request. For another route, only its backend is used.
 local function fetch_page(r)
-    local route, s = look_up(r, r.path), r.snippet
+    local route, state = find_own_route(r, r.path), r.snippet
     if not route then
         return false
     end
     if select(2, owner(route)) == r.route.made_by[3] then
-        s.page, s.internal, s.lists, s.moved = true, true, {}, false
-        ngx.req.set_header("Authorization", s.authorization) -- basicauth has removed it
+        state.page, state.internal, state.lists, state.moved = true, true, {}, false
+        ngx.req.set_header("Authorization", state.authorization) -- basicauth has removed it
         return restart(r, route)
     end
     local args = r.get("args") or ""
-    s.diverted = not route.unavailable and not route.pool and not route.rewrite
+    state.diverted = not route.unavailable and not route.pool and not route.rewrite
         and route.backend and pcall(ngx.req.discard_body) and r:divert({
             id = route.backend,
             target = encode(r.path, "[^%w/._~-]") .. (args == "" and "" or "?" .. args),
         })
-    return s.diverted
+    return state.diverted
 end
 
---- @treturn boolean|nil true if there is a page
+--- Apply an error_page rule, whose target is a named location, a URL or a path.
+-- @treturn boolean|nil true if an error page is served
 function _M.page(conf, r, rule)
-    local s, target = r.snippet, rule.value(r)
-    s.status = rule.status or not rule.ofPage and r.status or nil
+    local state, target = r.snippet, rule.value(r)
+    state.status = rule.status or not rule.ofPage and r.status or nil
     if sub(target, 1, 1) == "@" then
-        s.internal = true
-        return enter(r, conf.program.named[target] or NONE) == true or s.moved and fetch_page(r)
+        state.internal = true
+        return enter_scope(r, conf.program.named[target] or NONE) == true or state.moved and fetch_page(r)
     elseif sub(target, 1, 1) ~= "/" then
         return actions.redirect(r, target, REDIRECTS[rule.status] and rule.status or FOUND)
     end

@@ -1,16 +1,22 @@
---- Runs the program that snippets and the headgate.io annotations were compiled to (model.Rules).
--- The files of this folder share r.snippet:
+--- The filter that interprets nginx configuration snippets and headgate.io annotations. The daemon compiles both into a program
+-- (model.Rules in Go), so they need no change to nginx.conf. docs/internals/pdk.md describes the hooks and the request object `r`.
 --
---   scope     whose headers and limits apply
---   values    of variables, by name; groups: of the last regex; copied: bytes read of them
---   claimed   the same as the client would have them: see claims.lua
---   lists     of addresses, from locations and conditions; each must admit the client
+-- The files of this folder keep a request's state in r.snippet:
+--   scope     the current block (server, location or if), whose headers and limits apply
+--   values    the variables by name
+--   groups    the captures of the last regex
+--   copied    the total bytes of the variables that were read, which is limited
+--   claimed   a second set of variables that includes headers which the proxy has removed (claims.lua)
+--   lists     the allow/deny lists of the entered blocks; the client must pass all of them
 --   asked     the path before any rewrite
---   moved     the path has changed since the last lookup; internal: it ever has
---   page      the request fetches an error page, which gets status; diverted: from another route
+--   moved     true if the path was rewritten since the last route lookup
+--   internal  true if the path was ever rewritten
+--   page      true if the request fetches an error page
+--   status    the status to send with that page
+--   diverted  true if that page comes from the backend of another route
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
-local claims = require "headgate.filter.snippet.claims"
+local original_headers = require "headgate.filter.snippet.claims"
 local credentials = require "headgate.pdk.credentials"
 local flow = require "headgate.filter.snippet.flow"
 local headers = require "headgate.filter.snippet.headers"
@@ -25,19 +31,19 @@ local _M = { skippable = skippable }
 local NONE = {}
 local NOT_FOUND, UNAVAILABLE = 404, 503
 
---- The state of a request, with the variables of auth_request_set once auth-url has answered.
+--- Return or create the state of a request. Once the auth-url server has responded, also evaluate the auth_request_set variables.
 local function state_of(conf, r)
     local program = conf.program
-    local s = r.snippet or r.carried
+    local state = r.snippet or r.carried
         or { scope = program.paths, values = {}, lists = {}, copied = 0, asked = r.path }
-    r.snippet = s
-    if r.auth and s.result ~= r.auth then
-        s.result = r.auth
+    r.snippet = state
+    if r.auth and state.result ~= r.auth then
+        state.result = r.auth
         for name, value in pairs(program.fromAuth or NONE) do
-            s.values[name] = value(r)
+            state.values[name] = value(r)
         end
     end
-    return s
+    return state
 end
 
 local function build(conf, route)
@@ -47,15 +53,15 @@ local function build(conf, route)
     for status in ((route.steps.error_pages or NONE).statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
-    -- The server of auth-url may replace Authorization, and rules must then read its value.
+    -- The auth-url server may replace request headers such as Authorization. The snippet must then see the new values.
     conf.replaced = {}
     for i, name in ipairs(((route.steps.auth or NONE).external or NONE).copied or NONE) do
         conf.replaced[i] = text.header_variable(name)
     end
 end
 
---- The variables that keep the value that they had before the checks. Identity headers are not
--- among them, so $http_x_user is the verified user as soon as there is one.
+--- Return the readers of the header variables whose values are saved before authentication can change them. Identity headers are not
+-- saved, so $http_x_user holds the verified user as soon as there is one.
 local function saved_variables(conf, route)
     if not conf.saved then
         conf.saved = {}
@@ -67,7 +73,7 @@ local function saved_variables(conf, route)
     return conf.saved
 end
 
---- The target that proxy_pass sends to the backend, or nil.
+--- Return the path and query from the snippet's proxy_pass directive, or nil.
 local function target_of(_, r)
     local scope = r.snippet and r.snippet.scope or NONE
     local pool = r.route.pool
@@ -77,7 +83,8 @@ local function target_of(_, r)
     end
 end
 
---- Its checks depend on the path, so they are not compared: the hook refuses runs them.
+--- Other filters return fingerprints here, with which the router compares the protection of routes. A snippet's protection depends on
+-- the path, so it returns none. The hook `refuses` does a dry run instead.
 function _M.checks() end
 
 function _M.new(pdk)
@@ -86,21 +93,21 @@ function _M.new(pdk)
     hooks.limit, hooks.log = access.limits(pdk)
 
     function hooks.first(conf, r)
-        local s = state_of(conf, r)
+        local state = state_of(conf, r)
         for _, line in ipairs(r.explaining and conf.summary or NONE) do
             r:note(line)
         end
         for name, read in pairs(saved_variables(conf, r.route)) do
-            s.values[name] = s.values[name] or read(r) or ""
+            state.values[name] = state.values[name] or read(r) or ""
         end
-        if (r.removed or r.withheld) and not s.claimed then
-            claims.begin(r, conf.program, pdk.trusts_headers)
+        if (r.removed or r.withheld) and not state.claimed then
+            original_headers.begin(r, conf.program, pdk.trusts_headers)
         end
         if conf.restricts then
             r:pin_host()
         end
-        s.authorization = conf.pages and get("http_authorization") or nil
-        r.intercepts, r.is_page = conf.program.intercepts, s.page
+        state.authorization = conf.pages and get("http_authorization") or nil
+        r.intercepts, r.is_page = conf.program.intercepts, state.page
         return flow.route(conf, r)
     end
 
@@ -123,11 +130,11 @@ function _M.new(pdk)
     end
 
     function hooks.send(conf, r)
-        local s = state_of(conf, r)
+        local state = state_of(conf, r)
         for _, name in ipairs(conf.replaced) do
-            s.values[name] = nil
+            state.values[name] = nil
         end
-        headers.each(r, s.scope, "send", headers.send)
+        headers.each(r, state.scope, "send", headers.send)
         local target = target_of(conf, r)
         if target then
             ngx.var.hg_pool = get("hg_pool"):match("^[^/]*") .. target
@@ -150,16 +157,16 @@ function _M.new(pdk)
     end
 
     function hooks.header(conf, r)
-        local s = state_of(conf, r)
-        if s.status and (r.is_page and r.forwarded or s.diverted) and ngx.status < 300 then
-            ngx.status = s.status
+        local state = state_of(conf, r)
+        if state.status and (r.is_page and r.forwarded or state.diverted) and ngx.status < 300 then
+            ngx.status = state.status
         end
-        -- As in ingress-nginx, where enable-cors overwrites the variable if it allows all origins.
-        -- To echo the origin instead would let any site read answers with credentials.
+        -- If enable-cors allows all origins, $http_origin becomes "*", as in ingress-nginx. A snippet that echoed the real origin
+        -- would let any site read responses with credentials.
         if r.cors == "*" then
-            s.values.http_origin = "*"
+            state.values.http_origin = "*"
         end
-        response.filter(r, s.scope)
+        response.filter(r, state.scope)
     end
 
     return hooks

@@ -1,4 +1,6 @@
---- Applies model.HeaderRule to requests and responses.
+--- Applies the header directives of nginx configuration snippets, such as proxy_set_header and more_set_headers. Each directive is a
+-- `rule` (model.HeaderRule in Go): rule.name is the header, rule.key is its name in lower case, and rule.value(r) computes the value
+-- for the request `r`.
 local dashed = require("headgate.pdk.headers").dashed
 local identity_setter = require("headgate.pdk.credentials").identity_setter
 local set_header = require("headgate.pdk.headers").set
@@ -10,8 +12,8 @@ local lower, match, sub = string.lower, string.match, string.sub
 local _M = {}
 
 local NONE = {}
-local CONTROL = "[%z\1-\8\10-\31\127]"
--- No wildcard removes these.
+local CONTROL_CHARS = "[%z\1-\8\10-\31\127]"
+-- A wildcard rule never removes these headers.
 local FRAMING = {
     ["cdn-loop"] = true, connection = true, ["content-length"] = true, host = true,
     ["transfer-encoding"] = true, upgrade = true,
@@ -19,15 +21,15 @@ local FRAMING = {
 
 local function value_of(r, rule)
     local value = rule.value(r)
-    return value ~= "" and encode(value, CONTROL) or nil
+    return value ~= "" and encode(value, CONTROL_CHARS) or nil
 end
 
---- "text/html" of "Text/HTML; charset=utf-8".
+--- Extract the media type from a Content-Type, for example "text/html" from "Text/HTML; charset=utf-8".
 function _M.media_type(content_type)
     return lower(match(tostring(content_type), "^[^; ]*"))
 end
 
---- Call apply(r, rule) for the rules in a field of a scope, after those of the scopes around it.
+--- Call apply(r, rule) for each rule in scope[field]. A scope is a block of the snippet, and the rules of enclosing blocks run first.
 function _M.each(r, scope, field, apply)
     if scope then
         _M.each(r, scope.outer, field, apply)
@@ -37,8 +39,9 @@ function _M.each(r, scope, field, apply)
     end
 end
 
---- The names that a rule is about.
-local function names(rule, get_headers, also_lookalikes)
+--- Return the header names that a rule applies to. A name such as "X-Debug-*" matches all present headers with that prefix. With
+-- also_lookalikes, it also matches spellings such as X_Debug_A.
+local function matching_names(rule, get_headers, also_lookalikes)
     if sub(rule.key, -1) ~= "*" then
         return { rule.name }
     end
@@ -59,10 +62,11 @@ local function applies(r, rule)
         and (not rule.types or rule.types[_M.media_type(get("content_type"))])
 end
 
---- Change a header as if the client had sent it so. A client cannot set the headers of forward.
+--- Apply more_set_input_headers: change a header as if the client had sent that value. Like a client, the rule cannot set identity
+-- headers that a policy forwards to the backend.
 function _M.input(r, rule)
     local req, value = ngx.req, value_of(r, rule)
-    for _, name in ipairs(applies(r, rule) and names(rule, req.get_headers, true) or NONE) do
+    for _, name in ipairs(applies(r, rule) and matching_names(rule, req.get_headers, true) or NONE) do
         if identity_setter(r.route, lower(name)) ~= "policy" then
             set_header(r, name, value)
             r.snippet.values[header_variable(name)] = value or ""
@@ -70,12 +74,12 @@ function _M.input(r, rule)
     end
 end
 
---- Change a header for the peer.
+--- Apply proxy_set_header: change a header of the request to the backend. nginx.conf sets some headers from a variable (rule.variable).
 function _M.send(r, rule)
     local value = value_of(r, rule)
     if not rule.variable then
         set_header(r, rule.name, value)
-    elseif r.get(rule.variable) and applies(r, rule) then -- the profile may wait for a reload
+    elseif r.get(rule.variable) and applies(r, rule) then -- the variable may not exist until nginx has reloaded
         ngx.var[rule.variable] = value or ""
     end
 end
@@ -87,7 +91,7 @@ local function replace_hsts(r, rule)
     end
 end
 
---- Add a line to the response.
+--- Add a response header, and keep existing headers of the same name.
 function _M.add(r, rule)
     local value = value_of(r, rule)
     if value then
@@ -105,7 +109,7 @@ function _M.set(r, rule)
     if rule.append then
         return _M.add(r, rule)
     end
-    for _, name in ipairs(names(rule, ngx.resp.get_headers)) do
+    for _, name in ipairs(matching_names(rule, ngx.resp.get_headers)) do
         r.response.set(name, value_of(r, rule))
     end
     replace_hsts(r, rule)

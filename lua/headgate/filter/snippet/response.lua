@@ -1,4 +1,5 @@
---- Changes a response as the scope of its request says, in the order of nginx's filters.
+--- Applies the response directives of an nginx configuration snippet, in the same order as nginx's own filters. `scope` is the
+-- snippet's block (such as a location) that applies to the request `r`.
 local headers = require "headgate.filter.snippet.headers"
 
 local find, gmatch, gsub = string.find, string.gmatch, string.gsub
@@ -7,8 +8,8 @@ local floor, lower, match = math.floor, string.lower, string.match
 local _M = {}
 
 local NONE = {}
--- add_header and expires apply to these.
-local GOOD = {
+-- As in nginx, add_header and expires apply only to these statuses.
+local SUCCESS_STATUSES = {
     [200] = true, [201] = true, [204] = true, [206] = true, [301] = true, [302] = true,
     [303] = true, [304] = true, [307] = true, [308] = true,
 }
@@ -16,14 +17,16 @@ local DAY = 86400
 local UNITS = {
     [""] = 1, s = 1, m = 60, h = 3600, d = DAY, w = 7 * DAY, M = 30 * DAY, y = 365 * DAY,
 }
-local FIXED = {
+-- The values of Expires and Cache-Control for "expires epoch" and "expires max".
+local FIXED_EXPIRES = {
     epoch = { "Thu, 01 Jan 1970 00:00:01 GMT", "no-cache" },
     max = { "Thu, 31 Dec 2037 23:55:55 GMT", "max-age=315360000" },
 }
--- nginx compares a text that is to be replaced at each byte of the body.
-local LONGEST_TEXT = 255
+-- The search text of sub_filter is limited, because nginx compares it at every byte of the body.
+local MAX_SEARCH_BYTES = 255
 
---- @treturn string|nil nil if a regex fails: the cookie might have needed Secure or HttpOnly
+--- Apply the first proxy_cookie_flags rule that matches the cookie's name.
+-- @treturn string|nil the new cookie. After a regex error, nil drops the cookie, because it might have needed Secure or HttpOnly.
 local function with_flags(re, cookie, rules)
     for _, rule in ipairs(rules) do
         local found, _, err = re.find(match(cookie, "^%s*([^=%s]*)"), rule.pattern, "jo")
@@ -41,7 +44,7 @@ local function with_flags(re, cookie, rules)
     return cookie
 end
 
---- Change what the peer sent, before any filter adds to it.
+--- Apply proxy_hide_header and proxy_cookie_flags to the backend's response, before any filter adds headers.
 function _M.received(r, scope)
     for _, name in ipairs(scope.hide or NONE) do
         ngx.header[name] = nil
@@ -56,8 +59,9 @@ function _M.received(r, scope)
     end
 end
 
-local function expire(time)
-    local values = FIXED[time]
+-- Apply the directive expires, with a value such as "1h30m", "-1" or "max".
+local function set_expires(time)
+    local values = FIXED_EXPIRES[time]
     if find(time, "^[+-]?%d") then
         local seconds, past = 0, find(time, "^%-")
         for number, unit in gmatch(time, "(%d+)(%a*)") do
@@ -73,8 +77,8 @@ local function expire(time)
     end
 end
 
---- Fill the variables of the profile's sub_filter directives (nginxconf/tuning.go).
-local function replace(r, scope)
+--- Apply sub_filter. nginx.conf has generic sub_filter directives that read their texts from the variables set here.
+local function set_sub_filters(r, scope)
     local types = scope.replaceTypes or NONE
     local media_type = headers.media_type(ngx.header["Content-Type"])
     if not (media_type == "text/html" or types[media_type] or types["*"])
@@ -83,26 +87,26 @@ local function replace(r, scope)
     end
     for i, pair in ipairs(scope.replace) do
         local text = pair[1](r)
-        if #text <= LONGEST_TEXT then
+        if #text <= MAX_SEARCH_BYTES then
             ngx.var["headgate_find_" .. i], ngx.var["headgate_put_" .. i] = text, pair[2](r)
         end
     end
 end
 
---- Change any response.
+--- Apply the directives that affect every response, whether it comes from the backend or from the gateway.
 function _M.filter(r, scope)
-    local good = GOOD[ngx.status]
+    local is_success = SUCCESS_STATUSES[ngx.status]
     headers.each(r, scope, "set", headers.set)
-    if good and scope.expires then
-        expire(scope.expires(r))
+    if is_success and scope.expires then
+        set_expires(scope.expires(r))
     end
     for _, rule in ipairs(scope.add or NONE) do
-        if good or rule.always then
+        if is_success or rule.always then
             headers.add(r, rule)
         end
     end
     if scope.replace then
-        replace(r, scope)
+        set_sub_filters(r, scope)
     end
     if scope.noLog then
         ngx.var.headgate_log = "0"

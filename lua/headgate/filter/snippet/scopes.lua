@@ -1,4 +1,8 @@
---- Prepares the scopes of a model.Program, and finds the locations that a path lies in.
+--- Prepares a compiled nginx configuration snippet (model.Program in Go) for the interpreter, and matches paths against its location
+-- blocks.
+--
+-- A `scope` is a block of directives. The scopes nest as in nginx: program.http, program.server, and then program.paths, the block for
+-- the Ingress's own paths. Each location and each `if` is a scope too.
 local encode = require("headgate.pdk.text").encode
 local variables = require "headgate.filter.snippet.variables"
 
@@ -8,22 +12,24 @@ local _M = {}
 
 local NONE = {}
 local HOST_HEADER = { ["${http_host}"] = true, ["${best_http_host}"] = true }
+-- A scope that does not set one of these fields inherits it from the enclosing scope.
 local INHERITED = {
     "access", "rates", "inFlight", "rateStatus", "inFlightStatus", "target", "hide", "add",
     "expires", "contentType", "cookies", "replace", "replaceTypes", "errorPages", "noLog",
 }
 
---- Encode what a rewrite takes from the decoded path.
-local function encoding(class)
+--- Return an escape function for templates. $uri and regex captures come from the decoded path, so their characters in `class` must be
+-- percent-encoded again.
+local function new_escaper(class)
     return function(value, name)
         return (name == "uri" or find(name, "^%d")) and encode(value, class) or value
     end
 end
 
-local in_path, in_query = encoding("[%%?#\\]"), encoding("[%%?#&+;]")
+local escape_for_path, escape_for_query = new_escaper("[%%?#\\]"), new_escaper("[%%?#&+;]")
 
-local function in_redirect(value, name)
-    return name == "uri" and in_path(value, name) or value
+local function escape_for_redirect(value, name)
+    return name == "uri" and escape_for_path(value, name) or value
 end
 
 local function set_of(list)
@@ -34,7 +40,8 @@ local function set_of(list)
     return set
 end
 
---- Is an action a ban on a Host header? No port behind the name may get a client past it.
+--- Report whether an action is an `if` that blocks a certain Host header. Such a condition is also tested without the port, so that a
+-- client cannot evade it by sending "example.com:80".
 local function bans_host(action)
     if action.verb ~= "if" or action.negated or not HOST_HEADER[action.value] then
         return false
@@ -47,7 +54,7 @@ local function bans_host(action)
     return action.scope.access ~= nil
 end
 
-local function prepare_values(scope, compile)
+local function compile_templates(scope, compile)
     for _, field in ipairs({ "input", "send", "set", "add", "errorPages" }) do
         for _, rule in ipairs(scope[field] or NONE) do
             rule.value, rule.key = compile(rule.value), rule.name and lower(rule.name)
@@ -64,9 +71,9 @@ local function prepare_values(scope, compile)
     end
     for _, action in ipairs(scope.actions or NONE) do
         action.bans_host = bans_host(action)
-        action.value = compile(action.value, action.verb == "redirect" and in_redirect
-            or action.verb == "rewrite" and action.status and in_path)
-        action.query = action.query and compile(action.query, in_query)
+        action.value = compile(action.value, action.verb == "redirect" and escape_for_redirect
+            or action.verb == "rewrite" and action.status and escape_for_path)
+        action.query = action.query and compile(action.query, escape_for_query)
         action.equals = action.equals and compile(action.equals)
     end
     scope.expires = scope.expires and compile(scope.expires)
@@ -74,14 +81,16 @@ local function prepare_values(scope, compile)
     scope.methods, scope.replaceTypes = set_of(scope.methods), set_of(scope.replaceTypes)
 end
 
---- Prepare a program in place: templates become functions, and each scope gets what it inherits.
--- The program gets named (locations), intercepts (statuses with a page) and kept (variables.lua).
+--- Prepare a program in place: compile its templates into functions, and resolve inheritance. This adds three fields:
+--   named       the named locations, such as "@fallback"
+--   intercepts  the set of statuses that have an error_page
+--   kept        the readers of the header variables that the program uses
 function _M.prepare(program)
     local compile, kept = variables.compiler(program)
     program.kept, program.named, program.intercepts = kept, {}, {}
 
     local function prepare(scope, outer)
-        prepare_values(scope, compile)
+        compile_templates(scope, compile)
         for _, page in ipairs(scope.errorPages or NONE) do
             for status in pairs(page.statuses) do
                 program.intercepts[status] = true
@@ -110,6 +119,7 @@ function _M.prepare(program)
     end
 
     local paths = program.paths
+    -- An empty list stops the inheritance from the server.
     paths.add = paths.add or program.ownAdd and NONE
     paths.errorPages = paths.errorPages or program.ownErrorPages and NONE
     prepare(program.http)
@@ -119,28 +129,33 @@ function _M.prepare(program)
     prepare_locations(paths)
 end
 
---- Choose among the locations of a scope as nginx does.
--- @tparam table o path, skipped, match, fold, whole
--- @tparam number least a prefix that is shorter loses to the path of the route
-local function choose(scope, o, least)
-    local longest, path = nil, o.whole(o.path)
-    for _, l in ipairs(scope.locations or NONE) do
-        if not o.skipped[l] and l.match == "=" and o.whole(l.path) == path then
-            return l
-        elseif not o.skipped[l] and (l.match == "" or l.match == "^~")
-            and #l.path >= least and sub(path, 1, #l.path) == o.fold(l.path) then
-            longest, least = l, #l.path + 1
+--- Choose a location of a scope by nginx's rules: an exact match, else the first matching regex, else the longest prefix. A prefix with
+-- "^~" beats the regexes.
+-- @tparam table query
+--   path: the request's path
+--   skipped: the set of locations to ignore
+--   match(path, pattern): runs a regex
+--   fold(prefix), whole(path): normalize a prefix and a whole path for comparison
+-- @tparam number min_length shorter prefixes are ignored, because the route's own path is a better match
+local function choose_location(scope, query, min_length)
+    local longest, path = nil, query.whole(query.path)
+    for _, candidate in ipairs(scope.locations or NONE) do
+        if not query.skipped[candidate] and candidate.match == "=" and query.whole(candidate.path) == path then
+            return candidate
+        elseif not query.skipped[candidate] and (candidate.match == "" or candidate.match == "^~")
+            and #candidate.path >= min_length and sub(path, 1, #candidate.path) == query.fold(candidate.path) then
+            longest, min_length = candidate, #candidate.path + 1
         end
     end
-    local inner = longest and choose(longest, o, 0)
-    local settled = least == math.huge or longest and longest.match == "^~"
+    local inner = longest and choose_location(longest, query, 0)
+    local skip_regexes = min_length == math.huge or longest and longest.match == "^~"
         or inner and (inner.match == "=" or inner.match == "~")
-    for _, l in ipairs(not settled and scope.locations or NONE) do
-        if l.match == "~" and not o.skipped[l] then
-            if o.match(o.path, l.path) then
-                return choose(l, o, 0) or l
+    for _, candidate in ipairs(not skip_regexes and scope.locations or NONE) do
+        if candidate.match == "~" and not query.skipped[candidate] then
+            if query.match(query.path, candidate.path) then
+                return choose_location(candidate, query, 0) or candidate
             end
-            o.skipped[l] = true
+            query.skipped[candidate] = true
         end
     end
     return inner or longest
@@ -150,22 +165,21 @@ local function with_slash(path)
     return lower(sub(path, -1) == "/" and path or path .. "/")
 end
 
---- Make an iterator over the locations of a path: the one that nginx chooses, then the one that it
--- would choose without that, and so on. The program need not be prepared.
--- @tparam table conf the pushed settings
--- @tparam function match function(path, pattern)
--- @tparam boolean|nil loose letter case and a trailing slash do not count
+--- Return an iterator over the locations that match a path, in nginx's order of preference. The program need not be prepared.
+-- @tparam table conf the filter's settings: program, and the route's path and pathType
+-- @tparam function match function(path, pattern) runs a regex
+-- @tparam boolean|nil loose ignore letter case and a trailing slash
 function _M.locations(conf, path, match, loose)
     local program = conf.program
     local fold = (loose or conf.pathType == "regex") and lower or tostring -- regexes ignore case
-    local o = {
+    local query = {
         path = path, match = match, skipped = {}, fold = fold, whole = loose and with_slash or fold,
     }
-    local least = conf.pathType == "exact" and math.huge or #conf.path
+    local min_length = conf.pathType == "exact" and math.huge or #conf.path
     return function()
-        local location = choose(program.server, o, least) or choose(program.paths, o, 0)
+        local location = choose_location(program.server, query, min_length) or choose_location(program.paths, query, 0)
         if location then
-            o.skipped[location] = true
+            query.skipped[location] = true
         end
         return location
     end

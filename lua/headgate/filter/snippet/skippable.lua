@@ -1,33 +1,40 @@
---- Decides whether the request to an authentication server may skip the snippet of that server's
--- route (route/own_route.lua).
+--- If an auth-url points to a route of this gateway, the subrequest goes directly to that route's backend and runs no filters
+-- (route/own_route.lua). This module decides whether it is safe to skip that route's nginx configuration snippet. If it is not, the
+-- authentication fails.
 local scopes = require "headgate.filter.snippet.scopes"
 
 local NONE = {}
 
---- Might a scope rewrite the path? The backend could answer 200 for the wrong path.
-local function rewrites(scope, path, matches)
+--- Report whether a block of the snippet may rewrite the path. Without the rewrite, the backend would get the wrong path, and its 200
+-- could wrongly authenticate the client.
+local function may_rewrite(scope, path, matches)
     for _, action in ipairs(scope.actions or NONE) do
         if action.verb == "rewrite" and not action.status and matches(path, action.pattern)
-            or action.scope and rewrites(action.scope, path, matches) then
+            or action.scope and may_rewrite(action.scope, path, matches) then
             return true
         end
     end
     return scope.target ~= nil
 end
 
-return function(conf, passed, path, r)
-    local failed
+-- @tparam table conf the snippet of the authentication server's route. conf.restricts means that it can reject requests, and
+-- conf.everywhere that it can do so outside of a location block.
+-- @tparam table|nil client_snippet the snippet that the client's own request `r` has already passed
+-- @tparam string path the path of the subrequest
+-- @return a true value if the snippet may be skipped
+return function(conf, client_snippet, path, r)
+    local regex_error
     local function matches(subject, pattern)
         local from, _, err = r.re.find(subject, pattern, "jo")
-        failed = failed or err
+        regex_error = regex_error or err
         return from or err
     end
     local program, location = conf.program, scopes.locations(conf, path, matches)()
-    if rewrites(program.server, path, matches) or rewrites(program.paths, path, matches)
+    if may_rewrite(program.server, path, matches) or may_rewrite(program.paths, path, matches)
         or location
-        and (conf.restricts or not location.proxies or rewrites(location, path, matches))
-        or failed then
+        and (conf.restricts or not location.proxies or may_rewrite(location, path, matches))
+        or regex_error then
         return false
     end
-    return not conf.everywhere or passed and passed.id == conf.id
+    return not conf.everywhere or client_snippet and client_snippet.id == conf.id
 end

@@ -1,4 +1,5 @@
---- The variables of a model.Program. Their values for one request are in r.snippet.values.
+--- Implements the variables of nginx configuration snippets (model.Program in Go), including map, geo and auth_request_set. A "reader"
+-- is a function that returns a variable's value for the request `r`. Values that were set during a request are in r.snippet.values.
 local template = require "headgate.pdk.template"
 local unmapped = require("headgate.pdk.text").unmapped
 
@@ -8,13 +9,13 @@ local find, lower, match, sub = string.find, string.lower, string.match, string.
 local _M = {}
 
 local NONE = {}
--- How many bytes of variables one request may copy: "set $a $a$a" doubles them.
-local BUDGET = 1024 * 1024
+-- The total size of the variable values that one request may read. Without a limit, repeating "set $a $a$a" would exhaust the memory.
+local MAX_COPIED_BYTES = 1024 * 1024
 
 local function hex(c) return format("%02x", byte(c)) end
 
---- Run a regex and keep its named groups. An error ends the request: the regex may be a ban.
--- @treturn table|nil the groups
+--- Run a regex, and store its named captures as variables. A regex error fails the request, because the regex may belong to a deny rule.
+-- @treturn table|nil the captures
 function _M.match(r, subject, pattern)
     local groups, err = r.re.match(subject, pattern, "jo")
     if err then
@@ -28,7 +29,8 @@ function _M.match(r, subject, pattern)
     return groups
 end
 
---- The value of the first model.AddressRule that holds the client, or nil.
+--- Return the value of the first IP range (model.AddressRule) that contains the client IP, or nil. Addresses are compared as strings:
+-- "4" or "6", followed by hex digits.
 function _M.by_address(r, list)
     local address = r.snippet.address
     if not address then
@@ -47,8 +49,8 @@ local function port(r)
     return match(r:authority(), ":(%d+)$") or r:scheme() == "https" and "443" or "80"
 end
 
--- Those that ingress-nginx defines.
-local OWN = {
+-- Readers for the variables that ingress-nginx defines, and for the regex captures $1 to $9.
+local BUILT_IN = {
     pass_port = port, pass_server_port = port,
     the_real_ip = template.reader("remote_addr"),
     connection_upgrade = template.reader("headgate_connection"),
@@ -63,11 +65,11 @@ local OWN = {
     end,
 }
 for group = 1, 9 do
-    OWN[tostring(group)] = function(r) return (r.snippet.groups or NONE)[group] end
+    BUILT_IN[tostring(group)] = function(r) return (r.snippet.groups or NONE)[group] end
 end
 
---- The reader of a variable that describes the answer of auth-url, or nil.
-local function of_auth(name)
+--- Return the reader of an $upstream_* variable in auth_request_set, where it refers to the auth-url response. Return nil for other names.
+local function auth_response_reader(name)
     local header, cookie = match(name, "^upstream_http_(.+)"), match(name, "^upstream_cookie_(.+)")
     if header then
         return function(r) return (r.auth.kept or NONE)[header] end
@@ -83,61 +85,63 @@ local function of_auth(name)
     end
 end
 
-local function look_up(r, of)
-    if of.networks then
-        return _M.by_address(r, of.networks) or of.default(r)
+-- Evaluate a geo block (by client IP) or a map block (by exact key, then by regex).
+local function evaluate_map(r, map)
+    if map.networks then
+        return _M.by_address(r, map.networks) or map.default(r)
     end
-    local key, s = of.key(r), r.snippet
-    local exact = (of.exact or NONE)[lower(key)]
+    local key, state = map.key(r), r.snippet
+    local exact = (map.exact or NONE)[lower(key)]
     if exact then
         return exact(r)
     end
-    for _, row in ipairs(key ~= "" and of.patterns or NONE) do
-        local groups, before = _M.match(r, key, row.pattern), s.groups
+    for _, row in ipairs(key ~= "" and map.patterns or NONE) do
+        local groups, saved_groups = _M.match(r, key, row.pattern), state.groups
         if groups then
-            s.groups = groups
+            state.groups = groups
             local value = row.value(r)
-            s.groups = before
+            state.groups = saved_groups
             return value
         end
     end
-    return of.default(r)
+    return map.default(r)
 end
 
-local function prepare_table(name, of, compile)
-    of.key, of.default = compile(of.key), compile(of.default)
-    for key, value in pairs(of.exact or NONE) do
-        of.exact[key] = compile(value)
+-- Compile a map or geo block into a reader, which saves its result for the rest of the request.
+local function compile_map(name, map, compile)
+    map.key, map.default = compile(map.key), compile(map.default)
+    for key, value in pairs(map.exact or NONE) do
+        map.exact[key] = compile(value)
     end
-    for _, row in ipairs(of.patterns or NONE) do
+    for _, row in ipairs(map.patterns or NONE) do
         row.value = compile(row.value)
     end
     return function(r)
-        r.snippet.values[name] = look_up(r, of)
+        r.snippet.values[name] = evaluate_map(r, map)
         return r.snippet.values[name]
     end
 end
 
-local function nothing() end
+local function unset() end
 
---- Prepare the variables of a program in place.
--- @treturn function function(text, escape, special), like template.compile; special(name) may give
---   another reader
--- @treturn table readers of the variables that must be kept before a filter changes the headers
+--- Compile the variables of a program in place.
+-- @treturn function compile(text, escape, special) turns a template such as "${host}/a" into a function of the request. special(name)
+-- may return a reader that overrides the normal one.
+-- @treturn table the readers of header variables, whose values must be saved before a filter changes the headers
 function _M.compiler(program)
     local defined, kept = {}, {}
 
     local function reader(name)
-        local read = OWN[name] or template.reader(name)
+        local read = BUILT_IN[name] or template.reader(name)
         if (find(name, "^http_") or find(name, "^cookie_") or name == "remote_user")
             and not (program.tables or NONE)[name] then
             kept[name] = read
         end
         return function(r)
-            local s = r.snippet
-            local value = s.values[name] or (defined[name] or read)(r) or ""
-            s.copied = s.copied + #value
-            if s.copied > BUDGET then
+            local state = r.snippet
+            local value = state.values[name] or (defined[name] or read)(r) or ""
+            state.copied = state.copied + #value
+            if state.copied > MAX_COPIED_BYTES then
                 r:fail("internal-error", "the variables of a snippet are too large")
                 return ""
             end
@@ -154,13 +158,13 @@ function _M.compiler(program)
     end
 
     for _, name in ipairs(program.variables or NONE) do
-        defined[name] = nothing
+        defined[name] = unset
     end
-    for name, of in pairs(program.tables or NONE) do
-        defined[name] = prepare_table(name, of, compile)
+    for name, map in pairs(program.tables or NONE) do
+        defined[name] = compile_map(name, map, compile)
     end
     for name, text in pairs(program.fromAuth or NONE) do
-        program.fromAuth[name] = compile(text, nil, of_auth)
+        program.fromAuth[name] = compile(text, nil, auth_response_reader)
     end
     return compile, kept
 end
