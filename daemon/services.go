@@ -65,7 +65,7 @@ func (rp *reporter) services(ctx context.Context) (services.List, error) {
 
 func (rp *reporter) serviceMetrics(ctx context.Context) admin.Collector {
 	list, _ := rp.services(ctx) // empty before the first build
-	return list
+	return list.Collector()
 }
 
 // observeStreams asks the VIP process and the stream process once. A daemon that only explains has neither.

@@ -7,9 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"headgate/internal/health"
+	"headgate/internal/metric"
 	"headgate/internal/shell"
 )
 
@@ -171,22 +170,27 @@ func (g Group) conditions() (list health.List) {
 }
 
 // conditionMetrics read a status that Normal has completed.
-func conditionMetrics() []metric {
-	byCode := func(s Status, set func(string, float64)) {
+func conditionMetrics() metric.Table[Status] {
+	byCode := func(s Status, emit metric.Emit) {
 		for code, count := range s.Conditions.CountByCode() {
-			set(string(code), float64(count))
+			emit(float64(count), string(code))
 		}
 	}
-	byState := func(s Status, set func(string, float64)) {
+	byState := func(s Status, emit metric.Emit) {
 		for _, state := range []health.State{health.OK, health.NeedsAttention, health.Drained, health.Degraded} {
-			set(string(state), truth(s.State == state))
+			emit(metric.Bool(s.State == state), string(state))
 		}
 	}
-	crashes := single(func(s Status) float64 { return float64(s.Proxy.WorkerCrashes) })
-	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	return []metric{
-		{"headgate_host_conditions", "Current conditions of this host, by code. Codes that do not apply have no series.", gauge, "code", byCode},
-		{"headgate_host_state", "1 for the state that `headgate status` shows: ok, needs attention, drained, degraded.", gauge, "state", byState},
-		{"headgate_nginx_worker_crashes_total", "nginx workers that crashed or were killed, and that nginx has replaced.", counter, "", crashes},
+	crashes := func(s Status) float64 { return float64(s.Proxy.WorkerCrashes) }
+	return metric.Table[Status]{
+		metric.GaugeVec("headgate_host_conditions",
+			"Current conditions of this host, by code. Codes that do not apply have no series.",
+			[]string{"code"}, byCode),
+		metric.GaugeVec("headgate_host_state",
+			"1 for the state that `headgate status` shows: ok, needs attention, drained, degraded.",
+			[]string{"state"}, byState),
+		metric.Counter("headgate_nginx_worker_crashes_total",
+			"nginx workers that crashed or were killed, and that nginx has replaced.",
+			crashes),
 	}
 }

@@ -9,8 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"headgate/internal/metric"
 	"headgate/internal/socket"
 	"headgate/vip/grade"
 	"headgate/vip/served"
@@ -106,20 +105,23 @@ func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (Grad
 	return report, nil
 }
 
-func gradeMetrics() []metric {
-	byGrade := func(s Status, set func(string, float64)) {
+func gradeMetrics() metric.Table[Status] {
+	byGrade := func(s Status, emit metric.Emit) {
 		for _, g := range grade.All() {
-			set(string(g), truth(s.Grade.Grade == g))
+			emit(metric.Bool(s.Grade.Grade == g), string(g))
 		}
 	}
-	byFact := func(s Status, set func(string, float64)) {
+	byFact := func(s Status, emit metric.Emit) {
 		for _, fact := range grade.Facts() {
-			set(string(fact), truth(s.Grade.Has(fact)))
+			emit(metric.Bool(s.Grade.Has(fact)), string(fact))
 		}
 	}
-	const gauge = prometheus.GaugeValue
-	return []metric{
-		{"headgate_host_grade", "1 for the health grade that this host has: current, impaired, stale or down.", gauge, "grade", byGrade},
-		{"headgate_host_grade_reason", "1 for each fact that lowers the health grade of this host.", gauge, "fact", byFact},
+	return metric.Table[Status]{
+		metric.GaugeVec("headgate_host_grade",
+			"1 for the health grade that this host has: current, impaired, stale or down.",
+			[]string{"grade"}, byGrade),
+		metric.GaugeVec("headgate_host_grade_reason",
+			"1 for each fact that lowers the health grade of this host.",
+			[]string{"fact"}, byFact),
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"headgate/api/proxymetrics"
+	"headgate/internal/metric"
 )
 
 const (
@@ -188,11 +189,16 @@ func (m *Metrics) askProxy(ctx context.Context) (families []*dto.MetricFamily, r
 	return append(families, upFamily(1)), report
 }
 
+func proxyUpMetric() metric.Table[float64] {
+	return metric.Table[float64]{metric.Gauge(proxyUp, proxyUpHelp, func(up float64) float64 { return up })}
+}
+
+// upFamily returns headgate_proxy_up in the same form as the metrics that are parsed from the proxy's response.
 func upFamily(up float64) *dto.MetricFamily {
-	name := proxyUp
-	help := proxyUpHelp
-	kind := dto.MetricType_GAUGE
-	return &dto.MetricFamily{Name: &name, Help: &help, Type: &kind, Metric: []*dto.Metric{{Gauge: &dto.Gauge{Value: &up}}}}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(proxyUpMetric().Collector(func() float64 { return up }))
+	families, _ := registry.Gather() // a single gauge without labels is always valid
+	return families[0]
 }
 
 // parse parses the proxy's metrics, and refuses names without the prefix.

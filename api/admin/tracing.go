@@ -3,9 +3,10 @@ package admin
 import (
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"headgate/internal/metric"
 )
 
 // Tracing counts traced requests since the start, except RejectedSpans and Retries.
@@ -20,18 +21,28 @@ type Tracing struct {
 	Error           string `json:"error,omitempty"` // why the last export failed
 }
 
-func tracingMetrics() []metric {
-	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	return []metric{
-		{"headgate_tracing_exported_total", "Traced requests whose spans were delivered.", counter, "", single(func(s Status) float64 { return float64(s.Tracing.Exported) })},
-		{"headgate_tracing_dropped_total", "Traced requests that were dropped: proxy (tracing.maxPerSecond, or the daemon did not fetch them), queue (tracing.queueSize), export (refused, or tried for five minutes).", counter, "stage", func(s Status, set func(string, float64)) {
-			set("proxy", float64(s.Tracing.DroppedByProxy))
-			set("queue", float64(s.Tracing.DroppedByQueue))
-			set("export", float64(s.Tracing.DroppedByExport))
-		}},
-		{"headgate_tracing_rejected_spans_total", "Spans that the receiver rejected within a delivery that it accepted.", counter, "", single(func(s Status) float64 { return float64(s.Tracing.RejectedSpans) })},
-		{"headgate_tracing_retries_total", "Deliveries that were tried again.", counter, "", single(func(s Status) float64 { return float64(s.Tracing.Retries) })},
-		{"headgate_tracing_queued", "Traced requests that wait for the receiver.", gauge, "", single(func(s Status) float64 { return float64(s.Tracing.Queued) })},
+func tracingMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
+		metric.Counter("headgate_tracing_exported_total",
+			"Traced requests whose spans were delivered.",
+			func(s Status) float64 { return float64(s.Tracing.Exported) }),
+		metric.CounterVec("headgate_tracing_dropped_total",
+			"Traced requests that were dropped: proxy (tracing.maxPerSecond, or the daemon did not fetch them), queue "+
+				"(tracing.queueSize), export (refused, or tried for five minutes).",
+			[]string{"stage"}, func(s Status, emit metric.Emit) {
+				emit(float64(s.Tracing.DroppedByProxy), "proxy")
+				emit(float64(s.Tracing.DroppedByQueue), "queue")
+				emit(float64(s.Tracing.DroppedByExport), "export")
+			}),
+		metric.Counter("headgate_tracing_rejected_spans_total",
+			"Spans that the receiver rejected within a delivery that it accepted.",
+			func(s Status) float64 { return float64(s.Tracing.RejectedSpans) }),
+		metric.Counter("headgate_tracing_retries_total",
+			"Deliveries that were tried again.",
+			func(s Status) float64 { return float64(s.Tracing.Retries) }),
+		metric.Gauge("headgate_tracing_queued",
+			"Traced requests that wait for the receiver.",
+			func(s Status) float64 { return float64(s.Tracing.Queued) }),
 	}
 }
 

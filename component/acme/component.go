@@ -34,8 +34,8 @@ func Component(h *component.Host) (component.Component, *Manager) {
 		AfterBuild: m.addProblems,
 		AfterSync:  func(run component.Sync) { m.Want(run.Result.Orders) },
 		Status:     func(s *admin.Status) { s.ACME = m.Faults() },
-		Metrics:    m,
-		MetricDocs: metricDocs(),
+		Metrics:    metricTable().Collector(func() *Manager { return m }),
+		MetricDocs: metricTable().Docs(),
 		Operations: operations(m),
 		Topics:     map[gossip.Topic]http.Handler{topic: m},
 	}, m
@@ -47,7 +47,7 @@ func disabledComponent(h *component.Host) component.Component {
 	c := component.Component{
 		Name:       "acme",
 		Operations: operations(nil),
-		MetricDocs: metricDocs(),
+		MetricDocs: metricTable().Docs(),
 		Topics:     map[gossip.Topic]http.Handler{topic: http.HandlerFunc(serveDisabled)},
 	}
 	if h.Private {

@@ -1,38 +1,32 @@
 package acme
 
-import (
-	"github.com/prometheus/client_golang/prometheus"
+import "headgate/internal/metric"
 
-	"headgate/api/admin"
-)
-
-// metricDocs describes the metrics for the reference page.
-func metricDocs() []admin.MetricDoc {
-	return []admin.MetricDoc{
-		{Name: "headgate_acme_certificates", Kind: "gauge", Label: "state", Help: "Names whose certificates ACME provides, by state: valid, pending, failing. It needs acme.email."},
-		{Name: "headgate_acme_orders_total", Kind: "counter", Label: "result", Help: "Orders that this host has completed, by result: issued, failed."},
+func metricTable() metric.Table[*Manager] {
+	return metric.Table[*Manager]{
+		metric.GaugeVec("headgate_acme_certificates",
+			"Names whose certificates ACME provides, by state: valid, pending, failing. It needs acme.email.",
+			[]string{"state"}, (*Manager).emitCertificateCounts),
+		metric.CounterVec("headgate_acme_orders_total",
+			"Orders that this host has completed, by result: issued, failed.",
+			[]string{"result"}, (*Manager).emitOrderCounts),
 	}
 }
 
-// Describe implements prometheus.Collector.
-func (m *Manager) Describe(into chan<- *prometheus.Desc) { prometheus.DescribeByCollect(m, into) }
+func (m *Manager) emitCertificateCounts(emit metric.Emit) {
+	counts := map[string]float64{Valid: 0, Pending: 0, Failing: 0}
+	for _, certificate := range m.List() {
+		counts[certificate.State]++
+	}
+	for state, count := range counts {
+		emit(count, state)
+	}
+}
 
-// Collect implements prometheus.Collector.
-func (m *Manager) Collect(into chan<- prometheus.Metric) {
-	send := func(doc admin.MetricDoc, kind prometheus.ValueType, value float64, label string) {
-		into <- prometheus.MustNewConstMetric(prometheus.NewDesc(doc.Name, doc.Help, []string{doc.Label}, nil), kind, value, label)
-	}
-	docs := metricDocs()
-	states := map[string]float64{Valid: 0, Pending: 0, Failing: 0}
-	for _, d := range m.List() {
-		states[d.State]++
-	}
-	for state, n := range states {
-		send(docs[0], prometheus.GaugeValue, n, state)
-	}
+func (m *Manager) emitOrderCounts(emit metric.Emit) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, result := range []string{"issued", "failed"} {
-		send(docs[1], prometheus.CounterValue, float64(m.results[result]), result)
+		emit(float64(m.results[result]), result)
 	}
 }

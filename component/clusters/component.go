@@ -13,7 +13,7 @@ import (
 // Component always runs, because a reload can add clusters. Without any, it does no work. The Manager is nil if Host.Private is set.
 func Component(h *component.Host) (component.Component, *Manager) {
 	m := newManager(h, h.Channel(recordTopic))
-	c := component.Component{Name: "clusters", Operations: m.operations(), MetricDocs: metricDocs()}
+	c := component.Component{Name: "clusters", Operations: m.operations(), MetricDocs: metricTable().Docs()}
 	if h.Private {
 		return c, nil
 	}
@@ -25,7 +25,7 @@ func Component(h *component.Host) (component.Component, *Manager) {
 	c.CatchUp = m.catchUp
 	c.Status = func(s *admin.Status) { s.Clusters = m.states() }
 	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler(), drainTopic: m.drainHandler()}
-	c.Metrics = collector(m.Details)
+	c.Metrics = metricTable().Collector(m.Details)
 	return c, m
 }
 

@@ -7,7 +7,6 @@ import (
 	"context"
 	"net/http"
 
-	"headgate/api/admin"
 	"headgate/component"
 	"headgate/config"
 	"headgate/group/gossip"
@@ -18,7 +17,7 @@ import (
 func Component(h *component.Host) component.Component {
 	c := component.Component{
 		Name:       "proxy-update",
-		MetricDocs: []admin.MetricDoc{{Name: metricName, Kind: "gauge", Label: "reason", Help: metricHelp}},
+		MetricDocs: metricTable().Docs(),
 	}
 	if h.Private {
 		return c
@@ -44,7 +43,7 @@ func Component(h *component.Host) component.Component {
 		}
 	}}}
 	c.Conditions = w.status.conditions
-	c.Metrics = &w.status
+	c.Metrics = metricTable().Collector(w.status.Load)
 	c.Topics = map[gossip.Topic]http.Handler{turnTopic: w.turns.handler()}
 	if h.Config.Proxy.Mode == config.Managed {
 		c.Routes = map[string]http.Handler{"POST " + upgradePath: upgradeHandler(h)}

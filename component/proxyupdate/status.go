@@ -5,14 +5,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"headgate/internal/health"
-)
-
-const (
-	metricName = "headgate_nginx_update_pending"
-	metricHelp = "1 while nginx runs older code than is on disk. The reason is installing, group, switching, disabled or failed."
+	"headgate/internal/metric"
 )
 
 // RestartWarning accompanies every report of a failed update.
@@ -56,20 +50,14 @@ func (s *status) conditions() health.List {
 	return health.List{health.New(health.ProxyUpdatePending, "nginx still runs the old version of %s: %s", files, update.detail)}
 }
 
-func metricDescription() *prometheus.Desc {
-	return prometheus.NewDesc(metricName, metricHelp, []string{"reason"}, nil)
-}
-
-func (s *status) Describe(out chan<- *prometheus.Desc) { out <- metricDescription() }
-
-func (s *status) Collect(out chan<- prometheus.Metric) {
-	update := s.Load()
-	description := metricDescription()
-	for _, why := range []reason{reasonInstalling, reasonGroup, reasonSwitching, reasonDisabled, reasonFailed} {
-		value := 0.0
-		if update != nil && update.reason == why {
-			value = 1
-		}
-		out <- prometheus.MustNewConstMetric(description, prometheus.GaugeValue, value, string(why))
+func metricTable() metric.Table[*pendingUpdate] {
+	return metric.Table[*pendingUpdate]{
+		metric.GaugeVec("headgate_nginx_update_pending",
+			"1 while nginx runs older code than is on disk. The reason is installing, group, switching, disabled or failed.",
+			[]string{"reason"}, func(update *pendingUpdate, emit metric.Emit) {
+				for _, why := range []reason{reasonInstalling, reasonGroup, reasonSwitching, reasonDisabled, reasonFailed} {
+					emit(metric.Bool(update != nil && update.reason == why), string(why))
+				}
+			}),
 	}
 }

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"headgate/api/admin"
 	"headgate/component"
 	"headgate/internal/tick"
@@ -26,10 +24,7 @@ const (
 
 // Component returns the monitor of the host's resources.
 func Component(h *component.Host) component.Component {
-	c := component.Component{Name: "resources"}
-	for _, g := range gauges() {
-		c.MetricDocs = append(c.MetricDocs, admin.MetricDoc{Name: g.name, Kind: "gauge", Label: "resource, name", Help: g.help})
-	}
+	c := component.Component{Name: "resources", MetricDocs: metricTable().Docs()}
 	if h.Private {
 		return c
 	}
@@ -39,7 +34,7 @@ func Component(h *component.Host) component.Component {
 	m.conntrackUsers.Store(new(map[string]int64))
 	c.Tasks = []component.Task{{Run: m.sampleResources}, {Run: m.scanSockets}}
 	c.Status = m.fillStatus
-	c.Metrics = m
+	c.Metrics = metricTable().Collector(func() []admin.Resource { return *m.newest.Load() })
 	return c
 }
 
@@ -81,51 +76,4 @@ func (m *monitor) sampleResources(ctx context.Context) error {
 func (m *monitor) fillStatus(s *admin.Status) {
 	s.Resources = *m.newest.Load()
 	s.Proxy.DroppedLogLines = m.droppedLogLines.Load()
-}
-
-type gauge struct {
-	name, help string
-	value      func(admin.Resource) int64
-}
-
-func gauges() []gauge {
-	return []gauge{
-		{
-			name: "headgate_resource_used", help: "Amount of a finite resource that is in use, in bytes or as a count.",
-			value: func(r admin.Resource) int64 { return r.Used },
-		},
-		{
-			name: "headgate_resource_limit", help: "Amount of a finite resource that can be used, in the same unit.",
-			value: func(r admin.Resource) int64 { return r.Limit },
-		},
-		{
-			name: "headgate_resource_exhausted", help: "1 while the host rejects traffic for lack of the resource.",
-			value: func(r admin.Resource) int64 {
-				if r.State == admin.ResourceExhausted {
-					return 1
-				}
-				return 0
-			},
-		},
-	}
-}
-
-func (g gauge) description() *prometheus.Desc {
-	return prometheus.NewDesc(g.name, g.help, []string{"resource", "name"}, nil)
-}
-
-func (m *monitor) Describe(out chan<- *prometheus.Desc) {
-	for _, g := range gauges() {
-		out <- g.description()
-	}
-}
-
-func (m *monitor) Collect(out chan<- prometheus.Metric) {
-	resources := *m.newest.Load()
-	for _, g := range gauges() {
-		description := g.description()
-		for _, r := range resources {
-			out <- prometheus.MustNewConstMetric(description, prometheus.GaugeValue, float64(g.value(r)), r.Kind, r.Name)
-		}
-	}
 }

@@ -11,7 +11,7 @@ import (
 
 // Component connects the admission webhook to the daemon. Setting webhook.listen turns it on.
 func Component(h *component.Host) component.Component {
-	c := component.Component{Name: "webhook", MetricDocs: metricDocs()}
+	c := component.Component{Name: "webhook", MetricDocs: metricTable().Docs()}
 	address, enabled := h.Config.Webhook.Address()
 	if !enabled {
 		return c
@@ -29,7 +29,7 @@ func Component(h *component.Host) component.Component {
 	}
 	c.Tasks = []component.Task{{Start: s.restoreKeys, Run: s.court.run}, {Start: s.checkClientCA}, port.Task()}
 	c.Stop = component.StopBeforeSources
-	c.Metrics = s
+	c.Metrics = metricTable().Collector(func() *Server { return s })
 	c.AfterSync = func(run component.Sync) {
 		s.Passed(Pass{
 			Options:         run.Options,

@@ -149,7 +149,7 @@ func (s *Server) clientCAs() (*x509.CertPool, error) {
 func (s *Server) answer(w http.ResponseWriter, r *http.Request) {
 	started := time.Now()
 	if keys := s.keyring.current(); keys == nil || !keys.admits(r.URL.Path) || r.Method != http.MethodPost {
-		s.metrics.strangers.Inc()
+		s.metrics.strangers.Add(1)
 		w.Header().Set("Connection", "close")
 		http.NotFound(w, r)
 		return
@@ -162,6 +162,6 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request) {
 	response, result := s.review(r.Context(), r.Host, review.Request)
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // a caller that left needs no answer
-	s.metrics.reviews.WithLabelValues(string(result)).Inc()
+	s.metrics.reviews[result].Add(1)
 	s.metrics.duration.Observe(time.Since(started).Seconds())
 }

@@ -1,123 +1,115 @@
 package services
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"headgate/api/admin"
+	"headgate/internal/metric"
 )
 
-// family is a metric that is read from a List.
-type family struct {
-	name, help string
-	labels     []string
-	read       func(l List, set setter)
-}
-
-type setter func(value uint64, labels ...string)
-
-func (f family) isCounter() bool { return strings.HasSuffix(f.name, "_total") }
-
-// perPort makes a family with series for each port that read sets a value for.
-func perPort(name, help string, read func(Service, setter), labels ...string) family {
-	return family{name, help, slices.Concat([]string{"namespace", "name", "address", "port", "protocol", "host"}, labels), func(l List, set setter) {
-		for _, s := range l.Services {
-			if s.State != Pending {
-				read(s, func(value uint64, more ...string) {
-					set(value, append([]string{s.Namespace, s.Name, s.Address, strconv.Itoa(int(s.Port)), s.Protocol, s.ServerName}, more...)...)
-				})
-			}
-		}
-	}}
-}
-
-func counted(read func(*Traffic, setter)) func(Service, setter) {
-	return func(s Service, set setter) {
+func counted(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
+	return func(s Service, emit metric.Emit) {
 		if s.Traffic != nil {
-			read(s.Traffic, set)
+			read(s.Traffic, emit)
 		}
 	}
 }
 
-func families() []family {
-	return []family{
-		perPort("headgate_service_ready_peers", "Endpoints of a TCP or UDP port that neither drain nor fail their health check.",
-			func(s Service, set setter) { set(uint64(s.Ready)) }),
-		perPort("headgate_service_direct_return", "1 for a port with direct return, 0 for one that asks for it and is served without; others have no series.",
-			func(s Service, set setter) {
+func metricTable() metric.Table[List] {
+	return metric.Table[List]{
+		metric.GaugeVec("headgate_service_ready_peers",
+			"Endpoints of a TCP or UDP port that neither drain nor fail their health check.",
+			portLabels(), perPort(func(s Service, emit metric.Emit) { emit(float64(s.Ready)) })),
+		metric.GaugeVec("headgate_service_direct_return",
+			"1 for a port with direct return, 0 for one that asks for it and is served without; others have no series.",
+			portLabels(), perPort(func(s Service, emit metric.Emit) {
 				if s.Way == Direct {
-					set(1)
+					emit(1)
 				} else if s.NotDirect != "" {
-					set(0)
+					emit(0)
 				}
-			}),
-		perPort("headgate_service_open_connections", "Open TCP connections or UDP flows through this host.",
-			counted(func(t *Traffic, set setter) { set(t.Active) })),
-		perPort("headgate_service_unprotected_connections", "Open connections that would end if this host died.",
-			counted(func(t *Traffic, set setter) { set(t.Unprotected) })),
-		perPort("headgate_service_connections_total", "TCP connections or UDP flows that began on this host.",
-			counted(func(t *Traffic, set setter) { set(t.Connections) })),
-		perPort("headgate_service_bytes_total", "Bytes received from and sent to clients; with the headers of packets where the kernel forwards. Answers by direct return are not seen.",
-			counted(func(t *Traffic, set setter) {
-				set(t.ReceivedBytes, "received")
-				set(t.SentBytes, "sent")
-			}), "direction"),
-		perPort("headgate_service_drops_total", "Packets or connections that reached no endpoint, by reason: denied (source ranges), no_peer.",
-			counted(func(t *Traffic, set setter) {
-				set(t.Denied, "denied")
-				set(t.Drops-t.Denied, "no_peer")
-			}), "reason"),
-		{"headgate_service_states", "TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host), " +
-			"blocked (by a NetworkPolicy; only while there are any); pending counts load balancers without any.",
-			[]string{"state"}, func(l List, set setter) {
+			})),
+		metric.GaugeVec("headgate_service_open_connections",
+			"Open TCP connections or UDP flows through this host.",
+			portLabels(), perPort(counted(func(t *Traffic, emit metric.Emit) { emit(float64(t.Active)) }))),
+		metric.GaugeVec("headgate_service_unprotected_connections",
+			"Open connections that would end if this host died.",
+			portLabels(), perPort(counted(func(t *Traffic, emit metric.Emit) { emit(float64(t.Unprotected)) }))),
+		metric.CounterVec("headgate_service_connections_total",
+			"TCP connections or UDP flows that began on this host.",
+			portLabels(), perPort(counted(func(t *Traffic, emit metric.Emit) { emit(float64(t.Connections)) }))),
+		metric.CounterVec("headgate_service_bytes_total",
+			"Bytes received from and sent to clients; with the headers of packets where the kernel forwards. Answers by direct "+
+				"return are not seen.",
+			portLabels("direction"), perPort(counted(func(t *Traffic, emit metric.Emit) {
+				emit(float64(t.ReceivedBytes), "received")
+				emit(float64(t.SentBytes), "sent")
+			}))),
+		metric.CounterVec("headgate_service_drops_total",
+			"Packets or connections that reached no endpoint, by reason: denied (source ranges), no_peer.",
+			portLabels("reason"), perPort(counted(func(t *Traffic, emit metric.Emit) {
+				emit(float64(t.Denied), "denied")
+				emit(float64(t.Drops-t.Denied), "no_peer")
+			}))),
+		metric.GaugeVec("headgate_service_states",
+			"TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host), "+
+				"blocked (by a NetworkPolicy; only while there are any); pending counts load balancers without any.",
+			[]string{"state"}, func(l List, emit metric.Emit) {
 				counts := map[State]uint64{Serving: 0, Refusing: 0, Failed: 0, Pending: 0}
 				for _, s := range l.Services {
 					counts[s.State]++
 				}
 				for state, n := range counts {
-					set(n, string(state))
+					emit(float64(n), string(state))
 				}
-			}},
-		{"headgate_service_pool_addresses", "Addresses of a pool by state: used, free.", []string{"pool", "state"}, func(l List, set setter) {
-			for _, p := range l.Pools {
-				set(uint64(p.Used), p.Name, "used")
-				set(p.Size-min(p.Size, uint64(p.Used)), p.Name, "free")
+			}),
+		metric.GaugeVec("headgate_service_pool_addresses",
+			"Addresses of a pool by state: used, free.",
+			[]string{"pool", "state"}, sumDuplicates(func(l List, emit metric.Emit) {
+				for _, p := range l.Pools {
+					emit(float64(p.Used), p.Name, "used")
+					emit(float64(p.Size-min(p.Size, uint64(p.Used))), p.Name, "free")
+				}
+			})),
+	}
+}
+
+// portLabels returns the labels that identify a port, followed by the extra labels of one metric.
+func portLabels(extra ...string) []string {
+	return append([]string{"namespace", "name", "address", "port", "protocol", "host"}, extra...)
+}
+
+// perPort calls read for each port that is not pending. It supplies the values of portLabels, so read passes only the extra ones.
+func perPort(read func(Service, metric.Emit)) func(List, metric.Emit) {
+	return sumDuplicates(func(list List, emit metric.Emit) {
+		for _, s := range list.Services {
+			if s.State == Pending {
+				continue
 			}
-		}},
+			read(s, func(value float64, extra ...string) {
+				labelValues := []string{s.Namespace, s.Name, s.Address, strconv.Itoa(int(s.Port)), s.Protocol, s.ServerName}
+				emit(value, append(labelValues, extra...)...)
+			})
+		}
+	})
+}
+
+// sumDuplicates adds up series with the same label values, which Prometheus would reject. For example, an Ingress and a TLSRoute may
+// have the same name, port and host.
+func sumDuplicates(read func(List, metric.Emit)) func(List, metric.Emit) {
+	const separator = "\x00"
+	return func(list List, emit metric.Emit) {
+		sums := map[string]float64{}
+		read(list, func(value float64, labelValues ...string) { sums[strings.Join(labelValues, separator)] += value })
+		for key, sum := range sums {
+			emit(sum, strings.Split(key, separator)...)
+		}
 	}
 }
 
-// Collect sends the metrics of the list.
-func (l List) Collect(out chan<- prometheus.Metric) {
-	for _, f := range families() {
-		desc := prometheus.NewDesc(f.name, f.help, f.labels, nil)
-		kind := prometheus.GaugeValue
-		if f.isCounter() {
-			kind = prometheus.CounterValue
-		}
-		sums := map[string]uint64{} // an Ingress and a TLSRoute may have the same labels
-		f.read(l, func(value uint64, labels ...string) { sums[strings.Join(labels, "\x00")] += value })
-		for labels, sum := range sums {
-			out <- prometheus.MustNewConstMetric(desc, kind, float64(sum), strings.Split(labels, "\x00")...)
-		}
-	}
-}
-
-// Describe implements prometheus.Collector. A list serves one scrape, so there is nothing to check in advance.
-func (List) Describe(chan<- *prometheus.Desc) {}
+// Collector returns the metrics of the list, for one scrape.
+func (l List) Collector() admin.Collector { return metricTable().Collector(func() List { return l }) }
 
 // MetricDocs describes the metrics for the reference page.
-func MetricDocs() []admin.MetricDoc {
-	var docs []admin.MetricDoc
-	for _, f := range families() {
-		doc := admin.MetricDoc{Name: f.name, Kind: "gauge", Label: strings.Join(f.labels, ", "), Help: f.help}
-		if f.isCounter() {
-			doc.Kind = "counter"
-		}
-		docs = append(docs, doc)
-	}
-	return docs
-}
+func MetricDocs() []metric.Doc { return metricTable().Docs() }

@@ -261,7 +261,7 @@ Served on vip.metricsListen, and with the metrics of the whole host.
 |---|---|---|---|
 `)
 	for _, m := range vipmetrics.MetricDocs() {
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Type, code(m.Label), cell(m.Help))
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Kind, code(m.Label), cell(m.Help))
 	}
 	b.WriteString(`
 ## Under the names of ingress-nginx

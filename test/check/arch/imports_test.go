@@ -78,19 +78,19 @@ var libraries = map[string]string{
 	"github.com/miekg/dns":                "component/acme/dns01 ops/doctor sync/backend/externalname",
 	"github.com/oschwald":                 "sync/source/geoip",
 	"github.com/osrg/gobgp/v4/pkg/packet": "vip/bgp vip/bfd", // and not its server, which brings gRPC
-	"github.com/prometheus": "component daemon/vipd ops/services " +
-		"api/admin api/nginxmetrics api/vipmetrics",
-	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
-	"github.com/spf13/cobra":           "cmd",
-	"github.com/spf13/pflag":           "cmd",
-	"github.com/spf13/viper":           "config",
-	"github.com/systemd/slog-journal":  "cmd",
-	"github.com/yuin/gopher-lua/ast":   "sync/source/pluginfile", // and not the package above, which runs Lua
-	"github.com/yuin/gopher-lua/parse": "sync/source/pluginfile",
-	"github.com/vishvananda/netlink":   "ops sync/backend sync/nginx/nginxproc vip",
-	"golang.org/x":                     "cmd migrate daemon ops component sync api group config vip internal",
-	"github.com/klauspost/compress":    "api/admin",
-	"google.golang.org/protobuf":       "sync/telemetry/tracing api/admin",
+	"github.com/prometheus":               "daemon/vipd api/admin api/nginxmetrics api/vipmetrics internal/metric",
+	"github.com/prometheus/procfs":        "component/resources internal/process",
+	"github.com/rogpeppe/go-internal":     "gateway/compose/composetest",
+	"github.com/spf13/cobra":              "cmd",
+	"github.com/spf13/pflag":              "cmd",
+	"github.com/spf13/viper":              "config",
+	"github.com/systemd/slog-journal":     "cmd",
+	"github.com/yuin/gopher-lua/ast":      "sync/source/pluginfile", // and not the package above, which runs Lua
+	"github.com/yuin/gopher-lua/parse":    "sync/source/pluginfile",
+	"github.com/vishvananda/netlink":      "ops sync/backend sync/nginx/nginxproc vip",
+	"golang.org/x":                        "cmd migrate daemon ops component sync api group config vip internal",
+	"github.com/klauspost/compress":       "api/admin",
+	"google.golang.org/protobuf":          "sync/telemetry/tracing api/admin",
 }
 
 // pureHelpers are the only packages of internal/ that gateway/ may import. The others read files, sockets or the clock.

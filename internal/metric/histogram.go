@@ -1,0 +1,32 @@
+package metric
+
+import "github.com/prometheus/client_golang/prometheus"
+
+// Buckets counts the observations of a histogram between scrapes. It is safe for concurrent use. Histogram gives it a name.
+type Buckets struct{ histogram prometheus.Histogram }
+
+// NewBuckets returns buckets whose upper bounds double. For example, NewBuckets(0.5, 3) has the bounds 0.5, 1 and 2.
+func NewBuckets(firstBound float64, count int) *Buckets {
+	options := prometheus.HistogramOpts{Name: "unnamed", Buckets: prometheus.ExponentialBuckets(firstBound, 2, count)}
+	return &Buckets{prometheus.NewHistogram(options)}
+}
+
+// Observe counts one value, such as a duration in seconds.
+func (b *Buckets) Observe(value float64) { b.histogram.Observe(value) }
+
+// Histogram declares a histogram without labels.
+func Histogram[T any](name, help string, buckets func(T) *Buckets) Family[T] {
+	collect := func(source T, desc *prometheus.Desc, out chan<- prometheus.Metric) {
+		out <- namedHistogram{buckets(source).histogram, desc}
+	}
+	return Family[T]{name: name, kind: "histogram", help: help, collect: collect}
+}
+
+// namedHistogram exposes the counts of Buckets under the name that the table declares.
+type namedHistogram struct {
+	prometheus.Metric
+	desc *prometheus.Desc
+}
+
+// Desc implements prometheus.Metric.
+func (h namedHistogram) Desc() *prometheus.Desc { return h.desc }
