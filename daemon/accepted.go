@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"sync"
 
 	"headgate/config"
-	"headgate/gateway/ipam"
 	"headgate/internal/statefile"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/nginxproc"
@@ -19,33 +17,6 @@ import (
 // The mode of the copy: the proxy's user reads it by the group of the folder, and cannot write it.
 const acceptedMode = 0o640
 
-// CheckSuccessor finds the mistakes in a valid file that only show on this host, when it replaces the accepted configuration. An
-// example is a misspelt path of the kubeconfig.
-func CheckSuccessor(file string, accepted, next config.Config) error {
-	if err := CheckNewPaths(file, accepted, next); err != nil || !accepted.LoadBalancer.Enabled() {
-		return err
-	}
-	return checkPools(file, next, func() []ipam.Lease { return storedLeases(assemble.PathsOf(accepted)) })
-}
-
-// CheckNewPaths refuses a changed path to a file that does not exist, if a unit cannot start without that file.
-func CheckNewPaths(file string, accepted, next config.Config) error {
-	keys := []string{"kubeconfig", "proxy.binary"}
-	if len(next.Gossip.Peers) > 0 {
-		keys = append(keys, "gossip.keyFile")
-	}
-	for _, key := range keys {
-		path := next.Text(key)
-		if path == "" || path == accepted.Text(key) {
-			continue
-		}
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return &config.FieldError{Place: file, Key: key, Message: path + " does not exist: create the file, or correct the path"}
-		}
-	}
-	return nil
-}
-
 // keepAccepted copies the configuration file, from which the daemon has loaded and accepted c. A daemon that somebody runs by hand
 // with its own nginx keeps no copy: there, a mistake should end the command.
 func (rl *reloader) keepAccepted(c config.Config) {
@@ -53,7 +24,8 @@ func (rl *reloader) keepAccepted(c config.Config) {
 		return
 	}
 	if err := rl.copyFile(c); err != nil {
-		rl.env.log.Warn("cannot save a copy of the configuration: if the file is invalid at the next start, an older copy or none is used", "err", err)
+		rl.env.log.Warn("cannot save a copy of the configuration: if the file is invalid at the next start, an older copy or none is used",
+			"err", err)
 	}
 }
 

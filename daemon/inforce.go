@@ -52,8 +52,8 @@ func (ct *configTranslator) compose(c config.Config, i included) *inForce {
 		f.options.NoCountries = "geoipDatabase cannot be used: " + fault.Error()
 	}
 	for _, l := range assemble.Lacking(c, machine.Features) {
-		ct.env.log.Warn("the proxy does not support what is configured", "key", l.Key, "feature", l.Feature, "served", l.Served,
-			"needed", l.Needed)
+		ct.env.log.Warn("the proxy does not support what is configured",
+			"key", l.Key, "feature", l.Feature, "served", l.Served, "needed", l.Needed)
 	}
 	f.options.Listeners = assemble.Served(f.options.Listeners, machine.Features)
 	if c.UseForwardedHeaders && len(c.TrustedProxies) == 0 {

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"headgate/api/admin"
@@ -10,46 +9,22 @@ import (
 	"headgate/config"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/translate/services"
-	"headgate/sync/assemble"
-	"headgate/sync/source/lastgood"
+	"headgate/ops/acceptedconfig"
 )
-
-const poolsKey = "loadBalancer.pools"
-
-// checkPools refuses a configuration that has lost its pools while Services have addresses, as with an older file or template. An
-// empty list says that this is meant.
-func checkPools(file string, c config.Config, leases func() []ipam.Lease) error {
-	if c.LoadBalancer.Enabled() || c.LoadBalancer.Pools != nil {
-		return nil
-	}
-	for _, l := range leases() {
-		if l.Owner.Kind == services.Kind && len(l.Served) > 0 {
-			return &config.FieldError{Place: file, Key: poolsKey, Message: fmt.Sprintf("there is no pool any more, but %s is served at %s: "+
-				"write the pools again, or loadBalancer: {pools: []} to stop serving all Services of type LoadBalancer", l.Owner, l.Served[0].Address)}
-		}
-	}
-	return nil
-}
 
 // leases returns the addresses that the last build has assigned. That build may have run before a restart.
 func (sy *syncer) leases() []ipam.Lease {
 	if r := sy.loop.Status().Result; r != nil {
 		return r.Leases
 	}
-	return storedLeases(sy.env.paths)
-}
-
-func storedLeases(paths assemble.Paths) []ipam.Lease {
-	kept, _ := lastgood.Read(paths.LastGood) // lastgood.Keeper reports a damaged file
-	return kept.Leases
+	return acceptedconfig.StoredLeases(sy.env.paths)
 }
 
 // restartsForPools adds what a reload cannot do for pools: start watching Namespaces.
 func (rl *reloader) restartsForPools(next config.Config, r *admin.Reconfiguration) {
 	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) &&
 		!slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels) {
-		r.Restart = append(r.Restart, poolsKey)
+		r.Restart = append(r.Restart, acceptedconfig.PoolsKey)
 	}
 }
 
@@ -65,7 +40,7 @@ func sharePools(ctx context.Context, c config.Config, waiting []string) []string
 		return waiting
 	}
 	if _, err := vipclient.Command(ctx, vipclient.PathsOf(c), "start-over", vipclient.Order{}); err != nil {
-		return append(waiting, poolsKey)
+		return append(waiting, acceptedconfig.PoolsKey)
 	}
 	return nil
 }

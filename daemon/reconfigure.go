@@ -16,6 +16,7 @@ import (
 	"headgate/api/loglevel"
 	"headgate/component/clusters/home"
 	"headgate/config"
+	"headgate/ops/acceptedconfig"
 	"headgate/sync/assemble"
 	"headgate/sync/reconcile"
 )
@@ -178,11 +179,11 @@ func (rl *reloader) loadNext() (config.Config, error) {
 	if err != nil {
 		return next, err
 	}
-	if err := CheckNewPaths(rl.file, rl.env.config, next); err != nil {
+	if err := acceptedconfig.CheckNewPaths(rl.file, rl.env.config, next); err != nil {
 		return next, err
 	}
 	if err := rl.checkClusters(next); err != nil {
 		return next, err
 	}
-	return next, checkPools(rl.file, next, rl.syncer.leases)
+	return next, acceptedconfig.CheckPools(rl.file, next, rl.syncer.leases)
 }

@@ -21,8 +21,8 @@ func (dp *dataPlane) newRelay() *relayproc.Keeper {
 	if dp.env.config.Proxy.Mode == config.Managed {
 		c.Managed = &relayproc.Managed{
 			Args: []string{
-				"stream", "run", "--config", os.DevNull, "--runtime-dir", dp.env.config.RuntimeDir, "--state-dir", dp.env.config.StateDir,
-				"--wait-for-daemon",
+				"stream", "run", "--config", os.DevNull,
+				"--runtime-dir", dp.env.config.RuntimeDir, "--state-dir", dp.env.config.StateDir, "--wait-for-daemon",
 			},
 			Output: filepath.Join(dp.env.config.RuntimeDir, "stream.out"), StopWithDaemon: dp.env.config.Proxy.StopWithDaemon,
 		}

@@ -14,6 +14,7 @@ import (
 	"headgate/config"
 	"headgate/gateway/ipam"
 	"headgate/internal/shutdown"
+	"headgate/ops/acceptedconfig"
 	"headgate/sync/assemble"
 )
 
@@ -85,7 +86,7 @@ func openOrFallBack(ctx context.Context, c config.Config, o Options) (d *daemon,
 
 func openWith(ctx context.Context, c config.Config, o Options) (*daemon, error) {
 	env := newEnvironment(c, o.Version, o.Log)
-	if err := checkPools(o.File, c, func() []ipam.Lease { return storedLeases(env.paths) }); err != nil {
+	if err := acceptedconfig.CheckPools(o.File, c, func() []ipam.Lease { return acceptedconfig.StoredLeases(env.paths) }); err != nil {
 		return nil, err
 	}
 	return open(ctx, env, o)

@@ -61,7 +61,7 @@ func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 		h.accept(withSource + withVIP)
 		h.write(broken.text)
 		for _, need := range []config.Need{config.Source, config.NoSource} {
-			c, refused, err := startConfig(h.cmd, need)
+			c, refused, err := configLoader(h.cmd).ForStart(need)
 			if err != nil || !c.SharesAddresses() || !strings.Contains(config.Explain(refused), broken.want) {
 				t.Errorf("%s: has the VIP: %t; refused: %v; error: %v", name, c.SharesAddresses(), refused, err)
 			}
@@ -73,7 +73,7 @@ func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
 	h := newConfiguredHost(t)
 	h.accept(withSource + withVIP)
 	h.write(withSource)
-	if c, refused, err := startConfig(h.cmd, config.Source); err != nil || refused != nil || c.SharesAddresses() {
+	if c, refused, err := configLoader(h.cmd).ForStart(config.Source); err != nil || refused != nil || c.SharesAddresses() {
 		t.Errorf("has the VIP: %t; refused: %v; error: %v", c.SharesAddresses(), refused, err)
 	}
 }
@@ -81,10 +81,10 @@ func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
 func TestWithoutAnAcceptedConfigurationOnlyTheProxyStarts(t *testing.T) {
 	h := newConfiguredHost(t)
 	h.write(withSource + withTypo)
-	if _, _, err := startConfig(h.cmd, config.Source); err == nil {
+	if _, _, err := configLoader(h.cmd).ForStart(config.Source); err == nil {
 		t.Error("the daemon starts")
 	}
-	if c, refused, err := unitConfig(h.cmd); err != nil || refused == nil || c.StateDir != h.dir {
+	if c, refused, err := configLoader(h.cmd).ForStartOrDefaults(); err != nil || refused == nil || c.StateDir != h.dir {
 		t.Errorf("the proxy gets stateDir %s; refused: %v; error: %v", c.StateDir, refused, err)
 	}
 }
@@ -113,7 +113,7 @@ func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 	save := func(text string) {
 		t.Helper()
 		h.write(text)
-		if err := saveRootsCopy(h.cmd); err != nil {
+		if err := configLoader(h.cmd).SaveRootCopy(); err != nil {
 			t.Fatal(err)
 		}
 	}

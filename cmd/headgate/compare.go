@@ -19,6 +19,7 @@ import (
 	"headgate/cmd/headgate/text"
 	"headgate/config"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/clusterinput"
 	"headgate/ops/compare"
 	"headgate/sync/source/manifests"
 )
@@ -83,7 +84,8 @@ func newCompare() *cobra.Command {
 	flags.StringSliceVar(&f.plan.Classes, "class", nil, "use only the objects of these Ingress or Gateway `classes`; - stands for none")
 	flags.StringSliceVar(&f.plan.Methods, "methods", []string{http.MethodGet, http.MethodHead}, "the only `methods` that are sent")
 	flags.StringArrayVarP(&f.headers, "header", "H", nil, "add a header to each request, as `'Name: value'`; may be given several times")
-	flags.StringSliceVar(&f.ignore, "ignore", nil, fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", compare.Causes()))
+	flags.StringSliceVar(&f.ignore, "ignore", nil,
+		fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", compare.Causes()))
 	flags.Float64Var(&f.options.Rate, "rate", 20, "most `requests` per second, to both gateways together")
 	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "longest wait for one answer")
 	outputFlag(cmd, &f.output)
@@ -230,7 +232,7 @@ func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []stri
 
 func (f *compareFlags) fromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
 	for _, kind := range []string{"Ingress", "HTTPRoute", "GRPCRoute", "Gateway", "ListenerSet"} {
-		err := listObjects(ctx, c, kind, add)
+		err := clusterinput.ListManifests(ctx, c, version, kind, add)
 		if kind != "Ingress" && apierrors.IsForbidden(err) {
 			f.plan.Note("this kubeconfig may not list all objects of Gateway API, so routes may be missing")
 		} else if err != nil {

@@ -2,18 +2,16 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"headgate/api/admin"
 	"headgate/config"
+	"headgate/ops/acceptedconfig"
 	"headgate/sync/assemble"
 )
 
@@ -71,22 +69,6 @@ func acceptFormerFlags(cmd *cobra.Command) {
 	})
 }
 
-// configFile is the file that loadConfig reads; "" when the default one does not exist.
-func configFile(cmd *cobra.Command) (string, error) {
-	file := cmd.Flag("config").Value.String()
-	if file == "" {
-		file = config.DefaultFile
-		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
-			return "", nil
-		}
-	}
-	file, err := filepath.Abs(file)
-	if err != nil {
-		return "", fmt.Errorf("find %s: %w", file, err)
-	}
-	return file, nil
-}
-
 // loadConfig merges file, environment and the flags that were given.
 func loadConfig(cmd *cobra.Command, need config.Need) (config.Config, error) {
 	overrides, err := givenFlags(cmd)
@@ -128,4 +110,24 @@ func givenFlags(cmd *cobra.Command) ([]config.Override, error) {
 		overrides = append(overrides, config.Override{Flag: "--" + f.name, Key: f.key, Value: value})
 	}
 	return overrides, nil
+}
+
+// configLoader returns the loader that can fall back to the last accepted configuration.
+func configLoader(cmd *cobra.Command) acceptedconfig.Loader {
+	return acceptedconfig.Loader{
+		NamedFile: cmd.Flag("config").Value.String(),
+		Overrides: func() ([]config.Override, error) { return givenFlags(cmd) },
+		Load:      func(need config.Need) (config.Config, error) { return loadConfig(cmd, need) },
+	}
+}
+
+// runningConfig loads the configuration for a command that only talks to a running process, such as status or drain. If the file is
+// invalid, it prints a warning and returns the last accepted configuration.
+func runningConfig(cmd *cobra.Command) (config.Config, error) {
+	c, refused, err := configLoader(cmd).ForClient()
+	if refused != nil {
+		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "headgate: warning: the configuration file is invalid; run 'headgate check': %s\n",
+			admin.OneLine(config.Explain(refused)))
+	}
+	return c, err
 }

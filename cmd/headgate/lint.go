@@ -1,12 +1,8 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -82,7 +78,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	c.TakeOverIngressNginx = c.TakeOverIngressNginx || !saysWhichClass(cmd)
-	files, err := lintInputs(cmd.InOrStdin(), args)
+	files, err := lint.ReadFiles(cmd.InOrStdin(), args)
 	if err != nil {
 		return usageError(err)
 	}
@@ -101,45 +97,9 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 
 // saysWhichClass reports whether a configuration file or a flag decides which Ingresses are ours.
 func saysWhichClass(cmd *cobra.Command) bool {
-	file, _ := configFile(cmd)                   // loadConfig has found it
+	file, _ := configLoader(cmd).Path()          // loadConfig has found it
 	sets, _ := cmd.Flags().GetStringArray("set") // likewise
 	return file != "" || cmd.Flags().Changed("ingress-class") || slices.ContainsFunc(sets, func(s string) bool {
 		return strings.HasPrefix(s, "takeOverIngressNginx=") || strings.HasPrefix(s, "ingressClass=")
 	})
-}
-
-// lintInputs reads each file once. Empty input is an error, because it is what a failed helm leaves in a pipe.
-func lintInputs(stdin io.Reader, args []string) ([]lint.File, error) {
-	if len(args) == 0 {
-		args = []string{"-"}
-	}
-	var files []lint.File
-	seen := map[string]bool{}
-	for _, arg := range args {
-		names, _, err := manifestsIn(arg)
-		if err != nil {
-			return nil, err
-		}
-		for _, name := range names {
-			if seen[name] {
-				continue
-			}
-			seen[name] = true
-			f := lint.File{Name: name}
-			if name == "-" {
-				f.Name = lint.Stdin
-				f.Content, err = io.ReadAll(stdin)
-			} else {
-				f.Content, err = os.ReadFile(name) //nolint:gosec // the user names it
-			}
-			if err != nil {
-				return nil, err
-			}
-			files = append(files, f)
-		}
-	}
-	if !slices.ContainsFunc(files, func(f lint.File) bool { return len(bytes.TrimSpace(f.Content)) > 0 }) {
-		return nil, errors.New("the input is empty: name files or folders of manifests, or pipe them in")
-	}
-	return files, nil
 }

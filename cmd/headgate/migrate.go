@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -11,9 +12,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/gateway/snapshot"
+	"headgate/migrate/clusterinput"
 	"headgate/migrate/convert"
 	"headgate/migrate/framework"
 	"headgate/migrate/gitops"
+	"headgate/migrate/outputdir"
 	"headgate/migrate/products"
 	"headgate/migrate/report"
 )
@@ -99,7 +102,8 @@ func convertWith(cmd *cobra.Command, of []framework.Product) *cobra.Command {
 	f.inPlace.define(cmd)
 	flags.BoolVar(&f.TakeOver, "take-over", false,
 		"keep the addresses of the old Gateways, and let external-dns read the routes; with --in-place, write statuses")
-	flags.BoolVar(&f.WithSecrets, "with-secrets", false, "write the Secrets that need another form, with their values, into "+secretsFile)
+	flags.BoolVar(&f.WithSecrets, "with-secrets", false,
+		"write the Secrets that need another form, with their values, into "+outputdir.SecretsFile)
 	return cmd
 }
 
@@ -134,12 +138,12 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 		return usageError(err)
 	}
 	f.generatedObjects = result.Objects
-	f.closed = closingCausesOf(result.Routes)
-	objects, onEdits := keepEdits(f.out, result.Objects, f.closed)
+	f.closed = outputdir.ClosingCausesOf(result.Routes)
+	objects, onEdits := outputdir.KeepEdits(f.out, result.Objects, f.closed)
 	result.Findings = report.Sorted(append(result.Findings, onEdits...))
-	written := map[string][]byte{"headgate.yaml": result.Config, objectsFile: objects, "rbac.yaml": result.Roles}
+	written := map[string][]byte{"headgate.yaml": result.Config, outputdir.ObjectsFile: objects, "rbac.yaml": result.Roles}
 	if len(result.Secrets) > 0 {
-		written[secretsFile] = result.Secrets
+		written[outputdir.SecretsFile] = result.Secrets
 	}
 	if err := f.finish(cmd, result, result.Page(), written); err != nil || result.Ready() {
 		return err
@@ -150,39 +154,40 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 // readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion asks for them, and onSecretError
 // receives the errors of that. All errors have an exit code.
 func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, onSecretError func(error)) error {
-	cluster, err := newClusterReader(f.kubeconfig, func(_ framework.Kind, finding report.Finding) {
+	cluster, err := clusterinput.NewReader(f.kubeconfig, version, func(_ framework.Kind, finding report.Finding) {
 		input.Findings = append(input.Findings, finding)
 	})
 	if err != nil {
-		return err
+		return clusterError(err)
 	}
 	input.Live = true
 	input.FetchSecret = func(key snapshot.Key) (secret framework.Map) {
-		err := cluster.get(ctx, framework.SecretKind(), key, func(_ framework.Kind, o *unstructured.Unstructured) error {
+		err := cluster.Get(ctx, framework.SecretKind(), key, func(_ framework.Kind, o *unstructured.Unstructured) error {
 			secret = framework.Plain(o.Object)
 			return nil
 		})
 		if err != nil {
-			onSecretError(err)
+			onSecretError(clusterError(err))
 		}
 		return secret
 	}
 	kinds := framework.Kinds(f.Products)
 	for _, k := range kinds {
-		if served := cluster.versionOf(k); k.Group == snapshot.GatewayGroup && served != "" {
+		if served := cluster.VersionOf(k); k.Group == snapshot.GatewayGroup && served != "" {
 			input.Versions[k.Kind] = k.Group + "/" + served
 		}
 	}
-	return cluster.list(ctx, kinds, func(_ framework.Kind, o *unstructured.Unstructured) error {
+	err = cluster.List(ctx, kinds, func(_ framework.Kind, o *unstructured.Unstructured) error {
 		o.SetManagedFields(nil)
 		input.Add(framework.NewObject("", framework.Plain(o.Object), ""))
 		return nil
 	})
+	return clusterError(err)
 }
 
 // readFiles checks the flags first.
 func (f *convertFlags) readFiles(cmd *cobra.Command, paths []string) (*gitops.Files, error) {
-	if err := f.check(paths, "headgate.yaml", "objects.yaml", "rbac.yaml", secretsFile); err != nil {
+	if err := f.check(paths, "headgate.yaml", "objects.yaml", "rbac.yaml", outputdir.SecretsFile); err != nil {
 		return nil, err
 	}
 	var err error
@@ -195,4 +200,15 @@ func (f *convertFlags) readFiles(cmd *cobra.Command, paths []string) (*gitops.Fi
 		return nil, fmt.Errorf("--gateway-class %q: write a name such as headgate", f.GatewayClass)
 	}
 	return readGitOps(cmd, paths, f.namespace, f.variables)
+}
+
+// clusterError gives an error of a clusterinput.Reader its exit code. It returns nil for nil.
+func clusterError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, new(*clusterinput.KubeconfigError)):
+		return usageError(err)
+	}
+	return &exitError{exitUnreachable, err}
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -14,13 +13,10 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/internal/statefile"
+	"headgate/migrate/outputdir"
 	"headgate/migrate/report"
 	"headgate/ops/setup"
 )
-
-// secretsFile is the only output that has values of Secrets.
-const secretsFile = "secrets.yaml"
 
 // migrationFlags are those of the migrations that read a cluster or files, and write a folder with a report.
 type migrationFlags struct {
@@ -31,7 +27,7 @@ type migrationFlags struct {
 	// generatedObjects is objects.yaml before a person's edits were merged into it.
 	generatedObjects []byte
 	// closed has the causes that close routes in generatedObjects.
-	closed closingCauses
+	closed outputdir.ClosingCauses
 }
 
 func (f *migrationFlags) define(cmd *cobra.Command) {
@@ -70,7 +66,7 @@ func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Pag
 	if files["report.html"], err = page.HTML(); err != nil {
 		return &exitError{exitUnreachable, err}
 	}
-	backups, err := f.writeAll(names, files)
+	backups, err := outputdir.Write(f.out, names, files, f.generatedObjects, f.closed)
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}
@@ -82,32 +78,4 @@ func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Pag
 		_, err := io.WriteString(w, text)
 		return err
 	})
-}
-
-// writeAll backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
-func (f *migrationFlags) writeAll(names []string, files map[string][]byte) (backups []string, err error) {
-	last := readLastRun(f.out)
-	this := lastRun{Digests: map[string]string{}, Objects: string(f.generatedObjects), Closed: f.closed}
-	for _, name := range names {
-		path := filepath.Join(f.out, name)
-		mode := fs.FileMode(0o644)
-		if name == secretsFile {
-			mode = 0o600
-		}
-		var backup string
-		if _, edited := last.editedContent(f.out, name); edited || name == "headgate.yaml" { // that one comes first, and makes the folder
-			backup, err = setup.WriteWithBackup(path, files[name], mode)
-		} else {
-			err = statefile.Write(path, files[name], mode)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("write %s: %w", name, err)
-		}
-		if backup != "" {
-			backups = append(backups, filepath.Base(backup))
-		}
-		this.Digests[name] = digestOf(files[name])
-	}
-	this.Digests[objectsFile] = digestOf(f.generatedObjects) // a file with edits must still count as edited
-	return backups, statefile.Save(filepath.Join(f.out, lastRunFile), this, 0o600)
 }

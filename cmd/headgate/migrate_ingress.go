@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,16 +8,13 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/kubernetes"
 
 	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/ingress"
+	"headgate/migrate/clusterinput"
 	"headgate/migrate/ingresses"
-	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/manifests"
 )
 
@@ -84,7 +80,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
 		}
 		for _, kind := range []string{"Ingress", "Service"} {
-			if err := listObjects(cmd.Context(), withHomeInForce(cmd, c), kind, add); err != nil {
+			if err := clusterinput.ListManifests(cmd.Context(), withHomeInForce(cmd, c), version, kind, add); err != nil {
 				return failed(err)
 			}
 		}
@@ -126,38 +122,4 @@ func readFileOrStdin(cmd *cobra.Command, file string) (name string, content []by
 	}
 	content, err = os.ReadFile(file)
 	return file, content, err
-}
-
-// listObjects hands each object of a kind in the cluster to add, as a manifest. A custom resource that is not installed has none.
-func listObjects(ctx context.Context, c config.Config, kindName string, add func(name string, content []byte)) error {
-	client, rest, err := dynamicClient(c.Kubeconfig)
-	if err != nil {
-		return err
-	}
-	if len(c.Namespaces) == 0 {
-		c.Namespaces = []string{metav1.NamespaceAll}
-	}
-	discovery, err := kubernetes.NewForConfig(rest)
-	if err != nil {
-		return fmt.Errorf("use %s: %w", c.Kubeconfig, err)
-	}
-	kind, _ := snapshot.KindNamed(kindName) // callers name known kinds
-	resource := schema.GroupVersionResource{Group: kind.Group, Version: kubewatch.ServedVersion(ctx, discovery, kind), Resource: kind.Resource}
-	if resource.Version == "" {
-		return nil
-	}
-	for _, namespace := range c.Namespaces {
-		list, err := client.Resource(resource).Namespace(namespace).List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return fmt.Errorf("list %s: %w", kind.Resource, err)
-		}
-		for _, item := range list.Items {
-			content, err := item.MarshalJSON()
-			if err != nil {
-				return fmt.Errorf("read %s: %w", kind.Resource, err)
-			}
-			add(item.GetNamespace()+"/"+item.GetName(), content)
-		}
-	}
-	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"headgate/cmd/headgate/reference"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/clusterinput"
 	"headgate/migrate/framework"
 	"headgate/migrate/ingressnginx"
 	"headgate/migrate/report"
@@ -92,9 +93,9 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 
 // readCluster adds the objects of the cluster to the input. Its errors have an exit code.
 func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx.Input) error {
-	cluster, err := newClusterReader(f.kubeconfig, input.AddUnreadable)
+	cluster, err := clusterinput.NewReader(f.kubeconfig, version, input.AddUnreadable)
 	if err != nil {
-		return err
+		return clusterError(err)
 	}
 	add := func(k framework.Kind, o *unstructured.Unstructured) error {
 		content, err := o.MarshalJSON()
@@ -103,8 +104,8 @@ func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx
 		}
 		return input.AddLive(k, snapshot.Key{Namespace: o.GetNamespace(), Name: o.GetName()}, content)
 	}
-	if err := cluster.list(ctx, ingressnginx.ListedKinds(), add); err != nil {
-		return err
+	if err := cluster.List(ctx, ingressnginx.ListedKinds(), add); err != nil {
+		return clusterError(err)
 	}
 	for range 2 { // the first ConfigMaps may name others
 		wanted, err := input.Wanted(f.Options)
@@ -112,8 +113,8 @@ func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx
 			return usageError(err)
 		}
 		for _, ref := range wanted {
-			if err := cluster.get(ctx, ingressnginx.KindOf(ref), ref.Key, add); err != nil {
-				return err
+			if err := cluster.Get(ctx, ingressnginx.KindOf(ref), ref.Key, add); err != nil {
+				return clusterError(err)
 			}
 		}
 	}

@@ -3,15 +3,13 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"headgate/migrate/fileinput"
 	"headgate/migrate/keepalived"
 )
 
@@ -58,7 +56,7 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	main, err := readSource(args[0], cmd.InOrStdin())
+	main, err := fileinput.ReadKeepalived(args[0], cmd.InOrStdin())
 	if err != nil {
 		return failed(err)
 	}
@@ -93,7 +91,7 @@ func (i *keepalivedFlags) options() (keepalived.Options, error) {
 		o.ID, _, _ = strings.Cut(name, ".")
 	}
 	if i.include {
-		o.Include = includeFiles
+		o.Include = fileinput.ReadKeepalivedIncludes
 	}
 	for _, text := range i.members {
 		a, err := netip.ParseAddr(text)
@@ -103,61 +101,6 @@ func (i *keepalivedFlags) options() (keepalived.Options, error) {
 		o.Peers = append(o.Peers, a)
 	}
 	return o, nil
-}
-
-// readSource reads a file, or standard input for "-". It stops one byte past the limit, so that Import can refuse the input.
-func readSource(name string, in io.Reader) (keepalived.Source, error) {
-	if name != "-" {
-		// Opening a named pipe would block, and reading a folder gives an unhelpful error.
-		s, err := os.Stat(name)
-		if err != nil {
-			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
-		}
-		if !s.Mode().IsRegular() {
-			return keepalived.Source{}, fmt.Errorf("%s is not a file: give a keepalived.conf", name)
-		}
-		f, err := os.Open(name) //nolint:gosec // the administrator's file
-		if err != nil {
-			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
-		}
-		defer func() { _ = f.Close() }() // nothing was written
-		in = f
-	}
-	text, err := io.ReadAll(io.LimitReader(in, keepalived.MaxBytes+1))
-	if err != nil {
-		return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
-	}
-	return keepalived.Source{Name: name, Text: text}, nil
-}
-
-// includeFiles reads the files that an include pattern matches, relative to the including file and sorted as by glob(3).
-func includeFiles(from, pattern string) ([]keepalived.Source, error) {
-	if strings.ContainsAny(pattern, "{}") {
-		return nil, errors.New("braces in a file name are not expanded: write an include for each")
-	}
-	if !filepath.IsAbs(pattern) {
-		pattern = filepath.Join(filepath.Dir(from), pattern)
-	}
-	names, err := filepath.Glob(pattern)
-	if err != nil {
-		return nil, fmt.Errorf("this is not a valid file name pattern: %w", err)
-	}
-	slices.Sort(names)
-	var files []keepalived.Source
-	for _, name := range names {
-		if s, err := os.Stat(name); err == nil && s.IsDir() {
-			continue // as keepalived does
-		}
-		f, err := readSource(name, nil)
-		if err != nil {
-			return nil, err
-		}
-		files = append(files, f)
-	}
-	if len(files) == 0 {
-		return nil, errors.New("no such file")
-	}
-	return files, nil
 }
 
 // writeNew creates a file, and removes it again if writing fails. It fails if the file exists.

@@ -10,6 +10,7 @@ import (
 
 	"headgate/component/proxyupdate"
 	"headgate/config"
+	"headgate/ops/proxyunit"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/nginxproc"
 )
@@ -31,11 +32,8 @@ Exit codes:
   3  invalid usage or configuration`,
 		Example: `  headgate proxy upgrade
   headgate proxy upgrade --force`,
-	}, func(cmd *cobra.Command, u *unitProxy) error {
-		if err := u.ownFolders(); err != nil {
-			return err
-		}
-		result, err := proxyupdate.Upgrade{Config: u.config, Proxy: u.proxy, Control: u.control, Force: force}.Run(cmd.Context())
+	}, func(cmd *cobra.Command, u *proxyunit.Proxy) error {
+		result, err := u.Upgrade(cmd.Context(), force)
 		return reportUpgrade(cmd, result, err)
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")

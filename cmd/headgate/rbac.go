@@ -141,7 +141,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if file, err := configFile(cmd); err == nil && file == "" {
+	if file, err := configLoader(cmd).Path(); err == nil && file == "" {
 		cmd.PrintErrln(noConfigWarning)
 	}
 	text := rbac.YAML(options, f.command(c))

@@ -71,7 +71,7 @@ func runtimeDir(cmd *cobra.Command) (string, error) {
 	if err == nil {
 		return c.RuntimeDir, nil
 	}
-	if dir, _ := salvageFolders(cmd); dir != "" {
+	if dir, _ := configLoader(cmd).SalvageFolders(); dir != "" {
 		return dir, nil
 	}
 	return "", err

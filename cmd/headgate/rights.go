@@ -56,7 +56,7 @@ func ownFolders(cmd *cobra.Command) ([]string, error) {
 	if refused == nil {
 		return []string{c.RuntimeDir, c.StateDir}, nil
 	}
-	runtimeDir, stateDir := salvageFolders(cmd)
+	runtimeDir, stateDir := configLoader(cmd).SalvageFolders()
 	if runtimeDir == "" || stateDir == "" {
 		return nil, refused
 	}

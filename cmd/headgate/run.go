@@ -36,11 +36,11 @@ Exit codes:
   HEADGATE_LOG_LEVEL=debug headgate run`,
 		Args: cobra.NoArgs,
 		RunE: serveAs(daemonUnit(), func(cmd *cobra.Command, _ []string) error {
-			c, refused, err := startConfig(cmd, config.Source)
+			c, refused, err := configLoader(cmd).ForStart(config.Source)
 			if err != nil {
 				return err
 			}
-			if namedFileIsMissing(cmd) {
+			if configLoader(cmd).NamedFileIsMissing() {
 				return refused // a misspelt --config must not start the daemon of this host
 			}
 			var queue logqueue.Queue
@@ -49,7 +49,7 @@ Exit codes:
 			if err != nil {
 				return usageError(err)
 			}
-			file, err := configFile(cmd)
+			file, err := configLoader(cmd).Path()
 			if err != nil {
 				return err
 			}
@@ -61,7 +61,7 @@ Exit codes:
 			options := daemon.Options{
 				Version: version, Log: log, Level: level, File: file, Refused: refused,
 				Load:     func() (config.Config, error) { return loadConfig(cmd, config.Source) },
-				Accepted: func() (config.Config, error) { return acceptedConfig(cmd, config.Source) },
+				Accepted: func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.Source) },
 			}
 			if err := daemon.Run(ctx, c, options); err != nil {
 				if errors.As(err, new(*config.FieldError)) {

@@ -10,6 +10,7 @@ import (
 
 	"headgate/internal/fdstore"
 	"headgate/internal/logqueue"
+	"headgate/ops/acceptedconfig"
 	"headgate/sync/assemble"
 	"headgate/sync/stream/relay"
 	"headgate/sync/stream/relaytls"
@@ -52,7 +53,7 @@ connections. So does a restart by systemd. Stopping the process closes them.`,
 }
 
 func runStream(cmd *cobra.Command, _ []string) error {
-	c, refused, err := unitConfig(cmd)
+	c, refused, err := configLoader(cmd).ForStartOrDefaults()
 	if err != nil {
 		return err
 	}
@@ -66,7 +67,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	logRefused(log, refused)
+	acceptedconfig.LogRefused(log, refused)
 	const maxLoops = 16
 	paths := assemble.PathsOf(c)
 	config := relay.Config{

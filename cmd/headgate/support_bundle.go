@@ -60,7 +60,7 @@ Exit codes:
 // bundleSubject loads the configuration. If it is invalid, the bundle uses the default paths, and doctor's report names the
 // mistake.
 func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
-	file, err := configFile(cmd)
+	file, err := configLoader(cmd).Path()
 	if err != nil {
 		return bundle.Subject{}, err
 	}

@@ -16,6 +16,7 @@ import (
 	"headgate/daemon/vipd"
 	"headgate/internal/health"
 	"headgate/internal/logqueue"
+	"headgate/ops/acceptedconfig"
 )
 
 func newVIP() *cobra.Command {
@@ -68,10 +69,10 @@ Exit codes:
 	return cmd
 }
 
-// vipConfig is startConfig for the VIP process. fault names the keys of the last accepted configuration that it must not trust.
+// vipConfig is Loader.ForStart for the VIP process. fault names the keys of the last accepted configuration that it must not trust.
 func vipConfig(cmd *cobra.Command) (c config.Config, fault string, refused, err error) {
-	if c, refused, err = startConfig(cmd, config.NoSource); refused != nil {
-		c, fault = trustedByVIP(cmd, c)
+	if c, refused, err = configLoader(cmd).ForStart(config.NoSource); refused != nil {
+		c, fault = configLoader(cmd).TrustedByVIP(c)
 	}
 	return c, fault, refused, err
 }
@@ -87,7 +88,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	logRefused(log, refused)
+	acceptedconfig.LogRefused(log, refused)
 	if c.VIP.Realtime && c.SharesAddresses() {
 		if err := vipd.Realtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
@@ -282,7 +283,7 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
   systemctl stop headgate-vip && headgate vip cleanup --routes`,
 		Args: cobra.NoArgs,
 		RunE: runAs(vipUnit(), func(cmd *cobra.Command, _ []string) error {
-			c, _, err := unitConfig(cmd) // remove the addresses even if the configuration is invalid
+			c, _, err := configLoader(cmd).ForStartOrDefaults() // remove the addresses even if the configuration is invalid
 			if err != nil {
 				return err
 			}

@@ -1,4 +1,6 @@
-package main
+// Package clusterinput reads the input of a migration from a Kubernetes API server. It lists the objects once, and never watches or
+// writes. The converters themselves do no I/O.
+package clusterinput
 
 import (
 	"context"
@@ -14,17 +16,25 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/sync/source/kubewatch"
 )
 
+// KubeconfigError means that the kubeconfig cannot be used, so the API server has not been contacted.
+type KubeconfigError struct{ Err error }
+
+func (e *KubeconfigError) Error() string { return e.Err.Error() }
+func (e *KubeconfigError) Unwrap() error { return e.Err }
+
 // dynamicClient is for commands that read a cluster once.
-func dynamicClient(kubeconfig string) (dynamic.Interface, *rest.Config, error) {
-	cluster, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: version})
+func dynamicClient(kubeconfig, headgateVersion string) (dynamic.Interface, *rest.Config, error) {
+	cluster, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: headgateVersion})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -36,11 +46,11 @@ func dynamicClient(kubeconfig string) (dynamic.Interface, *rest.Config, error) {
 	return client, cluster, nil
 }
 
-// clusterReader reads the objects of a cluster for a migration. Its constructor, list and get return errors that have an exit code.
+// Reader reads the objects of a cluster for a migration.
 //
 // A kind that is not installed has no objects. A kind that cannot be read never passes for an empty one: the reader either reports it as
 // not judged or fails, as framework.Kind specifies.
-type clusterReader struct {
+type Reader struct {
 	client dynamic.Interface
 	// versions has the preferred version of each resource that the cluster serves.
 	versions map[schema.GroupResource]string
@@ -51,20 +61,20 @@ type clusterReader struct {
 	reported     map[schema.GroupResource]bool
 }
 
-// objectHandler receives the objects that a clusterReader has read.
-type objectHandler func(framework.Kind, *unstructured.Unstructured) error
+// ObjectHandler receives the objects that a Reader has read.
+type ObjectHandler func(framework.Kind, *unstructured.Unstructured) error
 
-// newClusterReader asks the cluster which kinds it serves.
-func newClusterReader(kubeconfig string, onUnreadable func(framework.Kind, report.Finding)) (*clusterReader, error) {
-	client, cluster, err := dynamicClient(kubeconfig)
+// NewReader asks the cluster which kinds it serves.
+func NewReader(kubeconfig, headgateVersion string, onUnreadable func(framework.Kind, report.Finding)) (*Reader, error) {
+	client, cluster, err := dynamicClient(kubeconfig, headgateVersion)
 	if err != nil {
-		return nil, usageError(err)
+		return nil, &KubeconfigError{err}
 	}
 	finder, err := discovery.NewDiscoveryClientForConfig(cluster)
 	if err != nil {
-		return nil, usageError(fmt.Errorf("use %s: %w", kubeconfig, err))
+		return nil, &KubeconfigError{fmt.Errorf("use %s: %w", kubeconfig, err)}
 	}
-	r := &clusterReader{
+	r := &Reader{
 		client: client, onUnreadable: onUnreadable,
 		versions: map[schema.GroupResource]string{}, failedGroups: map[string]error{}, reported: map[schema.GroupResource]bool{},
 	}
@@ -74,7 +84,7 @@ func newClusterReader(kubeconfig string, onUnreadable func(framework.Kind, repor
 			r.failedGroups[version.Group] = apierrors.NewServiceUnavailable("the API " + version.String() + " is unavailable")
 		}
 	} else if err != nil {
-		return nil, &exitError{exitUnreachable, fmt.Errorf("list the kinds of the cluster: %w", err)}
+		return nil, fmt.Errorf("list the kinds of the cluster: %w", err)
 	}
 	for _, list := range lists {
 		version, _ := schema.ParseGroupVersion(list.GroupVersion) // the client has written it
@@ -83,7 +93,7 @@ func newClusterReader(kubeconfig string, onUnreadable func(framework.Kind, repor
 		}
 	}
 	if len(r.versions) == 0 {
-		return nil, &exitError{exitUnreachable, fmt.Errorf("the server in %s lists no kinds; check that it is an API server", kubeconfig)}
+		return nil, fmt.Errorf("the server in %s lists no kinds; check that it is an API server", kubeconfig)
 	}
 	return r, nil
 }
@@ -92,25 +102,25 @@ func resourceOf(k framework.Kind) schema.GroupResource {
 	return schema.GroupResource{Group: k.Group, Resource: k.Resource}
 }
 
-// versionOf returns "" if the cluster does not serve the kind.
-func (r *clusterReader) versionOf(k framework.Kind) string { return r.versions[resourceOf(k)] }
+// VersionOf returns "" if the cluster does not serve the kind.
+func (r *Reader) VersionOf(k framework.Kind) string { return r.versions[resourceOf(k)] }
 
-func (r *clusterReader) clientOf(k framework.Kind) dynamic.NamespaceableResourceInterface {
-	return r.client.Resource(resourceOf(k).WithVersion(r.versionOf(k)))
+func (r *Reader) clientOf(k framework.Kind) dynamic.NamespaceableResourceInterface {
+	return r.client.Resource(resourceOf(k).WithVersion(r.VersionOf(k)))
 }
 
-// list passes the objects of the kinds, from all namespaces, to add.
-func (r *clusterReader) list(ctx context.Context, kinds []framework.Kind, add objectHandler) error {
+// List passes the objects of the kinds, from all namespaces, to add.
+func (r *Reader) List(ctx context.Context, kinds []framework.Kind, add ObjectHandler) error {
 	for _, k := range kinds {
 		if err := r.listKind(ctx, k, add); err != nil && !r.continueWithout(k, err) {
-			return &exitError{exitUnreachable, fmt.Errorf("read %s: %w", subjectOfKind(k), err)}
+			return fmt.Errorf("read %s: %w", subjectOfKind(k), err)
 		}
 	}
 	return nil
 }
 
-func (r *clusterReader) listKind(ctx context.Context, k framework.Kind, add objectHandler) error {
-	if r.versionOf(k) == "" {
+func (r *Reader) listKind(ctx context.Context, k framework.Kind, add ObjectHandler) error {
+	if r.VersionOf(k) == "" {
 		return r.failedGroups[k.Group] // nil if the kind is not installed
 	}
 	options := metav1.ListOptions{FieldSelector: k.FieldSelector, LabelSelector: k.LabelSelector, Limit: 500}
@@ -130,20 +140,20 @@ func (r *clusterReader) listKind(ctx context.Context, k framework.Kind, add obje
 	}
 }
 
-// get passes one object to add. A missing object is no error, because the migration reports it where it is referenced.
-func (r *clusterReader) get(ctx context.Context, k framework.Kind, key snapshot.Key, add objectHandler) error {
+// Get passes one object to add. A missing object is no error, because the migration reports it where it is referenced.
+func (r *Reader) Get(ctx context.Context, k framework.Kind, key snapshot.Key, add ObjectHandler) error {
 	object, err := r.clientOf(k).Namespace(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
 	if err == nil {
 		err = add(k, object)
 	}
 	if err != nil && !apierrors.IsNotFound(err) && !r.continueWithout(k, err) {
-		return &exitError{exitUnreachable, fmt.Errorf("read %s %s: %w", k.Kind, key, err)}
+		return fmt.Errorf("read %s %s: %w", k.Kind, key, err)
 	}
 	return nil
 }
 
 // continueWithout decides whether the migration can continue after reading a kind has failed. If so, it reports the kind as not judged.
-func (r *clusterReader) continueWithout(k framework.Kind, err error) bool {
+func (r *Reader) continueWithout(k framework.Kind, err error) bool {
 	finding := report.Finding{Level: report.Different, Subject: subjectOfKind(k)}
 	switch {
 	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
@@ -169,4 +179,38 @@ func subjectOfKind(k framework.Kind) string {
 		return resourceOf(k).String()
 	}
 	return k.Resource
+}
+
+// ListManifests hands each object of a kind in the cluster to add, as a manifest. A custom resource that is not installed has none.
+func ListManifests(ctx context.Context, c config.Config, headgateVersion, kindName string, add func(name string, content []byte)) error {
+	client, rest, err := dynamicClient(c.Kubeconfig, headgateVersion)
+	if err != nil {
+		return err
+	}
+	if len(c.Namespaces) == 0 {
+		c.Namespaces = []string{metav1.NamespaceAll}
+	}
+	discovery, err := kubernetes.NewForConfig(rest)
+	if err != nil {
+		return fmt.Errorf("use %s: %w", c.Kubeconfig, err)
+	}
+	kind, _ := snapshot.KindNamed(kindName) // callers name known kinds
+	resource := schema.GroupVersionResource{Group: kind.Group, Version: kubewatch.ServedVersion(ctx, discovery, kind), Resource: kind.Resource}
+	if resource.Version == "" {
+		return nil
+	}
+	for _, namespace := range c.Namespaces {
+		list, err := client.Resource(resource).Namespace(namespace).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return fmt.Errorf("list %s: %w", kind.Resource, err)
+		}
+		for _, item := range list.Items {
+			content, err := item.MarshalJSON()
+			if err != nil {
+				return fmt.Errorf("read %s: %w", kind.Resource, err)
+			}
+			add(item.GetNamespace()+"/"+item.GetName(), content)
+		}
+	}
+	return nil
 }

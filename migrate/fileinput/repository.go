@@ -1,56 +1,34 @@
-package main
+// Package fileinput reads the input of a migration from disk: a GitOps repository, or a keepalived.conf with its includes. The converters
+// themselves do no I/O.
+package fileinput
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
-	"headgate/migrate/gitops"
+	"headgate/ops/manifestfiles"
 )
 
 var errOutsideRepository = errors.New("the file is outside the named folders and their Git repositories")
 
-// variablesFlag adds --var to a command that reads files with readGitOps.
-func variablesFlag(cmd *cobra.Command, variables *[]string) {
-	cmd.Flags().StringArrayVar(variables, "var", nil, "fill in a ${NAME} of the files as `NAME=VALUE`; may be given several times")
-}
-
-// readGitOps reads the files and folders that the user has named. variables has the values of --var.
-func readGitOps(cmd *cobra.Command, paths []string, namespace string, variables []string) (*gitops.Files, error) {
-	workDir, err := os.Getwd()
-	if err != nil {
-		return nil, fmt.Errorf("find the current folder: %w", err)
-	}
-	files := &gitops.Files{Namespace: namespace, Variables: map[string]string{}, WorkDir: workDir, Repository: newRepository(workDir, paths)}
-	for _, pair := range variables {
-		name, value, found := strings.Cut(pair, "=")
-		if !found {
-			return nil, fmt.Errorf("--var %s: write NAME=VALUE, such as --var DOMAIN=example.com", name)
-		}
-		files.Variables[name] = value
-	}
-	skipped, err := readManifests(cmd, paths, files.Add)
-	if err != nil {
-		return nil, err
-	}
+// PossibleOverlays returns the skipped folders that may hold a Kustomize overlay, except those that the user has named in paths.
+func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (folders []string) {
 	for _, folder := range skipped {
-		if mayHoldOverlay(folder) && !isNamed(folder.path, paths) {
-			files.SkippedFolders = append(files.SkippedFolders, folder.path)
+		if mayHoldOverlay(folder) && !isNamed(folder.Path, paths) {
+			folders = append(folders, folder.Path)
 		}
 	}
-	return files, nil
+	return folders
 }
 
 // mayHoldOverlay reports whether a skipped folder may hold a Kustomize overlay, which could add access control to a route. A link always
 // counts, because it may lead out of the repository, where the command reads nothing.
-func mayHoldOverlay(folder skippedFolder) bool {
-	return folder.isLink || filepath.Base(folder.path) != ".git" && hasKustomization(folder.path)
+func mayHoldOverlay(folder manifestfiles.SkippedFolder) bool {
+	return folder.IsLink || filepath.Base(folder.Path) != ".git" && hasKustomization(folder.Path)
 }
 
 func hasKustomization(folder string) (found bool) {
@@ -71,15 +49,16 @@ func isNamed(folder string, paths []string) bool {
 	})
 }
 
-// repository lets kustomizations read the folders that the user has named, and the Git repositories that contain the input.
+// Repository lets kustomizations read the folders that the user has named, and the Git repositories that contain the input.
 // It refuses all other files, also if a symbolic link leads to them, and it refuses the folder .git, which may hold credentials.
-type repository struct {
+type Repository struct {
 	// folders are the readable folders, with symbolic links resolved.
 	folders []string
 }
 
-func newRepository(workDir string, paths []string) *repository {
-	r := &repository{}
+// NewRepository allows reading the given paths, which may be relative to workDir, and their Git repositories.
+func NewRepository(workDir string, paths []string) *Repository {
+	r := &Repository{}
 	for _, path := range paths {
 		if path == "-" {
 			continue
@@ -87,7 +66,7 @@ func newRepository(workDir string, paths []string) *repository {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(workDir, path)
 		}
-		if resolved, err := filepath.EvalSymlinks(path); err == nil { // readManifests reports a missing file
+		if resolved, err := filepath.EvalSymlinks(path); err == nil { // the command reports a missing file
 			r.folders = append(r.folders, resolved)
 			if root := r.Root(resolved); root != "" {
 				r.folders = append(r.folders, root)
@@ -98,7 +77,7 @@ func newRepository(workDir string, paths []string) *repository {
 }
 
 // Root returns the nearest folder at or above a path that contains .git, or "".
-func (*repository) Root(path string) string {
+func (*Repository) Root(path string) string {
 	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
 		if _, err := os.Lstat(filepath.Join(path, ".git")); err == nil {
 			return path
@@ -108,7 +87,7 @@ func (*repository) Root(path string) string {
 }
 
 // confine resolves the symbolic links in a path, and fails if the result may not be read.
-func (r *repository) confine(path string) (string, error) {
+func (r *Repository) confine(path string) (string, error) {
 	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return "", err
@@ -122,7 +101,7 @@ func (r *repository) confine(path string) (string, error) {
 	return "", errOutsideRepository
 }
 
-func (r *repository) ReadFile(path string) ([]byte, error) {
+func (r *Repository) ReadFile(path string) ([]byte, error) {
 	resolved, err := r.confine(path)
 	if err != nil {
 		return nil, err
@@ -133,7 +112,7 @@ func (r *repository) ReadFile(path string) ([]byte, error) {
 	return os.ReadFile(resolved)
 }
 
-func (r *repository) ReadDir(path string) ([]fs.DirEntry, error) {
+func (r *Repository) ReadDir(path string) ([]fs.DirEntry, error) {
 	resolved, err := r.confine(path)
 	if err != nil {
 		return nil, err

@@ -1,10 +1,14 @@
-package main
+// Package outputdir writes the folder with the results of a migration. When the migration runs again, the package keeps the edits that a
+// person has made to objects.yaml, and backs up every edited file.
+package outputdir
 
 import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,10 +17,14 @@ import (
 	"headgate/internal/statefile"
 	"headgate/migrate/edits"
 	"headgate/migrate/report"
+	"headgate/ops/setup"
 )
 
 const (
-	objectsFile = "objects.yaml"
+	// ObjectsFile has the converted objects.
+	ObjectsFile = "objects.yaml"
+	// SecretsFile is the only output that has values of Secrets.
+	SecretsFile = "secrets.yaml"
 	// lastRunFile has no extension of a manifest, so that kubectl and headgate pass over it.
 	lastRunFile = ".last-run"
 )
@@ -28,14 +36,15 @@ type lastRun struct {
 	// Objects is the generated objects.yaml, without any edit.
 	Objects string `json:"objects,omitempty"`
 	// Closed has the causes for which each route failed closed.
-	Closed closingCauses `json:"closed,omitempty"`
+	Closed ClosingCauses `json:"closed,omitempty"`
 }
 
-// closingCauses maps a route of the input, such as "IngressRoute shop/web", to the IDs of the causes that close it.
-type closingCauses map[string][]string
+// ClosingCauses maps a route of the input, such as "IngressRoute shop/web", to the IDs of the causes that close it.
+type ClosingCauses map[string][]string
 
-func closingCausesOf(routes []report.Route) closingCauses {
-	causes := closingCauses{}
+// ClosingCausesOf collects the causes from the routes of a report.
+func ClosingCausesOf(routes []report.Route) ClosingCauses {
+	causes := ClosingCauses{}
 	for _, route := range routes {
 		name := route.Kind + " " + route.Namespace + "/" + route.Name
 		for _, f := range route.Findings {
@@ -48,7 +57,7 @@ func closingCausesOf(routes []report.Route) closingCauses {
 }
 
 // newSince returns the routes that have a cause which they did not have in an earlier run.
-func (c closingCauses) newSince(earlier closingCauses) (routes []string) {
+func (c ClosingCauses) newSince(earlier ClosingCauses) (routes []string) {
 	for route, causes := range c {
 		if slices.ContainsFunc(causes, func(id string) bool { return !slices.Contains(earlier[route], id) }) {
 			routes = append(routes, route)
@@ -75,18 +84,18 @@ func (l lastRun) editedContent(folder, name string) (content []byte, edited bool
 	return content, !os.IsNotExist(err) && digestOf(content) != l.Digests[name]
 }
 
-// keepEdits returns the generated objects with the edits that a person has made since the last run, and what the report says about them.
-func keepEdits(folder string, generated []byte, closed closingCauses) ([]byte, []report.Finding) {
+// KeepEdits returns the generated objects with the edits that a person has made since the last run, and what the report says about them.
+func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, []report.Finding) {
 	last := readLastRun(folder)
-	current, edited := last.editedContent(folder, objectsFile)
+	current, edited := last.editedContent(folder, ObjectsFile)
 	if !edited || bytes.Equal(current, generated) {
 		return generated, nil
 	}
 	finding := func(level report.Level, message string) report.Finding {
-		return report.Finding{Level: level, Subject: objectsFile, Message: message}
+		return report.Finding{Level: level, Subject: ObjectsFile, Message: message}
 	}
 	const again = "; make them again, with the help of the backup"
-	if last.Digests[objectsFile] == "" {
+	if last.Digests[ObjectsFile] == "" {
 		return generated, []report.Finding{finding(report.Alike, "the folder has no record of the last run, so no edits are kept"+again)}
 	}
 	merged, err := edits.Keep([]byte(last.Objects), current, generated, closed.newSince(last.Closed))
@@ -107,4 +116,33 @@ func keepEdits(folder string, generated []byte, closed closingCauses) ([]byte, [
 			" are kept; this report judges the objects without them, so check the file with 'headgate lint'"))
 	}
 	return merged.Text, findings
+}
+
+// Write writes the files into folder, in the order of names. generated is objects.yaml without any edit, and closed has the causes that
+// close its routes. Write backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
+func Write(folder string, names []string, files map[string][]byte, generated []byte, closed ClosingCauses) (backups []string, err error) {
+	last := readLastRun(folder)
+	this := lastRun{Digests: map[string]string{}, Objects: string(generated), Closed: closed}
+	for _, name := range names {
+		path := filepath.Join(folder, name)
+		mode := fs.FileMode(0o644)
+		if name == SecretsFile {
+			mode = 0o600
+		}
+		var backup string
+		if _, edited := last.editedContent(folder, name); edited || name == "headgate.yaml" { // that one comes first, and makes the folder
+			backup, err = setup.WriteWithBackup(path, files[name], mode)
+		} else {
+			err = statefile.Write(path, files[name], mode)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("write %s: %w", name, err)
+		}
+		if backup != "" {
+			backups = append(backups, filepath.Base(backup))
+		}
+		this.Digests[name] = digestOf(files[name])
+	}
+	this.Digests[ObjectsFile] = digestOf(generated) // a file with edits must still count as edited
+	return backups, statefile.Save(filepath.Join(folder, lastRunFile), this, 0o600)
 }

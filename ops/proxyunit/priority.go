@@ -1,4 +1,4 @@
-package main
+package proxyunit
 
 import (
 	"context"
@@ -75,7 +75,7 @@ func raiseSession(ctx context.Context, pid int) error {
 }
 
 // launch starts nginx with a raised scheduling priority, or without if the kernel refuses that.
-func launch(ctx context.Context, u *unitProxy) error {
+func (u *Proxy) launch(ctx context.Context) error {
 	refused := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
 	if err := startWithSlice(proxySlice, func() error { return u.proxy.Launch(ctx) }, refused); err != nil {
 		return err

@@ -26,9 +26,10 @@ var order = strings.Fields(`
 
 // apart lists the imports that are refused although the order allows them.
 var apart = map[string]string{
-	// Printing and migration ask no cluster.
+	// The code that prints needs no Kubernetes types.
 	"cmd/headgate/text": "k8s.io",
-	"migrate":           "k8s.io/client-go",
+	// The converters do no I/O, so only cmd/ connects them to their input and output.
+	"migrate": migrationIO,
 	// A source knows neither another source nor what is made of its claims.
 	"gateway/translate": "gateway/translate gateway/plan gateway/nginxconf gateway/compose gateway/luastate",
 	// The output depends on the model alone.
@@ -55,7 +56,7 @@ var libraries = map[string]string{
 		"gateway/compose/composetest gateway/translate gateway/snapshot gateway/ipam",
 	"sigs.k8s.io/gateway-api": "cmd migrate ops sync/status sync/source gateway/translate gateway/filter gateway/snapshot",
 	"k8s.io/client-go": "component cmd ops/backup ops/bundle ops/clustersetup ops/doctor ops/setup ops/webhooksetup " +
-		"sync/status/kubestatus sync/source/kubewatch",
+		"migrate/clusterinput sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":           "sync/source/kubewatch",
 	"sigs.k8s.io/json":      "sync/source/manifests gateway/snapshot",
 	"sigs.k8s.io/yaml":      "cmd migrate ops sync/source gateway/compose/composetest gateway/filter/blocktest",
@@ -92,6 +93,9 @@ var libraries = map[string]string{
 	"github.com/klauspost/compress":       "api/admin",
 	"google.golang.org/protobuf":          "sync/telemetry/tracing api/admin",
 }
+
+// migrationIO are the only packages of migrate/ that are not pure.
+const migrationIO = "migrate/clusterinput migrate/fileinput migrate/outputdir"
 
 // pureHelpers are the only packages of internal/ that gateway/ may import. The others read files, sockets or the clock.
 const pureHelpers = "internal/shell internal/sorted internal/spelling internal/textfile internal/units"
@@ -138,7 +142,8 @@ func refusal(importer, imported string) string {
 	}
 	if host, _, _ := strings.Cut(imported, "/"); !strings.Contains(host, ".") {
 		// A package whose name ends in "test" supports tests, as net/http/httptest does.
-		if inAny(importer, pure) && !strings.HasSuffix(importer, "test") && slices.Contains(strings.Fields(impure), imported) {
+		isPure := inAny(importer, pure) && !inAny(importer, migrationIO) && !strings.HasSuffix(importer, "test")
+		if isPure && slices.Contains(strings.Fields(impure), imported) {
 			return "the package must stay pure"
 		}
 		return ""
@@ -195,6 +200,8 @@ func TestRefusal(t *testing.T) {
 		{"cmd/headgate", module + "/vip/speaker", false},
 		{"cmd/headgate", module + "/bench/load", true},
 		{"daemon", module + "/cmd/headgate/text", true},
+		{"migrate/framework", "k8s.io/client-go/rest", true},
+		{"migrate/framework", module + "/migrate/fileinput", true},
 		{"ops/backup", module + "/daemon", true},
 		{"component/webhook", module + "/ops/routes", true},
 		{"component/clusters/home", module + "/ops/diff", true},

@@ -1,0 +1,94 @@
+package acceptedconfig
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"headgate/config"
+	"headgate/internal/statefile"
+	"headgate/sync/assemble"
+)
+
+// The VIP process has the capability NET_ADMIN, and the daemon does not. The daemon writes the last accepted configuration, so the
+// VIP process must not take its addresses and hooks from there. Instead, root saves a second copy beside the configuration file,
+// where the daemon cannot write (docs/design/0052-last-accepted-configuration.md).
+
+// RootCopyPath is the path of that copy: /etc/headgate/.headgate.yaml.accepted for the default file.
+func (l Loader) RootCopyPath() string {
+	file := l.NamedFile
+	if file == "" {
+		file = config.DefaultFile
+	}
+	return filepath.Join(filepath.Dir(file), "."+filepath.Base(file)+".accepted")
+}
+
+func (l Loader) loadRootCopy() (config.Config, error) {
+	overrides, err := l.Overrides()
+	if err != nil {
+		return config.Config{}, err
+	}
+	return assemble.Host().Load(l.RootCopyPath(), overrides, config.NoSource)
+}
+
+// SaveRootCopy replaces root's copy with the configuration file. It does nothing while that file is invalid.
+func (l Loader) SaveRootCopy() error {
+	file, err := l.Path()
+	if err != nil || file == "" {
+		return err
+	}
+	text, readErr := os.ReadFile(file)
+	if readErr != nil || !l.isWorthSaving(file) {
+		return nil //nolint:nilerr // the units report an invalid file
+	}
+	saved := l.RootCopyPath()
+	if old, err := os.ReadFile(saved); err == nil && bytes.Equal(old, text) {
+		return nil
+	}
+	info, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	if err := statefile.WriteExact(saved, text, 0o600); err != nil {
+		return fmt.Errorf("save the configuration for the VIP process: %w", err)
+	}
+	// The copy gets the group and the readers of the original.
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		if err := os.Chown(saved, -1, int(stat.Gid)); err != nil {
+			return err
+		}
+	}
+	return os.Chmod(saved, info.Mode().Perm()&0o644)
+}
+
+// isWorthSaving reports whether the file is valid, and may replace root's copy. The package's file of comments is not worth saving.
+func (l Loader) isWorthSaving(file string) bool {
+	c, err := l.Load(config.NoSource)
+	if err != nil {
+		return false
+	}
+	saved, err := l.loadRootCopy()
+	if err != nil {
+		return c.HasSource() || c.SharesAddresses()
+	}
+	return (c.HasSource() || !saved.HasSource()) && CheckNewPaths(file, saved, c) == nil
+}
+
+// TrustedByVIP returns the last accepted configuration with the keys of the VIP process taken from root's copy. A host without that
+// copy keeps its addresses, but runs no hook. fault names the keys whose accepted values are not used.
+func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, fault string) {
+	var differing []string
+	if saved, err := l.loadRootCopy(); err != nil {
+		c, differing = accepted.WithoutHooks()
+	} else if c, differing = accepted.WithVIPKeysOf(saved); c.Check() != nil {
+		c = saved // the two copies do not fit together, as when bgp.advertisements names a VIP that only one of them has
+	}
+	if len(differing) == 0 {
+		return c, ""
+	}
+	return c, fmt.Sprintf("the VIP process does not use the last accepted values of %s, because root has not saved them: "+
+		"fix the configuration file, then run `systemctl restart headgate-vip`", strings.Join(differing, ", "))
+}

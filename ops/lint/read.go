@@ -1,0 +1,47 @@
+package lint
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"slices"
+
+	"headgate/ops/manifestfiles"
+)
+
+// ReadFiles reads each file once. Empty input is an error, because it is what a failed helm leaves in a pipe.
+func ReadFiles(stdin io.Reader, args []string) ([]File, error) {
+	if len(args) == 0 {
+		args = []string{"-"}
+	}
+	var files []File
+	seen := map[string]bool{}
+	for _, arg := range args {
+		names, _, err := manifestfiles.List(arg)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			if seen[name] {
+				continue
+			}
+			seen[name] = true
+			f := File{Name: name}
+			if name == "-" {
+				f.Name = Stdin
+				f.Content, err = io.ReadAll(stdin)
+			} else {
+				f.Content, err = os.ReadFile(name) //nolint:gosec // the user names it
+			}
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, f)
+		}
+	}
+	if !slices.ContainsFunc(files, func(f File) bool { return len(bytes.TrimSpace(f.Content)) > 0 }) {
+		return nil, errors.New("the input is empty: name files or folders of manifests, or pipe them in")
+	}
+	return files, nil
+}

@@ -1,0 +1,190 @@
+// Package proxyunit starts, reloads, upgrades and stops the nginx of headgate-proxy.service. It implements the subcommands of
+// `headgate proxy`, which systemd runs, and works without the daemon.
+package proxyunit
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"time"
+
+	"headgate/component/proxyupdate"
+	"headgate/config"
+	"headgate/config/configmap"
+	"headgate/ops/acceptedconfig"
+	"headgate/sync/assemble"
+	"headgate/sync/nginx/includes"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/reconcile"
+)
+
+// stopTimeout is how long open requests may take when the proxy is stopped. The unit's TimeoutStopSec is longer.
+const stopTimeout = 10 * time.Second
+
+// Proxy is the nginx of the unit.
+type Proxy struct {
+	config  config.Config
+	paths   assemble.Paths
+	found   nginxproc.Installation
+	control *luapush.Client
+	process nginxproc.Config
+	proxy   *nginxproc.Proxy
+	log     *slog.Logger
+	// refused is the mistake in the configuration file if config is a fallback; otherwise nil.
+	refused error
+}
+
+// Open finds the installed nginx. If c is the last accepted configuration, refused is the mistake in the current file.
+func Open(ctx context.Context, c config.Config, refused error, log *slog.Logger) (*Proxy, error) {
+	found, err := nginxproc.Detect(ctx, assemble.Search(c))
+	if err != nil {
+		return nil, err
+	}
+	u := &Proxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: log.With("component", "nginxproc")}
+	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
+	u.process = nginxproc.Config{
+		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID,
+		Candidate: u.paths.Conf + ".boot", Sockets: assemble.Layout(c, u.paths, assemble.Machine{}).Sockets(),
+		StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log, LogDir: assemble.LogDir,
+	}
+	u.proxy = nginxproc.New(u.process)
+	return u, nil
+}
+
+// Close closes the connection to nginx's control socket. nginx keeps running.
+func (u *Proxy) Close() { u.control.Close() }
+
+// Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
+// tries the last accepted configuration, which loadAccepted returns.
+func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
+	u.process.ProxyDir = u.paths.ProxyDir // unlike the unit's other commands, this one runs as the daemon's user
+	u.proxy = nginxproc.New(u.process)
+	acceptedconfig.LogRefused(u.log, u.refused)
+	machine, err := assemble.Prepare(u.config, u.paths, u.found, time.Now())
+	if err != nil {
+		return err
+	}
+	if err := u.proxy.ClearSockets(ctx); err != nil {
+		return err
+	}
+	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.proxy, AppliedFile: u.paths.Applied})
+	if err := u.proxy.Check(ctx); err == nil && !portsLost {
+		return nil // a usable nginx.conf exists
+	}
+	cfg, known, err := u.installLastApplied(ctx, u.config, machine)
+	if accepted, acceptedErr := loadAccepted(); err != nil && acceptedErr == nil && len(accepted.Changes(u.config)) > 0 {
+		// The file may have a mistake that only nginx finds, such as an unknown cipher.
+		refused := err
+		if cfg, known, err = u.installLastApplied(ctx, accepted, machine); err == nil {
+			acceptedconfig.LogRefused(u.log, refused)
+		}
+	}
+	switch {
+	case err == nil && known:
+		u.log.Info("nginx.conf is the one that was applied last")
+		return nil
+	case err == nil:
+		u.log.Info("nginx.conf has no listeners: nothing was ever applied, and the daemon writes them")
+		return nil
+	}
+	u.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
+	cfg.AppliedFile = ""
+	cfg.Layout.Includes = nil
+	conf, _, err := reconcile.LastApplied(cfg)
+	if err != nil {
+		return err
+	}
+	return u.proxy.Install(ctx, conf)
+}
+
+// installLastApplied writes the nginx.conf for the state that was applied last, with the settings of c. known is false if nothing
+// was ever applied.
+func (u *Proxy) installLastApplied(
+	ctx context.Context, c config.Config, machine assemble.Machine,
+) (cfg reconcile.Config, known bool, err error) {
+	kept, lost := configmap.Load(c)
+	c = configmap.Restore(c, kept).Config
+	machine.OpenFiles = assemble.OpenFiles(c)
+	cfg = reconcile.Config{
+		Layout: assemble.Layout(c, u.paths, machine), Settings: assemble.Settings(c),
+		Listeners: assemble.Listeners(c), Ports: u.proxy, AppliedFile: u.paths.Applied,
+	}
+	included, unread := includes.Load(u.paths.Includes)
+	cfg.Layout.Includes = included
+	conf, known, err := reconcile.LastApplied(cfg)
+	if err = errors.Join(err, lost, unread); err == nil { // without the ConfigMap or the includes, their restrictions would be missing
+		err = u.proxy.Install(ctx, conf)
+	}
+	return cfg, known, err
+}
+
+// Start starts nginx in the background, and returns when nginx is serving.
+func (u *Proxy) Start(ctx context.Context) error {
+	// The daemon's nginx -t creates these folders at each boot, so their repair is not logged.
+	if _, err := nginxproc.OwnFolder(u.paths.Temp); err != nil {
+		return err
+	}
+	_, err := nginxproc.OwnFolder(u.paths.Bodies)
+	if err == nil {
+		err = assemble.PlaceBodies(u.paths, assemble.Account{})
+	}
+	if err != nil {
+		u.log.Warn("large request bodies take memory: the proxy's unit must be able to write to their folder", "folder", u.paths.Bodies, "err", err)
+	}
+	return u.launch(ctx)
+}
+
+// Reload makes nginx load the nginx.conf on disk. If the daemon has asked for an upgrade, Reload replaces nginx instead. Only then is
+// upgrade not nil, also together with an error.
+func (u *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err error) {
+	if err := u.RepairFolders(); err != nil {
+		return nil, err
+	}
+	if err := assemble.PlaceCache(u.paths); err != nil {
+		u.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", u.paths.Bodies, "err", err)
+	}
+	if proxyupdate.TakeRequest(u.paths) {
+		result, err := proxyupdate.Upgrade{Config: u.config, Proxy: u.proxy, Control: u.control}.Run(ctx)
+		return &result, err
+	}
+	return nil, u.proxy.HangUp(ctx)
+}
+
+// Upgrade replaces the running nginx with the one on disk. With force, it does so even if the new nginx fails its trial.
+func (u *Proxy) Upgrade(ctx context.Context, force bool) (proxyupdate.Result, error) {
+	if err := u.RepairFolders(); err != nil {
+		return proxyupdate.Result{}, err
+	}
+	return proxyupdate.Upgrade{Config: u.config, Proxy: u.proxy, Control: u.control, Force: force}.Run(ctx)
+}
+
+// RepairFolders makes nginx the owner of its temporary folders again. See assemble.PlaceBodies for their two locations.
+func (u *Proxy) RepairFolders() error {
+	var errs []error
+	for _, dir := range []string{u.paths.Temp, u.paths.Bodies} {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+			continue // nginx has not run yet
+		}
+		repaired, err := nginxproc.OwnFolder(dir)
+		if len(repaired) > 0 {
+			u.log.Info("folders of temporary files belonged to another user, and belong to nginx again", "folder", dir, "names", repaired)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// Stop ends nginx. If systemd is about to start the unit again, the workers keep serving until Start takes over their listeners.
+func (u *Proxy) Stop(ctx context.Context) error {
+	stop, err := nginxproc.Stopping(ctx, assemble.ProxyUnit)
+	if err != nil {
+		u.log.Warn("cannot query systemd: assuming a stop", "err", err)
+	}
+	if stop || err != nil {
+		return u.proxy.Quit(ctx)
+	}
+	return u.proxy.Abandon(ctx)
+}
