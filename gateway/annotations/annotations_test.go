@@ -153,6 +153,7 @@ func TestParseRewriteTarget(t *testing.T) {
 			t.Errorf("%q: error %v, parts (-want +got):\n%s", in, err, diff)
 		}
 	}
+	// Invalid targets, each with a text that its error must contain.
 	for in, want := range map[string]string{
 		"":                        "empty",
 		"x":                       "begin it with",
@@ -174,6 +175,7 @@ func TestParseRewriteTarget(t *testing.T) {
 	}
 }
 
+// FuzzParseRewriteTarget checks that the parts of an accepted target are well-formed, and that joining them yields the input.
 func FuzzParseRewriteTarget(f *testing.F) {
 	for _, s := range []string{"/", "/$2", "$1", "/$1/x?y=$2", "/$", "/$host", "/a\nb", "/$12$3", "\xff", "/\xff$1"} {
 		f.Add(s)
@@ -202,7 +204,8 @@ func FuzzParseRewriteTarget(f *testing.F) {
 	})
 }
 
-// FuzzRead gives every annotation every value: parsers never panic, and a value that is refused changes nothing.
+// FuzzRead checks that no annotation's parser panics, and that a rejected value leaves the result unchanged,
+// unless it is replaced by the annotation's maximum.
 func FuzzRead(f *testing.F) {
 	for _, a := range all.Annotations() {
 		f.Add(a.Name, a.Example)

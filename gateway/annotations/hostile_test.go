@@ -7,7 +7,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// grammars gives that of each annotation of ingress-nginx's prefix; those of ours begin with "headgate.io/".
+// grammars returns, for each annotation, a regular expression that every accepted value must match.
+// Ingress annotations are listed without their prefix, and Service annotations with "headgate.io/".
 func grammars() map[string]string {
 	return map[string]string{
 		"relative-redirects":       filtertest.Boolean,
@@ -105,7 +106,8 @@ func grammars() map[string]string {
 	}
 }
 
-// TestHostileValues leaves it to TestValues whether a value is in range. Each filter has the grammars of its own annotations.
+// TestHostileValues passes injection attempts to every parser, and checks that it accepts only values that match its grammar.
+// Ranges are tested in values_test.go, and the annotations of filters are tested in each filter's package.
 func TestHostileValues(t *testing.T) {
 	known := grammars()
 	for prefix, list := range map[string][]annotations.Annotation{"": annotations.OfRouting(), annotations.ServicePrefix + "/": annotations.OfService()} {

@@ -9,7 +9,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// Lists take any value, so TestHostileValues says little about them: only harmless entries may remain.
+// A list annotation skips invalid entries instead of rejecting the value, so TestHostileValues cannot check much about it.
+// FuzzLists checks that the remaining entries contain only harmless characters, and that no wildcard appears from nowhere.
 func FuzzLists(f *testing.F) {
 	for _, pattern := range filtertest.HostileValues() {
 		f.Add(strings.ReplaceAll(pattern, "%s", "https://a.test,b.test"))

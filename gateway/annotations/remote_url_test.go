@@ -7,6 +7,7 @@ import (
 )
 
 func TestParseRemoteURL(t *testing.T) {
+	// The expected results are printed structs with the fields TLS, Host, Port and Target.
 	for value, want := range map[string]string{
 		"HTTPS://Auth.Example.":           "&{true auth.example 443 }",
 		"http://[2001:DB8::1]:81?a=$args": "&{false 2001:db8::1 81 ?a=${args}}",
@@ -17,6 +18,7 @@ func TestParseRemoteURL(t *testing.T) {
 			t.Errorf("%s: %v, %v; want %s", value, got, err, want)
 		}
 	}
+	// Invalid URLs. The word "hidden" stands for a secret, which the error must not quote.
 	for _, value := range []string{
 		"a.example", "ftp://a/", "http://", "http://./", "http://a..b/", "http://*.a/", "http://a:0/", "http://a:65536/", "http://[1]/", "http://unix:/x",
 		"http://ann:hidden@a/", "http://a/?token=hidden#x", "http://a/ b", "http://a/\r\nX: y", "http://$arg_to/", "http://a$http_x", "http://a/$", "http://a/${host",

@@ -11,7 +11,8 @@ import (
 	"headgate/internal/units"
 )
 
-// Seconds makes a parse function for a time within low and high.
+// Seconds returns the Parse function for an annotation whose value is a duration from low to high.
+// It calls set to store a valid value in the settings S.
 func Seconds[S any](low, high time.Duration, set func(*S, time.Duration)) func(string, *S) error {
 	return func(value string, into *S) error {
 		d, err := parseSeconds(value, low, high)
@@ -22,8 +23,8 @@ func Seconds[S any](low, high time.Duration, set func(*S, time.Duration)) func(s
 	}
 }
 
-// parseSeconds reads what ingress-nginx reads as a time, a number of seconds, and also a number with its
-// unit: "500ms", "2m". A sign is refused.
+// parseSeconds parses a plain number of seconds, as ingress-nginx does, or a duration with a unit, such as "500ms" or "2m".
+// A sign is rejected.
 func parseSeconds(value string, low, high time.Duration) (time.Duration, error) {
 	d, err := parseTime(value)
 	if errors.Is(err, strconv.ErrSyntax) {
@@ -35,11 +36,11 @@ func parseSeconds(value string, low, high time.Duration) (time.Duration, error) 
 	return d, nil
 }
 
-// parseTime gives strconv's errors.
+// parseTime returns strconv.ErrSyntax for a malformed value, and strconv.ErrRange for a number that is too large.
 func parseTime(value string) (time.Duration, error) {
 	if strings.Trim(value, "0123456789") == "" {
 		n, err := strconv.ParseUint(value, 10, 32)
-		return time.Duration(n) * time.Second, err //nolint:gosec,wrapcheck // 32 bits of seconds fit; the caller says more
+		return time.Duration(n) * time.Second, err //nolint:gosec,wrapcheck // 32 bits of seconds fit; the caller writes its own message
 	}
 	d, err := time.ParseDuration(value)
 	if err != nil || strings.HasPrefix(value, "-") || strings.HasPrefix(value, "+") {

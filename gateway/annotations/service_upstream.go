@@ -1,5 +1,6 @@
 package annotations
 
+// serviceUpstream declares the Ingress annotation that sends requests to a Service's ClusterIP instead of its pods.
 func serviceUpstream() Annotation {
 	return Annotation{
 		Name: "service-upstream",

@@ -11,13 +11,14 @@ import (
 	"headgate/gateway/problem"
 )
 
-// The limits of the sticky cookie. Browsers keep 4096 bytes of a cookie with its attributes.
+// The limits for the sticky session cookie. Browsers store at most 4096 bytes per cookie, including its attributes.
 const (
 	maxCookieNameBytes = 128
 	maxCookiePathBytes = 1024
 	maxCookieAge       = 10 * 365 * 24 * time.Hour
 )
 
+// sessionCookieFamily declares the Ingress annotations that configure the cookie for sticky sessions (`affinity: cookie`).
 func sessionCookieFamily() []Annotation {
 	return []Annotation{{
 		Name:    "session-cookie-name",
@@ -148,7 +149,7 @@ func CheckCookieName(value string) error {
 	}
 	for i := range len(value) {
 		c := value[i]
-		letter := c|0x20 >= 'a' && c|0x20 <= 'z'
+		letter := c|0x20 >= 'a' && c|0x20 <= 'z' // setting bit 0x20 turns an ASCII letter into lower case
 		if !letter && (c < '0' || c > '9') && !strings.ContainsRune("!#%&'*+-.^_`~", rune(c)) {
 			return fmt.Errorf("%s holds %q; write letters, digits, \"-\" and \"_\"", problem.Quote(value), value[i:i+1])
 		}
@@ -172,7 +173,7 @@ func checkCookiePath(value string) error {
 	return nil
 }
 
-// parseSingleName reads the name of one host.
+// parseSingleName parses a hostname, and rejects wildcards.
 func parseSingleName(value string) (model.HostName, error) {
 	if value == "" {
 		return "", errors.New("the value is empty; write a DNS name or remove the annotation")
@@ -184,7 +185,7 @@ func parseSingleName(value string) (model.HostName, error) {
 	return name, err
 }
 
-// inAges makes a parse function for whole seconds: a cookie knows nothing finer.
+// inAges returns the Parse function for a cookie's lifetime. It accepts only whole seconds, because cookies have no finer unit.
 func inAges(set func(*Values, time.Duration)) func(string, *Values) error {
 	return Number(1, int(maxCookieAge/time.Second), func(v *Values, n int) { set(v, time.Duration(n)*time.Second) })
 }

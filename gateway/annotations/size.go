@@ -16,7 +16,7 @@ const (
 	gib = 1 << 30
 )
 
-// inSizes makes a parse function for a size within low and high, in bytes.
+// inSizes returns the Parse function for an annotation whose value is a size from low to high bytes. It calls set with a valid value.
 func inSizes(low, high int64, set func(*Values, int64)) func(string, *Values) error {
 	return func(value string, into *Values) error {
 		n, err := parseSize(value)
@@ -31,7 +31,8 @@ func inSizes(low, high int64, set func(*Values, int64)) func(string, *Values) er
 	}
 }
 
-// parseSize reads a size as nginx does: bytes, or a number with k, m or g in either case. It gives strconv's errors.
+// parseSize parses a size in nginx's format: bytes, or a number with k, m or g in either case.
+// Its errors match strconv.ErrSyntax or strconv.ErrRange.
 func parseSize(value string) (int64, error) {
 	digits := value
 	unit := int64(1)
@@ -50,7 +51,7 @@ func parseSize(value string) (int64, error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 63)
 	if err != nil {
-		return 0, err //nolint:wrapcheck // the caller says more
+		return 0, err //nolint:wrapcheck // the caller writes its own message
 	}
 	if int64(n) > math.MaxInt64/unit { //nolint:gosec // 63 bits
 		return 0, strconv.ErrRange
@@ -58,12 +59,12 @@ func parseSize(value string) (int64, error) {
 	return int64(n) * unit, nil //nolint:gosec // 63 bits
 }
 
-// sizeValues documents the values of inSizes.
+// sizeValues describes the values that sizeParser accepts, for the manual.
 func sizeValues(low, high int64) string {
 	return fmt.Sprintf("a size in bytes, or with k, m or g, from %s to %s", size(low), size(high))
 }
 
-// size writes a size as nginx reads it.
+// size formats a number of bytes with the largest unit that divides it, for example 8192 as "8k".
 func size(n int64) string {
 	for _, unit := range []struct {
 		length int64
@@ -76,5 +77,5 @@ func size(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// roundUp gives how many units hold n bytes.
+// roundUp converts n bytes to whole units, rounding up.
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit }

@@ -6,15 +6,17 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// Set reads a value as if it were that of an annotation, which must exist and is named without its prefix.
+// Set parses value with the parser of the named annotation, and stores the result. The name has no prefix, and must be known.
 func (r *Reader) Set(name, value string, into *Values) error { return r.known[name].Parse(value, into) }
 
-// isTyped reports whether gateway/snippet reads the annotation.
+// isTyped reports whether an annotation is one of the "typed" annotations, such as headgate.io/deny-paths. They replace
+// common uses of raw nginx snippets, and gateway/snippet parses them instead of this package.
 func (r *Reader) isTyped(full string) bool {
 	name, ours := strings.CutPrefix(full, snippet.TypedPrefix)
 	return ours && r.typed != nil && r.typed.known[name].Name != ""
 }
 
+// newTypedReader returns a Reader that knows only the names of the typed annotations, so that misspellings can be reported.
 func newTypedReader(without string) *Reader {
 	r := newReader(ServicePrefix, nil)
 	r.without = without

@@ -10,18 +10,20 @@ import (
 	"headgate/gateway/problem"
 )
 
-// MaxNetworks bounds a list. With two such lists of IPv6 addresses what is pushed stays below 1 MiB, the most that an object may have.
+// MaxNetworks is the maximum length of an IP list. With two full lists of IPv6 addresses, the object that is sent to nginx
+// still stays below its size limit of 1 MiB.
 const MaxNetworks = 5000
 
 const allowlistSourceRange = "allowlist-source-range"
 
-// SourceRanges are the lists of client addresses, nil where they are not set.
+// SourceRanges holds the client IP lists from allowlist-source-range, whitelist-source-range and denylist-source-range.
+// A list is nil if its annotation is not set.
 type SourceRanges struct {
 	Allow, Whitelist, Deny []netip.Prefix
 }
 
-// Clients joins the lists as ingress-nginx does: who is denied stays out, also when a list lets them in, and of the two
-// names for that list the newer one counts. nil lets everybody in.
+// Clients combines the lists as ingress-nginx does: Deny takes precedence over Allow, and Whitelist is only used if Allow
+// is not set. A nil result allows every client.
 func (s *SourceRanges) Clients() *model.Clients {
 	if s == nil {
 		return nil
@@ -33,6 +35,7 @@ func (s *SourceRanges) Clients() *model.Clients {
 	return model.NewClients(allow, s.Deny)
 }
 
+// sourceRange declares one of the three annotations. list selects the field that receives its value.
 func sourceRange(name, doc string, list func(*SourceRanges) *[]netip.Prefix) Annotation {
 	return Annotation{
 		Name: name,
@@ -95,7 +98,7 @@ func ParseNetworks(value string) ([]netip.Prefix, error) {
 	return all, nil
 }
 
-// ParseNetwork reads a network, whatever stands behind its length, or an address.
+// ParseNetwork parses a CIDR or a single IP address. Host bits are cleared, so "10.1.2.3/8" becomes 10.0.0.0/8.
 func ParseNetwork(text string) (netip.Prefix, error) {
 	if text == "" {
 		return netip.Prefix{}, errors.New("there is an empty entry; remove the comma that has nothing before or behind it")

@@ -1,5 +1,6 @@
 package annotations
 
+// sslPassthrough declares the Ingress annotation that forwards TLS connections to the backend without terminating them.
 func sslPassthrough() Annotation {
 	return Annotation{
 		Name: "ssl-passthrough",

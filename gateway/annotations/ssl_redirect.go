@@ -1,5 +1,6 @@
 package annotations
 
+// sslRedirect declares the Ingress annotation that controls the redirect from HTTP to HTTPS for hosts with TLS.
 func sslRedirect() Annotation {
 	return Annotation{
 		Name: "ssl-redirect",

@@ -17,7 +17,7 @@ const ProxyProtocol = ServicePrefix + "/proxy-protocol"
 // DirectReturn is the annotation that overrides loadBalancer.directReturn.
 const DirectReturn = ServicePrefix + "/direct-return"
 
-// streamFamily are the annotations for the ports of a Service that is served as a stream.
+// streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
 func streamFamily() []Annotation {
 	const proxied = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. HTTP and UDP are not affected."
 	versions := []string{"off", "v1", "v2"}
@@ -52,7 +52,8 @@ var (
 	sharingKey = regexp.MustCompile(`^[ -~]{1,253}$`)
 )
 
-// OfAddresses lists the annotations by which a Service of type LoadBalancer asks for its addresses. They have the names of MetalLB's.
+// OfAddresses declares the annotations with which a Service of type LoadBalancer requests its IP addresses.
+// They have the same names as in MetalLB.
 func OfAddresses() []Annotation {
 	const also = " It is also read with the prefixes metallb.io and metallb.universe.tf, and under Cilium's name for it."
 	matching := func(pattern *regexp.Regexp, what string, set func(*Values, string)) func(string, *Values) error {
@@ -87,7 +88,7 @@ func OfAddresses() []Annotation {
 	}}
 }
 
-// ParseWanted reads the addresses that a load balancer asks for.
+// ParseWanted parses the comma-separated addresses that a load balancer requests: at most one IPv4 and one IPv6 address.
 func ParseWanted(value string) ([]netip.Addr, error) {
 	var wanted []netip.Addr
 	for text := range strings.SplitSeq(value, ",") {

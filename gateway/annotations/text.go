@@ -12,10 +12,11 @@ import (
 	"headgate/gateway/redact"
 )
 
-// MaxMatchBytes bounds the text of CheckMatchText.
+// MaxMatchBytes is the maximum length that CheckMatchText accepts.
 const MaxMatchBytes = 2048
 
-// ParsedBy makes a parse function of a parser, which gets the value without the space around it.
+// ParsedBy returns an annotation's Parse function. It rejects an empty value, passes the trimmed value to parse,
+// and calls set to store the result in the settings S.
 func ParsedBy[S, T any](parse func(string) (T, error), set func(*S, T)) func(string, *S) error {
 	return func(value string, into *S) error {
 		if value == "" {
@@ -38,7 +39,7 @@ func CheckMatchText(value string) error {
 	return nil
 }
 
-// CheckedText makes a parse function for a text that is kept as it is, apart from the spaces around it.
+// CheckedText returns the Parse function for a string that is trimmed, validated by check, and otherwise stored unchanged.
 func CheckedText[S any](check func(string) error, set func(*S, string)) func(string, *S) error {
 	return func(value string, into *S) error {
 		value = strings.Trim(value, " \n")
@@ -50,7 +51,8 @@ func CheckedText[S any](check func(string) error, set func(*S, string)) func(str
 	}
 }
 
-// Template makes a parse function for a template of the given form.
+// Template returns the Parse function for a text with variables, such as "https://$host/login". The value must match pattern,
+// and expected describes the valid values in the error message.
 func Template[S any](form *regexp.Regexp, what string, set func(*S, model.Template)) func(string, *S) error {
 	return func(value string, into *S) error {
 		value = strings.TrimSpace(value)
@@ -65,7 +67,7 @@ func Template[S any](form *regexp.Regexp, what string, set func(*S, model.Templa
 	}
 }
 
-// IdleIf makes an idle function from a condition.
+// IdleIf returns an annotation's NoEffectReason function, which reports reason whenever condition is true.
 func IdleIf[S any](why string, condition func(*S) bool) func(*S) string {
 	return func(v *S) string {
 		if condition(v) {

@@ -11,17 +11,16 @@ import (
 	"headgate/gateway/problem"
 )
 
-// The limits of upstream-hash-by. They bound what a request can cost.
+// The limits of upstream-hash-by. They bound the work for each request.
 const (
 	maxHashBytes = 512
 	maxHashParts = 8
 	minSubset    = 1
 	maxSubset    = 1000
-	// claim.DefaultSubset is ingress-nginx's.
 )
 
-// hashVariables are the variables of nginx that may be hashed, besides $http_…, $cookie_… and $arg_…. A variable
-// that is missing here says nothing about the client or its request, or nothing that stays the same.
+// hashVariables lists the nginx variables that may be hashed, besides $http_…, $cookie_… and $arg_….
+// Other variables do not describe the client or the request, or their value is not stable.
 func hashVariables() []string {
 	return []string{
 		"args", "content_length", "content_type", "host", "query_string", "remote_addr", "remote_user", "request_id", "request_method",
@@ -29,6 +28,7 @@ func hashVariables() []string {
 	}
 }
 
+// hashFamily declares the Ingress annotations for consistent hashing. The default subset size is the same as in ingress-nginx.
 func hashFamily() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
@@ -84,6 +84,7 @@ func hashFamily() []Annotation {
 	}}
 }
 
+// withoutHash explains that an annotation has no effect because upstream-hash-by is not set. Otherwise it returns "".
 func withoutHash(v *Values) string {
 	if len(v.Balancing.Hash) == 0 {
 		return "there is no upstream-hash-by; write it, or remove this one"
@@ -91,8 +92,8 @@ func withoutHash(v *Values) string {
 	return ""
 }
 
-// ParseHashBy splits a value of upstream-hash-by into literals and values of the request. At least one part is
-// no literal, no literal is empty, two never follow each other.
+// ParseHashBy splits a value of upstream-hash-by into literals and variables: "a-$host" becomes "a-" and the variable host.
+// The result contains at least one variable. Literals are never empty or adjacent.
 func ParseHashBy(s string) ([]model.HashPart, error) {
 	switch {
 	case s == "":
@@ -152,8 +153,8 @@ func cutVariable(s string) (model.HashPart, string, error) {
 	return part, rest, nil
 }
 
-// hashPart gives the part that a variable of nginx, or of ingress-nginx's own, means. nginx does not say
-// capitals from small letters in names of variables.
+// hashPart converts the name of a variable, including the variables that ingress-nginx defines. As in nginx, the name is
+// case-insensitive. It returns false if the variable cannot be hashed.
 func hashPart(name string) (model.HashPart, bool) {
 	lower := strings.ToLower(name)
 	switch lower {

@@ -10,10 +10,12 @@ import (
 	"headgate/gateway/problem"
 )
 
+// peerHostFields lists the variables that upstream-vhost may contain.
 func peerHostFields() []claim.PeerHostField {
 	return []claim.PeerHostField{claim.RequestHost, claim.RouteName, claim.RouteNamespace, claim.RouteService, claim.RoutePort}
 }
 
+// upstreamVhost declares the Ingress annotation that sets the Host header of requests to endpoints (the "peer host").
 func upstreamVhost() Annotation {
 	var names []string
 	for _, f := range peerHostFields() {
@@ -40,7 +42,8 @@ func upstreamVhost() Annotation {
 	}
 }
 
-// parsePeerHost splits a value and looks at what would come of it.
+// parsePeerHost splits a value such as "$service_name.$namespace.svc" into literals and variables.
+// It returns nil if the value means the default, which is the request's own Host header.
 func parsePeerHost(value string) (claim.PeerHost, error) {
 	switch value {
 	case "":
@@ -65,6 +68,7 @@ func parsePeerHost(value string) (claim.PeerHost, error) {
 		host = append(host, claim.PeerHostPart{Field: field})
 		rest = left
 	}
+	// Expand the variables with sample values, to check that the result is a valid host.
 	_, err := host.Of(func(f claim.PeerHostField) string {
 		if f == claim.RoutePort {
 			return "80"

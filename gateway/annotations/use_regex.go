@@ -1,5 +1,6 @@
 package annotations
 
+// useRegex declares the Ingress annotation that makes paths regular expressions.
 func useRegex() Annotation {
 	return Annotation{
 		Name: "use-regex",

@@ -13,7 +13,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestValues gives each annotation what it must take, at the ends of its range, and what it must refuse with a hint.
+// TestValues checks that each annotation accepts valid values, including the ends of its range,
+// and rejects invalid values with a helpful error.
 func TestValues(t *testing.T) {
 	known := map[string]annotations.Annotation{}
 	for _, a := range all.Annotations() {
@@ -24,7 +25,7 @@ func TestValues(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		good []string
-		bad  map[string]string // value → hint
+		bad  map[string]string // maps each value to a text that its error must contain
 	}{
 		"allowlist-source-range": {
 			[]string{"10.0.0.0/8", "0.0.0.0/0,::/0", " 10.1.2.3/8 , 192.0.2.7,\n::1, ::ffff:10.0.0.0/104", strings.Repeat("10.0.0.1,", 4999) + "10.0.0.1"},
@@ -70,7 +71,7 @@ func TestValues(t *testing.T) {
 		"proxy-read-timeout":          {[]string{"2073600", "576h", "5000000000ns"}, map[string]string{"2073601": "576h", "99999999999": "576h", "-0": "seconds", "+5": "seconds", "-0s": "seconds", "9223372036854775807s": "seconds", "1e9": "seconds", "NaN": "seconds", "٥": "seconds"}},
 		"proxy-send-timeout":          {[]string{"60", "1m30s"}, map[string]string{"never": "seconds"}},
 		"proxy-request-buffering":     {[]string{"on", "off"}, map[string]string{"no": `"off"`}},
-		"proxy-ssl-ciphers":           {[]string{"DEFAULT", "HIGH:!aNULL", "DEFAULT@SECLEVEL=0"[:7] + ":@SECLEVEL=0"}, map[string]string{"a b": "HIGH", "a;b": "HIGH"}},
+		"proxy-ssl-ciphers":           {[]string{"DEFAULT", "HIGH:!aNULL", "DEFAULT:@SECLEVEL=0"}, map[string]string{"a b": "HIGH", "a;b": "HIGH"}},
 		"proxy-ssl-name":              {[]string{"a.example", "A"}, map[string]string{"*.a": "one host", "10.0.0.1": "DNS name", "$host": "letters"}},
 		"proxy-ssl-protocols":         {[]string{"TLSv1.2", "TLSv1.3 TLSv1"}, map[string]string{"SSLv3": "TLSv1.2", "TLSv1.2,TLSv1.3": "TLSv1.2", " ": "TLSv1.2"}},
 		"proxy-ssl-secret":            {[]string{"a/b.c", "b", "1-2"}, map[string]string{"a/b/c": "namespace/name", "A/b": "namespace/name", "/b": "namespace/name", "-b": "namespace/name", strings.Repeat("a", 254): "namespace/name"}},
@@ -230,13 +231,14 @@ func TestParseRetryBudget(t *testing.T) {
 	}
 }
 
-// TestTogether: what each annotation says is right, and not beside the others.
+// TestTogether checks annotations that are valid by themselves, but may conflict with others (Invalid)
+// or have no effect without them (Idle).
 func TestTogether(t *testing.T) {
 	type set map[string]string
 	for name, c := range map[string]struct {
 		in     set
 		faults map[string]annotations.FaultKind
-		hint   string
+		hint   string // a text that each fault's message must contain
 	}{
 		"busy buffers of the default":       {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
 		"busy buffers above all but one":    {set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, "from 32k to 96k"},
@@ -251,7 +253,7 @@ func TestTogether(t *testing.T) {
 		"verify without secret":             {set{"backend-protocol": "HTTPS", "proxy-ssl-verify": "on"}, map[string]annotations.FaultKind{"proxy-ssl-verify": annotations.Idle}, "proxy-ssl-secret"},
 		"secret without TLS":                {set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.Idle}, "GRPCS"},
 		"secret with TLS":                   {set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}, nil, ""},
-		// What cannot be read says nothing about what goes with it.
+		// An invalid affinity falls back to the default, which is no affinity. So the cookie's name has no effect.
 		"cookie beside a broken affinity": {set{"session-cookie-name": "x", "affinity": "ip"}, map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.Idle}, "cookie"},
 	} {
 		in := map[string]string{}
@@ -290,7 +292,7 @@ func TestServiceReader(t *testing.T) {
 	}
 }
 
-// TestServiceAnnotationOnAnIngress: it does nothing there, which nobody would notice before the peers fail.
+// A Service annotation has no effect on an Ingress. That must be reported, or nobody would notice until endpoints fail.
 func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	in := map[string]string{"headgate.io/eject": "nonsense", "headgate.io/deny-paths": "/a"}
 	values, faults := all.NewReader("").Read(in)
@@ -300,13 +302,13 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	if len(faults) != 1 || faults[0].Name != "headgate.io/eject" || faults[0].Kind != annotations.Idle || !strings.Contains(faults[0].Message, "on the Service") {
 		t.Errorf("faults %+v", faults)
 	}
-	// Where the administrator gives Ingresses that prefix, the names are theirs.
+	// If the administrator configures headgate.io as the prefix for Ingresses, the same names are valid Ingress annotations.
 	if _, faults := all.NewReader("headgate.io").Read(map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}); len(faults) > 0 {
 		t.Errorf("under a prefix of Ingresses: %+v", faults)
 	}
 }
 
-// readable reports whether a value parses. What parses and does not go with the other values is refused only later.
+// readable reports whether a value parses by itself. The Reader may still reject it for a conflict with other annotations.
 func readable(list []annotations.Annotation, name, value string) bool {
 	for _, a := range list {
 		if a.Name == name {
@@ -316,7 +318,7 @@ func readable(list []annotations.Annotation, name, value string) bool {
 	return false
 }
 
-// FuzzServiceReader gives every annotation of a Service every value.
+// FuzzServiceReader checks that a Service annotation causes at most one fault, and that a rejected value leaves the result unchanged.
 func FuzzServiceReader(f *testing.F) {
 	for _, a := range annotations.OfService() {
 		f.Add(a.Name, a.Example)

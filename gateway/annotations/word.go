@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// Word makes a parse function for one of some words.
+// Word returns the Parse function for an annotation whose value must be one of words. It calls set to store the value in the settings S.
 func Word[S any](words []string, set func(*S, string)) func(string, *S) error {
 	return func(value string, into *S) error {
 		for _, w := range words {
@@ -20,8 +20,7 @@ func Word[S any](words []string, set func(*S, string)) func(string, *S) error {
 	}
 }
 
-// WordOfAnyCase is Word for words that ingress-nginx takes in capitals and small letters; set gets the
-// word as it stands in the list.
+// WordOfAnyCase is like Word, but ignores case, as ingress-nginx does for some annotations. set receives the spelling from words.
 func WordOfAnyCase[S any](words []string, set func(*S, string)) func(string, *S) error {
 	return func(value string, into *S) error {
 		for _, w := range words {
@@ -34,7 +33,7 @@ func WordOfAnyCase[S any](words []string, set func(*S, string)) func(string, *S)
 	}
 }
 
-// OnOff makes a parse function for nginx's flags.
+// OnOff returns the Parse function for an nginx-style flag, whose value is "on" or "off".
 func OnOff[S any](set func(*S, bool)) func(string, *S) error {
 	return Word([]string{"on", "off"}, func(v *S, word string) { set(v, word == "on") })
 }

@@ -9,11 +9,11 @@ import (
 	"headgate/gateway/problem"
 )
 
-// rangeError is a value outside of its range.
+// rangeError reports that an annotation's value is well-formed, but too small or too large.
 type rangeError struct {
 	value     string
 	what      string // such as "a size"
-	low, high string // as they are written
+	low, high string // formatted as annotation values
 	above     bool
 }
 
@@ -22,7 +22,8 @@ func (e rangeError) Error() string {
 	return fmt.Sprintf("%s is out of range; write %s from %s to %s", problem.Quote(e.value), e.what, e.low, e.high)
 }
 
-// Trim removes the space around a value, as a Reader does before it parses. As in ingress-nginx, a boolean keeps it and so is wrong.
+// Trim removes the whitespace around a value, as a Reader does before parsing. Booleans are not trimmed, so " true" is invalid,
+// as in ingress-nginx.
 func (a Of[S]) Trim(value string) string {
 	if a.Values == BooleanValues {
 		return value
@@ -30,14 +31,17 @@ func (a Of[S]) Trim(value string) string {
 	return strings.TrimSpace(value)
 }
 
-// wrongValue decides what becomes of a value that does not parse, and sets its replacement if that is not the default.
+// wrongValue returns the fault for a value that could not be parsed. There are three outcomes:
+//   - A value above the maximum is replaced by the maximum, if the annotation has ClampToMax.
+//   - The default is used if the annotation is Lenient, empty or without effect, unless it restricts access (Guards).
+//   - Otherwise the annotation is Invalid.
 func (r *Reader) wrongValue(a Annotation, err error, in map[string]string, into *Values) Fault {
 	full := r.prefix + a.Name
 	var outside rangeError
 	if a.Capped && errors.As(err, &outside) && outside.above && a.Parse(outside.high, into) == nil {
 		return Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %v; until then %s is used", full, err, outside.high)}
 	}
-	empty := a.Scope != Service && strings.TrimSpace(in[full]) == "" // templates leave these behind
+	empty := a.Scope != Service && strings.TrimSpace(in[full]) == "" // manifest templates often produce empty values
 	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && in[r.prefix+"proxy-ssl-secret"] == ""
 	f := a.invalid(full, err)
 	if !a.Guards && (a.Lenient || empty || unused) {
@@ -51,10 +55,11 @@ func (a Of[S]) invalid(full string, err error) Fault {
 	return Fault{Name: full, Kind: Invalid, Closes: a.Guards, Message: "annotation " + full + ": " + withExample(err.Error(), a.Example)}
 }
 
-// genericAmount matches the example with which the parsers of sizes and times end their advice. It may be out of range for an annotation.
+// genericAmount matches the generic example at the end of an error about a size or duration, for example ` such as "8m"`.
+// That example is removed, because it may be out of range for a particular annotation.
 var genericAmount = regexp.MustCompile(` such as "\d+[a-z]+"$`)
 
-// withExample returns the advice of a parser with exactly one example: its own, or else that of the annotation.
+// withExample appends the annotation's example to a parser's error message, unless the message has a specific example already.
 func withExample(advice, example string) string {
 	advice = genericAmount.ReplaceAllString(advice, "")
 	if strings.Contains(advice, " such as ") {

@@ -14,7 +14,8 @@ func readOne(name, value string) (annotations.Values, []annotations.Fault) {
 	return all.NewReader("").Read(map[string]string{annotations.DefaultPrefix + "/" + name: value})
 }
 
-// ingress-nginx serves an Ingress with any of these values.
+// ingress-nginx still serves an Ingress that has one of these invalid values. So headgate only warns,
+// and uses the replacement. An empty replacement means the annotation's default.
 func TestWrongValuesAreReplaced(t *testing.T) {
 	for _, c := range []struct{ name, value, used string }{
 		{"proxy-body-size", "50MB", ""}, {"proxy-body-size", "1Gi", ""}, {"proxy-read-timeout", "1d", ""}, {"proxy-buffering", "false", ""},
@@ -43,6 +44,7 @@ func TestWrongValuesAreReplaced(t *testing.T) {
 	}
 }
 
+// For these annotations, falling back to the default could remove a protection. So a bad value must be reported as Invalid.
 func TestWrongValuesOpenNothing(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
@@ -64,6 +66,7 @@ func TestSpaceAroundValues(t *testing.T) {
 	}
 }
 
+// A user may paste a password ("hunter2") where the name of an object belongs. The error must not repeat it.
 func TestASecretInThePlaceOfANameIsNotQuoted(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
