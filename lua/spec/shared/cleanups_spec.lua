@@ -2,25 +2,26 @@ local cleanups = require "headgate.shared.cleanups"
 
 describe("a cleanup", function()
     it("runs once, when it is called or when its own request ends", function()
-        local request = "first"
+        local current_request = "first"
         local freed = {}
-        local all = cleanups.new(function() return request end)
-        local function hold(name)
-            return all.defer(function() table.insert(freed, name) end)
+        local registry = cleanups.new(function() return current_request end)
+        -- defer() registers a cleanup for the current request, and returns a function that runs it early. finish() ends that request.
+        local function acquire(name)
+            return registry.defer(function() table.insert(freed, name) end)
         end
 
-        local free_lock = hold("lock")
-        hold("place in the queue")
+        local free_lock = acquire("lock")
+        acquire("place in the queue")
         free_lock()
         free_lock()
-        request = "second"
-        all.finish()
+        current_request = "second"
+        registry.finish()
         assert.same({ "lock" }, freed)
 
-        request = "first"
-        all.finish()
-        all.finish()
+        current_request = "first"
+        registry.finish()
+        registry.finish()
         assert.same({ "lock", "place in the queue" }, freed)
-        assert.equal(0, all.pending)
+        assert.equal(0, registry.pending)
     end)
 end)

@@ -1,8 +1,11 @@
 local shared_counters = require "headgate.shared.counters"
 local peers_fixture = require "spec.support.peers_fixture"
 
-local function always() return true end
+local function always_alive() return true end
 
+-- The counters live in shared memory. Each worker claims a slot, and writes only its own part of a counter, so no lock is needed.
+-- find(key) returns a counter's index, set() writes this worker's part, sum() adds all parts, and reap() clears the slots of dead workers.
+-- `dict` maps keys to counters, and `home` records which PID holds each slot.
 describe("shared counters", function()
     local clock, dict, home
 
@@ -11,20 +14,20 @@ describe("shared counters", function()
         dict, home = peers_fixture.dict(clock), peers_fixture.dict(clock)
     end)
 
-    local function open()
+    local function open_counters()
         return assert(shared_counters.open({
             dict = dict, home = home, now = clock.now, random = function() return 1 end,
         }))
     end
 
-    local function worker(pid, alive)
-        local c = open()
-        assert.is_true(c:claim(pid, alive or always))
+    local function start_worker(pid, alive)
+        local c = open_counters()
+        assert.is_true(c:claim(pid, alive or always_alive))
         return c
     end
 
-    it("add up what each worker has", function()
-        local a, b = worker(1), worker(2)
+    it("add up the parts of all workers", function()
+        local a, b = start_worker(1), start_worker(2)
         local counter = a:find("x")
         assert.equal(counter, b:find("x"))
         assert.not_equal(counter, b:find("y"))
@@ -37,63 +40,63 @@ describe("shared counters", function()
     end)
 
     it("count a worker that has started at the same moment", function()
-        -- The second worker has its slot, and the first is about to overwrite the number of slots.
-        local first, second = open(), open()
+        -- Simulate a race: the second worker takes slot 1, and its update of the slot count (head[1]) is then lost.
+        local first, second = open_counters(), open_counters()
         home:safe_set("slot/0", 1)
-        assert.is_true(second:claim(2, always))
+        assert.is_true(second:claim(2, always_alive))
         second.head[1] = 0
         home:delete("slot/0")
-        assert.is_true(first:claim(1, always))
+        assert.is_true(first:claim(1, always_alive))
 
         local counter = second:find("x")
         second:set(counter, 4)
         assert.equal(4, first:sum(counter))
     end)
 
-    it("lose what a dead worker had, and nothing else", function()
-        local a, b = worker(1), worker(2)
+    it("lose only the part of a worker that died", function()
+        local a, b = start_worker(1), start_worker(2)
         local counter = a:find("x")
         a:set(counter, 3)
         b:set(counter, 4)
-        -- Worker 1 was killed; the one that follows takes its place.
-        local c = worker(3, function(pid) return pid ~= 1 end)
+        -- Worker 1 was killed, and worker 3 takes over its slot.
+        local c = start_worker(3, function(pid) return pid ~= 1 end)
         assert.equal(4, c:sum(counter))
         assert.equal(a.slot, c.slot)
         c:set(counter, 1)
         assert.equal(5, b:sum(counter))
     end)
 
-    it("are cleared when the pid of a dead worker comes again", function()
-        local a = worker(1)
+    it("are cleared when the pid of a dead worker is reused", function()
+        local a = start_worker(1)
         local counter = a:find("x")
         a:set(counter, 3)
-        assert.equal(0, worker(1):sum(counter))
+        assert.equal(0, start_worker(1):sum(counter))
     end)
 
-    it("are cleared once where several workers see a death", function()
-        local a, b, c = worker(1), worker(2), worker(3)
+    it("are cleared only once if several workers notice the same death", function()
+        local a, b, c = start_worker(1), start_worker(2), start_worker(3)
         local counter = a:find("x")
         a:set(counter, 3)
         local function alive(pid) return pid ~= 1 end
         b:reap(2, alive)
         c:reap(3, alive)
         assert.equal(0, b:sum(counter))
-        local d = worker(4, alive)
+        local d = start_worker(4, alive)
         d:set(counter, 2)
         c:reap(3, alive)
         assert.equal(2, b:sum(counter))
     end)
 
-    it("have slots for nine generations, and give a later worker the next free one", function()
-        local first = worker(1)
+    it("have 2,304 slots (9 x 256); a further worker counts locally until one is free", function()
+        local first = start_worker(1)
         local counter = first:find("x")
         for slot = 1, 2302 do
             home:safe_set("slot/" .. slot, slot + 1)
         end
-        worker(2304):set(counter, 2)
+        start_worker(2304):set(counter, 2)
         assert.equal(2, first:sum(counter))
-        local late = open()
-        assert.is_false(late:claim(2305, always))
+        local late = open_counters()
+        assert.is_false(late:claim(2305, always_alive))
         assert.is_nil(late:find("new"))
         late:set(counter, 5)
         assert.equal(7, late:sum(counter))
@@ -104,24 +107,25 @@ describe("shared counters", function()
 
     it("keep the layout that workers of release 0.3 use", function()
         local ffi = require "ffi"
-        local own = worker(1)
-        own:find("first")
-        local counter = own:find("x")
-        own:set(counter, 3)
+        local counters = start_worker(1)
+        counters:find("first")
+        local counter = counters:find("x")
+        counters:set(counter, 3)
         local page = ffi.cast("int32_t *", ffi.cast("intptr_t", home:get("page/2/256/32768")))
+        -- The memory holds a 16-word header, one word for each of the 32,768 counters, and then 256 parts per counter.
         local parts = page + 16 + 32768 + counter * 256
         assert.equal(3, parts[0])
         for slot = 1, 299 do
             home:safe_set("slot/" .. slot, slot + 1)
         end
         parts[255] = 4
-        worker(301):set(counter, 10)
+        start_worker(301):set(counter, 10)
         assert.equal(256, page[1]) -- an old worker reads this many parts
-        assert.equal(17, own:sum(counter))
+        assert.equal(17, counters:sum(counter))
     end)
 
-    it("belong to a key while it is renewed", function()
-        local a = worker(1)
+    it("stay assigned to a key until it has been unused for 600 seconds", function()
+        local a = start_worker(1)
         local counter = a:find("x")
         for _ = 1, 10 do
             clock.at = clock.at + 300
@@ -131,8 +135,8 @@ describe("shared counters", function()
         assert.not_equal(counter, a:find("x"))
     end)
 
-    it("are used again when all were given, but not while something is counted", function()
-        local a = worker(1)
+    it("are reused after they expire, unless their value is not zero", function()
+        local a = start_worker(1)
         for i = 1, 32768 do
             assert.is_number(a:find("k" .. i))
         end
@@ -145,14 +149,14 @@ describe("shared counters", function()
         for i = 1, 40 do
             found[a:find("n" .. i)] = true
         end
-        -- The search begins at counter 1, where random points to.
+        -- The search begins at counter 1, because the fake random() returns 1.
         assert.is_nil(found[1])
         assert.is_true(found[2])
         a:set(1, 0)
     end)
 
-    it("give a key one counter, though two workers look at once", function()
-        local a, b = worker(1), worker(2)
+    it("assign only one counter to a key that two workers look up at the same time", function()
+        local a, b = start_worker(1), start_worker(2)
         local add, other = dict.safe_add, nil
         dict.safe_add = function(d, key, ...)
             if key == "cell/x" and not other then
@@ -165,8 +169,8 @@ describe("shared counters", function()
         assert.is_number(other)
     end)
 
-    it("have none for a key when the dict is full", function()
-        local a = worker(1)
+    it("cannot be assigned when the dict is full", function()
+        local a = start_worker(1)
         dict.full = true
         assert.is_nil(a:find("x"))
     end)

@@ -1,7 +1,9 @@
 local ffi = require "ffi"
 local quota_files = require "headgate.shared.quota_files"
 
-describe("the files of quotas", function()
+-- Quota counts are stored in files that are hash tables, so that they survive restarts.
+-- add(quota, client key, change, now) returns the count before the change, an error message, and whether another count was evicted.
+describe("quota files", function()
     local NOW, folder = 1800000000, nil
     local QUOTA = { file = "shop.identities", ends = NOW + 60, requests = 3 }
 
@@ -11,11 +13,12 @@ describe("the files of quotas", function()
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
+    -- Return the 16-byte key of client n. The third word selects the hash bucket, and the multiplier spreads the clients.
     local function key(n)
         return ffi.string(ffi.new("uint32_t[4]", n, 7, n * 40503), 16)
     end
 
-    it("count up to the most, for all who open them, and begin again with each period", function()
+    it("keep a shared count between zero and the limit, and reset it for each period", function()
         local counts = {}
         for i, change in ipairs({ -1, 1, 1, 1, 1, 1, -1, 1 }) do
             counts[i] = quota_files.new(folder):add(QUOTA, key(1), change, NOW)
@@ -28,6 +31,7 @@ describe("the files of quotas", function()
     it("keep the layout that earlier releases have written", function()
         quota_files.new(folder):add(QUOTA, key(1), 1, NOW)
         local file = assert(io.open(folder .. "/" .. QUOTA.file, "rb"))
+        -- The file begins with 128 buckets of 512 bytes. A slot holds two words of the key, the end of the period and the count.
         local slot = ffi.string(ffi.new("uint32_t[4]", 1, 7, NOW + 60, 1), 16)
         assert.equal(("\0"):rep(40503 % 128 * 512) .. slot, file:read("*a"))
         file:close()
@@ -42,8 +46,8 @@ describe("the files of quotas", function()
         end
     end)
 
-    it("drop the lowest count when they are full, and none of another file", function()
-        local files, evictions = quota_files.new(folder, { 1, 1 }), 0
+    it("evict the lowest count when full, without affecting other files", function()
+        local files, evictions = quota_files.new(folder, { 1, 1 }), 0 -- two buckets, so 64 slots
         local other = { file = "blog.identities", ends = QUOTA.ends, requests = 3 }
         files:add(other, key(1), 1, NOW)
         files:add(QUOTA, key(1), 1, NOW)
@@ -64,7 +68,7 @@ describe("the files of quotas", function()
         assert.equal(0, files:add(QUOTA, key(1), 1, NOW + 5))
     end)
 
-    it("say what cannot be opened", function()
+    it("report the path and the cause if they cannot be opened", function()
         local count, err = quota_files.new(folder .. "/a/b"):add(QUOTA, key(1), 1, NOW)
         assert.same({ 0, "open " .. folder .. "/a/b/shop.identities: No such file or directory" },
             { count, err })

@@ -1,18 +1,21 @@
 local fixture = require "spec.support.fixture"
 local state = require "headgate.shared.state"
 
+-- state.lua is a worker's cache of the configuration that the daemon pushes into a shared dict. There, a pointer such as "thing/a"
+-- holds a hash, and "body/<hash>" holds the object's JSON. get(name, stamp) rechecks the pointer only when the stamp, which identifies
+-- the configuration version, has changed. A new revision is announced to all workers through one word of shared memory.
 describe("state", function()
-    local dict, meta, counters, report, view, things, builds
+    local dict, meta, counters, report, worker_state, things, build_count
 
     before_each(function()
-        dict, meta, report, builds = fixture.dict(), fixture.dict(), fixture.report(), 0
+        dict, meta, report, build_count = fixture.dict(), fixture.dict(), fixture.report(), 0
         counters = fixture.counters()
-        view = state.new({
+        worker_state = state.new({
             dict = dict, meta = meta, counters = counters, decode = fixture.decode, report = report,
             yield = function() end,
         })
-        things = view:kind("thing", function(decoded, name, previous)
-            builds = builds + 1
+        things = worker_state:kind("thing", function(decoded, name, previous)
+            build_count = build_count + 1
             if decoded.bad then
                 error("bad")
             end
@@ -20,6 +23,7 @@ describe("state", function()
         end)
     end)
 
+    -- Commit a revision, and announce it to the workers.
     local function commit(revision)
         meta.values.revision = revision
         counters:set_stamp(revision)
@@ -33,11 +37,11 @@ describe("state", function()
         commit(revision)
     end
 
-    it("keeps nothing for background work, except large objects and those in use", function()
-        function view.decode(text)
+    it("caches the result of peek() only if the object is large or already in use", function()
+        function worker_state.decode(text)
             return { n = tonumber(text) }
         end
-        local lists = view:kind("thing", function(decoded)
+        local lists = worker_state:kind("thing", function(decoded)
             return { ("x"):rep(decoded.n):byte(1, -1) }
         end)
         push(1, "small", "a", "2")
@@ -50,54 +54,54 @@ describe("state", function()
         assert.same({ ["in use"] = in_use, large = lists:peek("large", 1) }, lists.values)
     end)
 
-    it("ends similar bodies differently, so that their strings share no chain", function()
+    it("gives similar bodies different endings, to avoid collisions in LuaJIT's string table", function()
         local endings = {}
-        function view.decode(text)
+        function worker_state.decode(text)
             assert.is_nil(endings[text:sub(-8)])
             endings[text:sub(-8)] = true
             return fixture.decode(text)
         end
         for n = 1, 1000 do
             push(n, "a", "h" .. n, ('{"n":%d,"rest":"%s"}'):format(n, ("x"):rep(200)))
-            assert.equal(n, things:get("a", view:stamp()).n)
+            assert.equal(n, things:get("a", worker_state:stamp()).n)
         end
     end)
 
-    it("decodes what is used, once for each body", function()
+    it("decodes only requested objects, and each version only once", function()
         push(1, "a", "h1", '{"n":1}')
         push(1, "b", "h2", '{"n":2}')
-        assert.equal(1, things:get("a", view:stamp()).n)
-        assert.equal(1, things:get("a", view:stamp()).n)
-        assert.equal(1, builds)
+        assert.equal(1, things:get("a", worker_state:stamp()).n)
+        assert.equal(1, things:get("a", worker_state:stamp()).n)
+        assert.equal(1, build_count)
         commit(2) -- a change elsewhere
-        things:get("a", view:stamp())
-        assert.equal(1, builds)
+        things:get("a", worker_state:stamp())
+        assert.equal(1, build_count)
         push(3, "a", "h3", '{"n":3}')
-        assert.equal(3, things:get("a", view:stamp()).n)
-        assert.equal(1, things:get("a", view:stamp()).previous)
-        assert.equal(2, builds)
+        assert.equal(3, things:get("a", worker_state:stamp()).n)
+        assert.equal(1, things:get("a", worker_state:stamp()).previous)
+        assert.equal(2, build_count)
     end)
 
-    it("tells bodies apart by hashes as they are pushed", function()
+    it("distinguishes full-length hashes that differ in one digit", function()
         local first, second = ("0123456789abcdef"):rep(2), ("1123456789abcdef"):rep(2)
         push(1, "a", first, '{"n":1}')
         things:get("a", 1)
         commit(2)
         things:get("a", 2)
-        assert.equal(1, builds)
+        assert.equal(1, build_count)
         push(3, "a", second, '{"n":2}')
         assert.equal(2, things:get("a", 3).n)
-        assert.equal(2, builds)
+        assert.equal(2, build_count)
     end)
 
-    it("sees no change before the revision", function()
+    it("sees a change only when the revision changes", function()
         push(1, "a", "h1", '{"n":1}')
         things:get("a", 1)
         push(1, "a", "h2", '{"n":2}')
         assert.equal(1, things:get("a", 1).n)
     end)
 
-    it("holds what was read at the same revision, and no more", function()
+    it("returns from held() only valid objects that were read at the same revision", function()
         push(1, "a", "h1", '{"n":1}')
         assert.is_nil(things:held("a", 1))
         things:get("a", 1)
@@ -108,51 +112,51 @@ describe("state", function()
         assert.is_nil(things:held("bad", 1))
     end)
 
-    it("decodes what it was told to forget when it is asked for again", function()
+    it("decodes an object again after forget()", function()
         push(1, "a", "h1", '{"n":1}')
         things:get("a", 1)
         things:forget("a")
         assert.is_nil(things:held("a", 1))
         assert.equal(1, things:get("a", 1).n)
-        assert.equal(2, builds)
+        assert.equal(2, build_count)
     end)
 
-    it("knows what is not there, and what left", function()
-        assert.is_nil(things:get("a", view:stamp()))
+    it("returns nil for a missing or deleted object", function()
+        assert.is_nil(things:get("a", worker_state:stamp()))
         push(1, "a", "h1", '{"n":1}')
-        assert.is_table(things:get("a", view:stamp()))
+        assert.is_table(things:get("a", worker_state:stamp()))
         dict.values["thing/a"] = nil
         commit(2)
-        local value, broken = things:get("a", view:stamp())
+        local value, broken = things:get("a", worker_state:stamp())
         assert.is_nil(value)
         assert.is_nil(broken)
     end)
 
-    it("keeps the old object when the new one cannot be used, and tells", function()
+    it("keeps the old object when the new one cannot be used, and reports the error", function()
         push(1, "a", "h1", '{"n":1}')
-        things:get("a", view:stamp())
+        things:get("a", worker_state:stamp())
         for revision, body in ipairs({ "nonsense", "7", '{"bad":true}' }) do
             push(revision + 1, "a", "x" .. revision, body)
-            assert.equal(1, things:get("a", view:stamp()).n)
+            assert.equal(1, things:get("a", worker_state:stamp()).n)
             assert.is_string(report.errors["thing/a"])
         end
         push(9, "a", "missing")
-        assert.equal(1, things:get("a", view:stamp()).n)
+        assert.equal(1, things:get("a", worker_state:stamp()).n)
         assert.equal("its body is missing", report.errors["thing/a"])
         push(10, "a", "h2", '{"n":2}')
-        assert.equal(2, things:get("a", view:stamp()).n)
+        assert.equal(2, things:get("a", worker_state:stamp()).n)
         assert.is_nil(report.errors["thing/a"])
     end)
 
-    it("tells an object that never could be used from none", function()
+    it("reports an object that was never valid as broken, not as missing", function()
         push(1, "a", "h1", "nonsense")
         for _ = 1, 2 do
-            local value, broken = things:get("a", view:stamp())
+            local value, broken = things:get("a", worker_state:stamp())
             assert.is_nil(value)
             assert.is_true(broken)
         end
         push(2, "a", "h2", '{"n":2}')
-        assert.equal(2, things:get("a", view:stamp()).n)
+        assert.equal(2, things:get("a", worker_state:stamp()).n)
     end)
 
     it("reads the pointer again when its body has just been dropped", function()
@@ -168,36 +172,36 @@ describe("state", function()
         assert.equal(2, things:get("a", 1).n)
     end)
 
-    it("sweeps what is no longer pushed, keeps what changed", function()
+    it("evicts deleted objects in a sweep, and keeps changed objects", function()
         push(1, "a", "h1", '{"n":1}')
         push(1, "b", "h2", '{"n":2}')
-        things:get("a", view:stamp())
-        things:get("b", view:stamp())
-        assert.is_false(view:sweep()) -- nothing was deleted
+        things:get("a", worker_state:stamp())
+        things:get("b", worker_state:stamp())
+        assert.is_false(worker_state:sweep()) -- nothing was deleted
         dict.values["thing/a"] = nil
         meta.values.deletes = 1
         push(2, "b", "h3", '{"n":3}')
-        assert.is_true(view:sweep())
-        assert.is_false(view:sweep())
+        assert.is_true(worker_state:sweep())
+        assert.is_false(worker_state:sweep())
         assert.is_nil(things.values.a)
-        assert.equal(3, things:get("b", view:stamp()).n)
-        assert.equal(2, things:get("b", view:stamp()).previous)
+        assert.equal(3, things:get("b", worker_state:stamp()).n)
+        assert.equal(2, things:get("b", worker_state:stamp()).previous)
     end)
 
-    it("asks the dict only when the word changed", function()
+    it("reads the revision from the dict only when the shared word has changed", function()
         push(1, "a", "h1", '{"n":1}')
-        view:stamp()
-        meta.values.revision = 2 -- committed, but not told yet
-        assert.equal(1, view:stamp())
+        worker_state:stamp()
+        meta.values.revision = 2 -- committed, but not announced yet
+        assert.equal(1, worker_state:stamp())
         counters:set_stamp(2)
-        assert.equal(2, view:stamp())
-        meta.values.revision = 2 ^ 32 + 2 -- the word is that of 2 again
+        assert.equal(2, worker_state:stamp())
+        meta.values.revision = 2 ^ 32 + 2 -- the 32-bit word wraps around to 2
         counters:set_stamp(7)
-        assert.equal(2 ^ 32 + 2, view:stamp())
+        assert.equal(2 ^ 32 + 2, worker_state:stamp())
         assert.equal(2, counters:stamp())
     end)
 
-    it("tells all workers what one committed that died before it told", function()
+    it("announces a revision in refresh() if the committing worker died before announcing it", function()
         local other = state.new({
             dict = dict, meta = meta, counters = counters, decode = fixture.decode,
             report = fixture.report(),
@@ -205,24 +209,24 @@ describe("state", function()
         commit(1)
         assert.equal(1, other:stamp())
         meta.values.revision = 2
-        assert.equal(2, view:refresh())
+        assert.equal(2, worker_state:refresh())
         assert.equal(2, other:stamp())
     end)
 
     it("sees deletes that follow the commit in a later part of the push", function()
         push(1, "a", "h1", '{"n":1}')
         push(2, "b", "h2", '{"n":2}') -- the first part, which commits
-        assert.equal(1, things:get("a", view:stamp()).n) -- asked for in between
+        assert.equal(1, things:get("a", worker_state:stamp()).n) -- a request arrives between the parts
         dict.values["thing/a"] = nil -- the second part
         meta.values.deletes = 1
-        local before = view:stamp()
-        view:refresh()
-        assert.not_equal(before, view:stamp())
-        assert.is_nil(things:get("a", view:stamp()))
-        assert.equal(2, view:committed())
+        local before = worker_state:stamp()
+        worker_state:refresh()
+        assert.not_equal(before, worker_state:stamp())
+        assert.is_nil(things:get("a", worker_state:stamp()))
+        assert.equal(2, worker_state:committed())
     end)
 
-    --- A worker that is interrupted when it has read the dict for the nth time.
+    --- Create a worker that calls interrupt() right after its nth read of the revision.
     local function interrupted(nth, interrupt)
         local reads = 0
         return state.new({
@@ -240,22 +244,22 @@ describe("state", function()
         })
     end
 
-    it("leaves no worker behind when commits come while one tells", function()
+    it("loses no commit that happens while an older revision is being announced", function()
         for nth = 1, 2 do
             commit(1)
-            meta.values.revision = 2 -- nobody has told it
+            meta.values.revision = 2 -- not announced yet
             local other = interrupted(nth, function() commit(3) end)
             other:refresh()
             assert.equal(3, other:stamp(), nth)
-            assert.equal(3, view:stamp(), nth)
+            assert.equal(3, worker_state:stamp(), nth)
             meta.values.revision = nil
         end
     end)
 
     it("reports each revision once", function()
         commit(4)
-        view:stamp()
-        view:stamp()
+        worker_state:stamp()
+        worker_state:stamp()
         assert.equal(1, report.written)
         assert.equal(4, report.revision)
     end)

@@ -5,8 +5,10 @@ local in_flight = require "headgate.pdk.in_flight"
 local logouts = require "headgate.filter.authenticate.oidc.logout"
 local support = require "spec.support.stores"
 
+-- The store is a shared key-value store for filters. Each kind of entry, such as "rates" or "logouts", has a capacity,
+-- of which one namespace may use only a share. The calls are set(key, value, TTL) and incr(key, amount, initial value, TTL).
 describe("the store", function()
-    local CAPACITY, SHARE = 1000, 800
+    local CAPACITY, NAMESPACE_SHARE = 1000, 800
     local time, lost_workers, options, stores, overflows
 
     local function now() return time end
@@ -24,6 +26,7 @@ describe("the store", function()
         stores, overflows = support.new(options)
     end)
 
+    -- Add a number of new entries for a namespace. Their TTL is 60 seconds by default.
     local function flood(kind, namespace, entries, seconds)
         local store = stores:open(kind, namespace)
         for i = 1, entries do
@@ -37,7 +40,7 @@ describe("the store", function()
         for _, kind in ipairs(KINDS) do
             bytes = bytes + kind.capacity * (kind.name == "texts" and 4096 or 128)
         end
-        -- The reserve for small namespaces, and nginx's own 24 bytes for each page, come on top.
+        -- Add 12.5% for the reserve of small namespaces, and 1% for nginx's 24 bytes per page. The dict has 128 MiB.
         assert.is_true(bytes * 1.125 * 1.01 <= 2 ^ 27, "raise storeBytes in gateway/nginxconf")
     end)
 
@@ -66,19 +69,19 @@ describe("the store", function()
             time = time + 1
             flood("plugins", "shop", 100)
         end
-        assert.same({ used = SHARE, limit = SHARE, namespace = "shop" }, stores:usage().plugins)
-        assert.equal(SHARE, #options.entries:get_keys())
+        assert.same({ used = NAMESPACE_SHARE, limit = NAMESPACE_SHARE, namespace = "shop" }, stores:usage().plugins)
+        assert.equal(NAMESPACE_SHARE, #options.entries:get_keys())
         assert.equal(1, stores:open("plugins", "shop"):get("ban"))
     end)
 
     it("reuses the room of expired entries", function()
         for _ = 1, 10 do
-            flood("rates", "shop", SHARE / 2)
+            flood("rates", "shop", NAMESPACE_SHARE / 2)
             time = time + 61
         end
         assert.same({}, overflows)
         stores:sweep()
-        assert.same({ used = 0, limit = SHARE }, stores:usage().rates)
+        assert.same({ used = 0, limit = NAMESPACE_SHARE }, stores:usage().rates)
     end)
 
     it("counts a key once, however often it expires or is overwritten", function()
@@ -106,25 +109,26 @@ describe("the store", function()
     it("keeps counts of running requests, and frees those of ended ones", function()
         local store = stores:open("requests", "shop")
         local request
-        local running = in_flight.new({
+        local limiter = in_flight.new({
             counters = fixture.counters(), now = now, place = function() return request end,
         })
-        for i = 1, SHARE + 1 do
+        for i = 1, NAMESPACE_SHARE + 1 do
             request = i
-            assert.equal(i <= SHARE, running:enter(store, i .. " ", 1))
+            assert.equal(i <= NAMESPACE_SHARE, limiter:enter(store, i .. " ", 1))
         end
-        for i = 2, SHARE do
+        for i = 2, NAMESPACE_SHARE do
             request = i
-            running:leave()
+            limiter:leave()
         end
         stores:sweep()
-        assert.is_true(running:enter(store, "2 ", 1)) -- its count of zero was about to expire
+        assert.is_true(limiter:enter(store, "2 ", 1)) -- its count of zero was about to expire
         time = time + 86400
         stores:sweep()
         assert.equal(2, stores:usage().requests.used)
         request = 0
-        assert.is_false(running:enter(store, "1 ", 1))
-        assert.is_false(running:enter(store, "2 ", 1))
+        assert.is_false(limiter:enter(store, "1 ", 1))
+        assert.is_false(limiter:enter(store, "2 ", 1))
+        -- After a worker dies, the counts can no longer be trusted, so they are dropped.
         lost_workers = 1
         stores:sweep()
         assert.same({}, options.entries:get_keys())
@@ -147,16 +151,16 @@ describe("the store", function()
         local logout = logouts.new({ dict = support.dict(now) })
         local conf = { logouts = stores:open("logouts", "shop") }
         local session = { id = "ann", began = time - 5 }
-        flood("logouts", "shop", SHARE)
+        flood("logouts", "shop", NAMESPACE_SHARE)
         assert.is_false(logout.ended(conf, session))
         conf.logouts:set("oidc ended ann", true, 60)
         assert.is_true(logout.ended(conf, session))
         time = time + 1
-        flood("logouts", "shop", SHARE / 2)
+        flood("logouts", "shop", NAMESPACE_SHARE / 2)
         assert.is_false(logout.ended(conf, { id = "bob", began = time }))
     end)
 
-    it("takes over the entries of release 0.3 with their lifetimes", function()
+    it("migrates the entries of release 0.3 with their TTLs", function()
         local key = "plugin ban of policy shop/protect:banned 192.0.2.1"
         options.previous = support.dict(now)
         options.previous:safe_set(key, 3, 100)

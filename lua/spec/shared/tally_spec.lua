@@ -1,6 +1,7 @@
 local peers_fixture = require "spec.support.peers_fixture"
 local tally = require "headgate.shared.tally"
 
+-- tally(dict, key, TTL) increments a counter in a shared dict, and creates the counter if necessary.
 describe("a tally", function()
     local clock, dict
 
@@ -9,7 +10,7 @@ describe("a tally", function()
         dict = peers_fixture.dict(clock)
     end)
 
-    it("counts until its time is over", function()
+    it("restarts at 1 after its TTL", function()
         assert.equal(1, tally(dict, "x", 10))
         clock.at = clock.at + 9
         assert.equal(2, tally(dict, "x", 10))
@@ -18,7 +19,7 @@ describe("a tally", function()
         assert.equal(1, tally(dict, "y"))
     end)
 
-    it("goes on in a full dict and begins nothing there", function()
+    it("keeps counting in a full dict, but creates no new counter", function()
         tally(dict, "x")
         dict.full = true
         assert.equal(2, tally(dict, "x"))
@@ -26,7 +27,7 @@ describe("a tally", function()
         assert.is_nil(dict:get("y"))
     end)
 
-    it("counts what another worker began meanwhile", function()
+    it("increments a counter that another worker has created concurrently", function()
         local incr = dict.incr
         function dict.incr(...)
             dict.incr = incr

@@ -1,7 +1,8 @@
 local timers = require "headgate.shared.timers"
 
+-- An overloaded nginx can drop a timer silently. later(delay, f, ...) starts a timer, and recover() restarts the overdue ones.
 describe("background work", function()
-    local background, now, scheduled, runs, refusal
+    local background, now, scheduled, runs, timer_error
 
     local function record(...)
         table.insert(runs, { ... })
@@ -17,12 +18,12 @@ describe("background work", function()
         now = 0
         scheduled = {}
         runs = {}
-        refusal = nil
+        timer_error = nil
         background = timers.new({
             now = function() return now end,
             at = function(_, start, job)
-                if refusal then
-                    return nil, refusal
+                if timer_error then
+                    return nil, timer_error
                 end
                 table.insert(scheduled, function() start(false, job) end)
                 return true
@@ -33,12 +34,12 @@ describe("background work", function()
     it("runs with its arguments although nginx drops its timer several times", function()
         background.later(0, record, "a", nil, "c")
         for _ = 1, 3 do
-            scheduled = {}
+            scheduled = {} -- nginx drops the timer
             now = now + 1
             background.recover()
         end
         fire_timers()
-        assert.same({ { false, "a", nil, "c" } }, runs)
+        assert.same({ { false, "a", nil, "c" } }, runs) -- false is the timer's "premature" argument
     end)
 
     it("runs neither early nor twice", function()
@@ -53,9 +54,9 @@ describe("background work", function()
     end)
 
     it("is forgotten if the caller got an error", function()
-        refusal = "process exiting"
-        assert.same({ nil, refusal }, { background.later(1, record) })
-        refusal = nil
+        timer_error = "process exiting"
+        assert.same({ nil, timer_error }, { background.later(1, record) })
+        timer_error = nil
         now = 2
         background.recover()
         assert.same({}, scheduled)

@@ -1,12 +1,17 @@
---- A fake nginx and PDK for filters that depend on time and on earlier requests.
+--- Test support for filters that depend on time or on earlier requests. The function installs a fake global ngx,
+-- and returns a fake PDK (the API that filters use).
 local ffi = require "ffi"
 local stores = require "spec.support.stores"
 
---- @treturn table pdk; also time: seconds of both clocks; counts: of metrics, by name; var; logged
+--- @treturn table the PDK, with these extra fields for the test:
+--   time: the current time in seconds, for both the wall clock and the monotonic clock
+--   counts: the values of the metrics, by name
+--   var: the nginx variables
+--   logged: the last log message
 return function()
     local pdk = { time = 1800000000, counts = {}, var = {}, builtin = {} }
     local digests = {}
-    local n = 0
+    local serial = 0
     local all_stores = stores.new()
     function pdk.store(kind, owner) return all_stores:open(kind, owner) end
     function pdk.now() return pdk.time end
@@ -17,9 +22,10 @@ return function()
     _G.ngx = {
         now = pdk.now, header = {},
         log = function(_, ...) pdk.logged = table.concat({ ... }) end,
+        -- Not a real MD5: each distinct text just gets its own 16 bytes.
         md5_bin = function(text)
-            n = n + 1
-            digests[text] = digests[text] or ffi.string(ffi.new("uint32_t[4]", n, n, n), 16)
+            serial = serial + 1
+            digests[text] = digests[text] or ffi.string(ffi.new("uint32_t[4]", serial, serial, serial), 16)
             return digests[text]
         end,
     }

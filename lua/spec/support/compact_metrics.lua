@@ -1,7 +1,8 @@
---- Reads the compact lines of telemetry/exposition.lua, so that specs can ask for series by name.
--- In the product, the Go package api/proxymetrics does that, and also escapes the labels.
+--- To save work, the proxy reports all metrics of a route or an upstream in one tab-separated line (telemetry/exposition.lua).
+-- This test helper expands such lines into Prometheus series. In production, the Go package api/proxymetrics does that.
 local metrics = require "headgate.telemetry.metrics"
 
+-- A histogram is its sum in milliseconds, followed by the count of each bucket. Trailing zeros are omitted.
 local function read_histogram(add, name, labels, field)
     local next_number = field:gmatch("%S+")
     add(name .. "_sum", labels, next_number() / 1000)
@@ -14,6 +15,7 @@ local function read_histogram(add, name, labels, field)
     add(name .. "_count", labels, count)
 end
 
+-- The fields are: bytes received, bytes sent, two histograms, counts such as "GET/200=3", failures, and the route's labels.
 local function read_route(add, fields)
     local host, ingress, service, port, kind = unpack(fields, 7)
     ingress = ingress or ""
@@ -28,6 +30,7 @@ local function read_route(add, fields)
     end
 end
 
+-- The fields are: the numbers of all, ejected and down endpoints, the panic flag, the requests in flight, and the upstream's ID.
 local function read_upstream(add, fields)
     local label = 'upstream="' .. fields[6] .. '"'
     for i, state in ipairs({ "all", "ejected", "down" }) do
@@ -39,7 +42,7 @@ end
 
 local READERS = { ["#route"] = read_route, ["#upstream"] = read_upstream }
 
---- Add the series of a line to a table of values. Other lines than compact ones are ignored.
+--- Store the series of one line in `values`, keyed by name and labels. Lines in any other format are ignored.
 return function(line, values)
     local fields = {}
     for field in (line .. "\t"):gmatch("([^\t]*)\t") do

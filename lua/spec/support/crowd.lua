@@ -1,4 +1,5 @@
---- Peers for the specs of algorithms and affinity, and what they pick.
+--- Test helpers for load-balancing algorithms and session affinity. They build lists of endpoints ("peers"),
+-- and collect the endpoints that a balancer picks.
 local bit = require "bit"
 local fixture = require "spec.support.fixture"
 
@@ -6,7 +7,7 @@ local _M = {}
 
 local hashes = {}
 
---- CRC-32, computed once for each text: that of nginx is a call into C.
+--- A cached CRC-32. The tests' Lua implementation is much slower than nginx's C function.
 function _M.hash(s)
     local h = hashes[s]
     if not h then
@@ -16,17 +17,17 @@ function _M.hash(s)
     return h
 end
 
---- Peers of {address, weight} or of addresses.
+--- Build endpoints from a list whose elements are addresses or { address, weight } pairs.
 function _M.peers(list)
     local out = {}
     for i, p in ipairs(list) do
-        local one = type(p) == "table" and p or { p }
-        out[i] = { address = one[1], weight = one[2] or 1, load = 0 }
+        local pair = type(p) == "table" and p or { p }
+        out[i] = { address = pair[1], weight = pair[2] or 1, load = 0 }
     end
     return out
 end
 
---- n peers with addresses as pods have them.
+--- Build n endpoints with typical pod addresses.
 function _M.pods(n, weight)
     local out = {}
     for i = 1, n do
@@ -38,7 +39,7 @@ function _M.pods(n, weight)
     return out
 end
 
---- Addresses of n picks, joined by spaces.
+--- Pick n times, and return the addresses separated by spaces. "-" means that no endpoint was picked.
 function _M.picks(balancer, n, ctx)
     local out = {}
     for i = 1, n do
@@ -58,26 +59,25 @@ function _M.counts(balancer, n, ctx)
     return out
 end
 
---- A random number generator with a fixed seed (as math.random, xorshift of 32 bits), so that a
--- failure is one tomorrow, too. LUA_SEED tries others.
+--- Return a replacement for math.random (32-bit xorshift). Its seed is fixed so that failures are reproducible. Set LUA_SEED to vary it.
 function _M.random()
-    local x = 2463534242 + (tonumber(os.getenv("LUA_SEED")) or 0)
+    local state = 2463534242 + (tonumber(os.getenv("LUA_SEED")) or 0)
     return function(n)
-        x = bit.bxor(x, bit.lshift(x, 13))
-        x = bit.bxor(x, bit.rshift(x, 17))
-        x = bit.bxor(x, bit.lshift(x, 5))
-        local unit = bit.band(x, 0x7FFFFFFF) / 0x80000000
+        state = bit.bxor(state, bit.lshift(state, 13))
+        state = bit.bxor(state, bit.rshift(state, 17))
+        state = bit.bxor(state, bit.lshift(state, 5))
+        local unit = bit.band(state, 0x7FFFFFFF) / 0x80000000
         return n and math.floor(unit * n) + 1 or unit
     end
 end
 
---- The options of an algorithm; the load of a peer is its field "load".
-function _M.options(o)
+--- Return the default dependencies of an algorithm, with the given overrides. Tests set an endpoint's load in its field `load`.
+function _M.options(overrides)
     local options = {
         random = _M.random(), load = function(p) return p.load end, now = function() return 0 end,
         hash = _M.hash,
     }
-    for k, v in pairs(o or {}) do
+    for k, v in pairs(overrides or {}) do
         options[k] = v
     end
     return options

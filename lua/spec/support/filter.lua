@@ -1,4 +1,4 @@
---- Runs a request through the real list of filters, their runner and the PDK, in a fake nginx.
+--- Test support: runs a request through the real filters, their runner and their API (the PDK), on top of a fake nginx.
 local filters = require "headgate.route.filters"
 local fixture = require "spec.support.fixture"
 local reasons = require "headgate.telemetry.reason"
@@ -6,32 +6,32 @@ local request = require "headgate.pdk.request"
 local services = require "headgate.pdk.services"
 local stores = require "spec.support.stores"
 
-local function nothing() end
+local function noop() end
 
-package.loaded["ngx.semaphore"] = { new = function() return { wait = nothing } end }
+package.loaded["ngx.semaphore"] = { new = function() return { wait = noop } end }
 
-local function same(text) return text end
+local function identity(text) return text end
 
-local function fake_nginx(o, seen)
-    local function set_header(name, value) seen.sent[name:lower()] = value end
-    local shared = setmetatable({}, { __index = function(all, name)
-        all[name] = fixture.dict()
-        all[name].expire, all[name].set = nothing, all[name].safe_set
-        return all[name]
+local function fake_nginx(options, result)
+    local function set_header(name, value) result.sent[name:lower()] = value end
+    local shared = setmetatable({}, { __index = function(dicts, name)
+        dicts[name] = fixture.dict()
+        dicts[name].expire, dicts[name].set = noop, dicts[name].safe_set
+        return dicts[name]
     end })
     return {
-        var = o.var, header = seen.header, status = 200, shared = shared, socket = {},
-        escape_uri = same, unescape_uri = same, decode_base64 = same, log = nothing,
+        var = options.var, header = result.header, status = 200, shared = shared, socket = {},
+        escape_uri = identity, unescape_uri = identity, decode_base64 = identity, log = noop,
         hmac_sha1 = function(_, text) return text end,
-        print = function(body) seen.body = body end,
-        exit = function(status) seen.status = status == nil and ngx.status or status end,
+        print = function(body) result.body = body end,
+        exit = function(status) result.status = status == nil and ngx.status or status end,
         timer = { at = function(_, f, ...) return f(false, ...) or true end },
         req = {
             set_header = set_header, clear_header = function(name) set_header(name, nil) end,
-            get_method = function() return o.var.request_method end, discard_body = nothing,
+            get_method = function() return options.var.request_method end, discard_body = noop,
             get_headers = function()
                 local copy = {}
-                for name, value in pairs(seen.sent) do
+                for name, value in pairs(result.sent) do
                     copy[name] = value
                 end
                 return copy
@@ -40,90 +40,98 @@ local function fake_nginx(o, seen)
     }
 end
 
---- @tparam table steps as they are pushed
--- @tparam table|nil o var: variables of nginx; sent: headers of the request; header: those of the
---   peer's response; objects: pushed settings and upstreams by name; answer: of pdk.call; builtin;
---   error: the status that the peer answers with; requests: how many are sent; country
--- @treturn table what happened to the last request: status, body, header, sent, backend, calls
-return function(steps, o)
-    o = o or {}
-    local seen = { sent = o.sent or {}, header = o.header or {}, calls = {} }
-    o.var = setmetatable(o.var or {}, { __index = {
+--- @tparam table steps the route's filter configuration by filter name, as the daemon sends it, for example { cors = {...} }
+-- @tparam table|nil options
+--   var: nginx variables
+--   sent: the request headers
+--   header: the backend's response headers
+--   error: an error status from the backend, which runs the error hooks
+--   objects: settings, upstreams and IP lists, by name
+--   answer: the response to the filters' own HTTP calls
+--   builtin, re: fakes of pdk.builtin and of the regex functions
+--   requests: how many requests to run; the default is 1
+--   country: the client's country code
+-- @treturn table the outcome of the last request: the response (status, body, header), the request headers after filtering (sent),
+--   the chosen backend, the filters' HTTP calls (calls), and the variables (var)
+return function(steps, options)
+    options = options or {}
+    local result = { sent = options.sent or {}, header = options.header or {}, calls = {} }
+    options.var = setmetatable(options.var or {}, { __index = {
         host = "a.test", headgate_host = "a.test", request_method = "GET", request_uri = "/a/b",
         remote_addr = "192.0.2.1", binary_remote_addr = "\192\0\2\1", headgate_request_id = "1",
         hg_pool = "pool", hg_loop = "headgate", headgate_peer = "", uri = "/a/b",
     } })
-    _G.ngx = fake_nginx(o, seen)
-    local objects = { get = function(_, name) return (o.objects or {})[name] end }
-    local env = {
-        ngx = ngx, get = fixture.reader(o.var), body = function() return 0 end,
-        now = function() return 1 end, random = function() return 0.5 end, re = o.re,
-        settle_reason = function() return o.var.headgate_reason or "application-5xx" end,
+    _G.ngx = fake_nginx(options, result)
+    local objects = { get = function(_, name) return (options.objects or {})[name] end }
+    local deps = {
+        ngx = ngx, get = fixture.reader(options.var), body = function() return 0 end,
+        now = function() return 1 end, random = function() return 0.5 end, re = options.re,
+        settle_reason = function() return options.var.headgate_reason or "application-5xx" end,
         config = { streaming = {} }, upstreams = objects, clients = objects,
-        state = { stamp = nothing, kind = function() return objects end },
+        state = { stamp = noop, kind = function() return objects end },
         handover = fixture.handover(), counters = fixture.counters(),
-        later = function(...) return ngx.timer.at(...) end, defer = same,
-        builtin = o.builtin or {}, country = function() return o.country end,
-        append = function(out, name) out:put(o.var[name] or "") end,
-        find_header = function(name) return seen.sent[name], seen.sent[name] and 1 or 0 end,
+        later = function(...) return ngx.timer.at(...) end, defer = identity,
+        builtin = options.builtin or {}, country = function() return options.country end,
+        append = function(out, name) out:put(options.var[name] or "") end,
+        find_header = function(name) return result.sent[name], result.sent[name] and 1 or 0 end,
         header_list = function()
             local sent = {}
-            for name, value in pairs(seen.sent) do
+            for name, value in pairs(result.sent) do
                 sent[#sent + 1] = { name, value }
             end
             return fixture.header_list(sent)
         end,
         response = {
-            add = function(name, value) seen.header[name] = value end,
-            set = function(name, value) seen.header[name] = value end,
-            edit = function(edits) seen.edits = edits end,
+            add = function(name, value) result.header[name] = value end,
+            set = function(name, value) result.header[name] = value end,
+            edit = function(edits) result.edits = edits end,
         },
     }
-    env.builtin.tries = env.builtin.tries or {}
-    env.stores = stores.new()
-    function env.send(_, call)
-        seen.calls[#seen.calls + 1] = call
-        return o.answer
+    deps.builtin.tries = deps.builtin.tries or {}
+    deps.stores = stores.new()
+    function deps.send(_, call)
+        result.calls[#result.calls + 1] = call
+        return options.answer
     end
-    local pdk = services.new(env)
+    local pdk = services.new(deps)
     local runner = filters.new({
-        kinds = filters.load(pdk), metatable = request.metatable(env), place = env.handover.place,
-        state = env.state, exit = ngx.exit,
-        report = { failed = function(_, _, why) error(why) end },
+        kinds = filters.load(pdk), metatable = request.metatable(deps), place = deps.handover.place,
+        state = deps.state, exit = ngx.exit,
+        report = { failed = function(_, _, message) error(message) end },
     })
     local phase = {
         ngx = ngx, clients = objects,
         answer = function(status, reason)
             reasons.set_if_error(ngx, status, reason)
-            seen.status = status
+            result.status = status
         end,
-        set = function(name, value) o.var[name] = tostring(value) end,
-        forward = function(_, _, _, _, _, _, r) seen.backend = r.backend or "main" end,
+        set = function(name, value) options.var[name] = tostring(value) end,
+        forward = function(_, _, _, _, _, _, r) result.backend = r.backend or "main" end,
         lack_backend = function()
-            seen.status = 503
+            result.status = 503
             return true
         end,
-        write_head = nothing, divert = function(_, id)
-            seen.backend = id
+        write_head = noop, divert = function(_, id)
+            result.backend = id
             return true
         end,
     }
     local route = { steps = steps, backend = "main", made_by = { "Ingress", "n", "i", "s", "80" } }
-    for _ = 1, o.requests or 1 do
-        seen.backend = nil
+    for _ = 1, options.requests or 1 do
+        result.backend = nil
         local r = {
-            host = { name = "a.test" }, route = route, path = fixture.text(o.var.uri),
+            host = { name = "a.test" }, route = route, path = fixture.text(options.var.uri),
             listener = "http", phase = phase,
         }
         runner.begin(r)
         runner.enter(r)
         runner.run()
-        if o.error then
-            runner.error(o.error)
+        if options.error then
+            runner.error(options.error)
         end
         runner.header()
         runner.log()
     end
-    seen.var = o.var
-    return seen
+    result.var = options.var
+    return result
 end

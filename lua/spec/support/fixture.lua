@@ -1,4 +1,4 @@
---- What specs need in place of nginx: shared dicts, a JSON decoder, records and a CRC.
+--- Fakes of nginx facilities for the specs, such as shared dicts, and encoders for the daemon's configuration records.
 local bit = require "bit"
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
@@ -11,60 +11,61 @@ local _M = { decode = cjson.decode, encode = cjson.encode }
 
 local dict = {}
 
---- A shared dict of limited size: each key costs its length and that of its value.
+--- Create a fake shared dict that ignores TTLs. The optional limit caps the total length of its keys and values.
 function _M.dict(limit)
-    local d = setmetatable({}, { __index = dict })
-    rawset(d, "values", {})
-    rawset(d, "limit", limit or math.huge)
-    return d
+    local instance = setmetatable({}, { __index = dict })
+    rawset(instance, "values", {})
+    rawset(instance, "limit", limit or math.huge)
+    return instance
 end
 
---- What is handed over in a request, as nginx would have it at one place in memory.
+--- Create a handover, which carries routing results to a request's later phases. Every call sees the same request address.
 function _M.handover()
     return handover.new({ get_request = function() return ffi.cast("void *", 64) end })
 end
 
---- What list() of header_list.lua gives for pairs of name and value.
+--- Convert { name, value } pairs to the zero-based array and the count that ffi/header_list.lua returns.
 function _M.header_list(sent)
     local list = {}
     for i, pair in ipairs(sent) do
         local key, value = ffi.cast("const char *", pair[1]), ffi.cast("const char *", pair[2])
         list[i - 1] = {
             key = { data = key, len = #pair[1] }, value = { data = value, len = #pair[2] },
-            anchor = pair,
+            anchor = pair, -- keeps the strings alive while the pointers are in use
         }
     end
     return list, #sent
 end
 
---- A string as nginx would give it in place: a span if it is long. The caller keeps the string.
+--- Return a string as the proxy reads it from nginx: unchanged if it is short, and otherwise as a span (a pointer and a length).
+-- The caller must keep the string alive.
 function _M.text(s)
     return span.of(ffi.cast("unsigned char *", s), #s)
 end
 
---- get() of variable.lua over a table. Spans hold copies of the values.
+--- Return a fake get(name, make_span) that reads nginx variables from a table. A span points to a copy of the value.
 function _M.reader(var)
-    local kept = {}
-    return function(name, make)
+    local keep_alive = {}
+    return function(name, make_span)
         local value = var[name]
-        if not (make and value) then
+        if not (make_span and value) then
             return value
         end
-        kept[#kept + 1] = ffi.new("unsigned char[?]", #value + 1, value)
-        return make(kept[#kept], #value)
+        keep_alive[#keep_alive + 1] = ffi.new("unsigned char[?]", #value + 1, value)
+        return make_span(keep_alive[#keep_alive], #value)
     end
 end
 
---- What the workers of a new proxy share.
+--- Create a fresh set of the counters that workers share.
 function _M.counters()
     return assert(shared_counters.open({
         dict = _M.dict(), home = _M.dict(), now = os.time, random = math.random,
     }))
 end
 
-local function size(d)
+local function size(instance)
     local n = 0
-    for k, v in pairs(d.values) do
+    for k, v in pairs(instance.values) do
         n = n + #k + #tostring(v)
     end
     return n
@@ -91,11 +92,11 @@ function dict:safe_add(key, value)
     return self:safe_set(key, value)
 end
 
-function dict:incr(key, by, init)
+function dict:incr(key, amount, init)
     if self.values[key] == nil and not init then
         return nil, "not found"
     end
-    local value = (self.values[key] or init) + by
+    local value = (self.values[key] or init) + amount
     self.values[key] = value
     return value
 end
@@ -138,21 +139,23 @@ end
 
 function dict.flush_expired() end
 
---- A report that remembers errors by pointer.
+--- Create a fake worker status report. It stores errors by object key, such as "host/a", and counts its writes.
 function _M.report()
-    local r = { errors = {}, written = 0 }
-    function r:failed(pointer, err) self.errors[pointer] = err end
-    r.request_failed = r.failed
-    function r:fine(pointer) self.errors[pointer] = nil end
-    function r:write() self.written = self.written + 1 end
-    return r
+    local report = { errors = {}, written = 0 }
+    function report:failed(pointer, err) self.errors[pointer] = err end
+    report.request_failed = report.failed
+    function report:fine(pointer) self.errors[pointer] = nil end
+    function report:write() self.written = self.written + 1 end
+    return report
 end
 
+-- Encode a big-endian 32-bit number.
 function _M.u32(n)
     return string.char(math.floor(n / 16777216) % 256, math.floor(n / 65536) % 256,
         math.floor(n / 256) % 256, n % 256)
 end
 
+-- Encode one record of a configuration update: op:u8 keyLength:u16 valueLength:u32 key value.
 function _M.record(op, key, value)
     return op .. string.char(math.floor(#key / 256), #key % 256) .. _M.u32(#value) .. key .. value
 end
@@ -171,7 +174,7 @@ function _M.crc32(s)
     return crc < 0 and crc + 4294967296 or crc
 end
 
---- A hash of the right form.
+--- Return a fake content hash: n as 32 hex digits.
 function _M.hash(n)
     return ("%032x"):format(n)
 end

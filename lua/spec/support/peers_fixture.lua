@@ -1,83 +1,83 @@
---- What specs of the peers need: a clock, shared dicts whose keys end, and workers that share one
--- page.
+--- Fixtures for testing the runtime state of backend endpoints ("peers"): a fake clock, shared dicts with TTLs,
+-- and simulated nginx workers that share memory.
 local shared_counters = require "headgate.shared.counters"
 local fixture = require "spec.support.fixture"
 local peers = require "headgate.upstream.peers"
 
 local _M = {}
 
---- A clock that stands still until it is told to go on. The clock of the day is another one, which
--- jumps by what is added to clock.jumped.
+--- Create a fake clock. Tests advance the monotonic time by setting clock.at.
+-- The wall clock is clock.at + clock.jumped, so setting `jumped` simulates a step of the wall clock.
 function _M.clock(at)
     local clock = { at = at or 1000, jumped = 0 }
     clock.now = function() return clock.at end
     return clock
 end
 
---- A shared dict; keys with a time end by the wall clock.
+--- Create a fake shared dict. As in nginx, TTLs follow the wall clock. Set its field `full` to simulate a lack of memory.
 function _M.dict(clock)
-    local dict, ends, flags = fixture.dict(), {}, {}
-    local function day()
+    local dict, expires_at, flags = fixture.dict(), {}, {}
+    local function wall_time()
         return clock.at + clock.jumped
     end
-    local function drop(key)
-        if ends[key] and day() >= ends[key] then
-            dict.values[key], ends[key] = nil, nil
+    local function drop_if_expired(key)
+        if expires_at[key] and wall_time() >= expires_at[key] then
+            dict.values[key], expires_at[key] = nil, nil
         end
     end
-    local d = { values = dict.values }
-    function d.get(_, key)
-        drop(key)
+    local fake = { values = dict.values }
+    function fake.get(_, key)
+        drop_if_expired(key)
         return dict.values[key], dict.values[key] ~= nil and flags[key] or nil
     end
-    function d.safe_set(_, key, value, seconds, flag)
-        if d.full then
+    function fake.safe_set(_, key, value, seconds, flag)
+        if fake.full then
             return nil, "no memory"
         end
-        dict.values[key], ends[key], flags[key] = value, seconds and day() + seconds, flag
+        dict.values[key], expires_at[key], flags[key] = value, seconds and wall_time() + seconds, flag
         return true
     end
-    function d.safe_add(_, key, value, seconds, flag)
-        if d:get(key) ~= nil then
+    function fake.safe_add(_, key, value, seconds, flag)
+        if fake:get(key) ~= nil then
             return false, "exists"
         end
-        return d:safe_set(key, value, seconds, flag)
+        return fake:safe_set(key, value, seconds, flag)
     end
-    function d.incr(_, key, by, init, seconds)
-        local value = d:get(key)
+    function fake.incr(_, key, amount, init, seconds)
+        local value = fake:get(key)
         if value == nil and not init then
             return nil, "not found"
         end
         if value == nil then
-            if d.full then
+            if fake.full then
                 return nil, "no memory"
             end
-            dict.values[key], ends[key] = init + by, seconds and day() + seconds
+            dict.values[key], expires_at[key] = init + amount, seconds and wall_time() + seconds
             flags[key] = nil
-            return init + by
+            return init + amount
         end
-        dict.values[key] = value + by
-        return value + by
+        dict.values[key] = value + amount
+        return value + amount
     end
-    function d.expire(_, key, seconds)
-        ends[key] = day() + seconds
+    function fake.expire(_, key, seconds)
+        expires_at[key] = wall_time() + seconds
         return true
     end
-    function d.delete(_, key)
-        dict.values[key], ends[key] = nil, nil
+    function fake.delete(_, key)
+        dict.values[key], expires_at[key] = nil, nil
     end
-    function d.get_keys()
+    function fake.get_keys()
         local keys = {}
         for key in pairs(dict.values) do
-            drop(key)
+            drop_if_expired(key)
             keys[#keys + 1] = dict.values[key] ~= nil and key or nil
         end
         return keys
     end
-    return d
+    return fake
 end
 
---- A proxy, whose workers share a clock and a dict.
+--- Create the state that the workers of one nginx share. `home` is the dict in which they register for the shared counters.
 function _M.proxy()
     local clock = _M.clock()
     return {
@@ -85,59 +85,58 @@ function _M.proxy()
     }
 end
 
---- A semaphore whose wait runs on_wait and then lets the time pass.
+--- A fake of ngx.semaphore. wait() first calls proxy.on_wait. If nothing has been posted by then, it advances the clock and times out.
 local function semaphores(proxy)
     return {
         new = function()
-            local s = { posted = 0 }
-            function s.post(_, n) s.posted = s.posted + n end
-            function s.wait(_, seconds)
+            local semaphore = { posted = 0 }
+            function semaphore.post(_, n) semaphore.posted = semaphore.posted + n end
+            function semaphore.wait(_, seconds)
                 if proxy.on_wait then
                     proxy.on_wait()
                 end
-                if s.posted > 0 then
-                    s.posted = s.posted - 1
+                if semaphore.posted > 0 then
+                    semaphore.posted = semaphore.posted - 1
                     return true
                 end
                 proxy.clock.at = proxy.clock.at + seconds
                 return nil, "timeout"
             end
-            return s
+            return semaphore
         end,
     }
 end
 
---- Start a worker.
--- @treturn table the peers of this worker; worker.pid
-function _M.worker(proxy, o)
-    o = o or {}
+--- Simulate the start of a worker. Return its endpoint registry (upstream/peers.lua), with the extra field pid.
+function _M.worker(proxy, options)
+    options = options or {}
     proxy.workers = proxy.workers + 1
-    local pid = o.pid or 100 + proxy.workers
-    local own_counters = assert(shared_counters.open({
+    local pid = options.pid or 100 + proxy.workers
+    local counters = assert(shared_counters.open({
         dict = proxy.dict, home = proxy.home, now = proxy.clock.now,
         random = function() return 1 end,
     }))
-    own_counters:claim(pid, o.alive or function() return true end)
+    counters:claim(pid, options.alive or function() return true end)
     local worker = peers.new({
-        dict = proxy.dict, counters = own_counters, now = proxy.clock.now,
+        dict = proxy.dict, counters = counters, now = proxy.clock.now,
         random = function() return 0 end, semaphore = semaphores(proxy),
-        get = o.get, lacks_ports = o.lacks_ports, client_closed = o.client_closed,
+        get = options.get, lacks_ports = options.lacks_ports, client_closed = options.client_closed,
         log = function(...) proxy.logged[#proxy.logged + 1] = table.concat({ ... }) end,
     })
     worker.pid = pid
     return worker
 end
 
---- The function that reads variables of nginx, over a table.
+--- Return a function that reads fake nginx variables from a table.
 function _M.reader(variables)
     return function(name) return variables[name] end
 end
 
---- The addresses that may be picked.
+--- Return the addresses of the ready endpoints that are not blocked.
 function _M.open(runtime)
     local list = {}
-    for _, p in ipairs(runtime.ready) do
-        list[#list + 1] = not p.blocked and p.address or nil
+    for _, peer in ipairs(runtime.ready) do
+        list[#list + 1] = not peer.blocked and peer.address or nil
     end
     return list
 end

@@ -1,30 +1,29 @@
---- The real store (shared/store.lua) on top of imitated shared dicts.
+--- Test support: the real key-value store of the filters (shared/store.lua), on top of fake shared dicts.
 local store = require "headgate.shared.store"
 
 local _M = {}
 
---- Imitate a shared dict with flags, lifetimes and lists. As in nginx, expired entries keep their
--- memory until they are flushed.
--- @tparam function now gives seconds
--- @tparam number|nil room for how many entries
-function _M.dict(now, room)
+--- Create a fake shared dict with flags, TTLs and lists. As in nginx, expired entries take up space until they are flushed.
+-- @tparam function now returns the time in seconds
+-- @tparam number|nil max_entries
+function _M.dict(now, max_entries)
     local dict = {}
     local entries = {}
     local size = 0
 
-    local function live(key)
+    local function unexpired(key)
         local entry = entries[key]
         return entry and (not entry.ends or entry.ends > now()) and entry or nil
     end
 
     function dict.get(_, key)
-        local entry = live(key) or {}
+        local entry = unexpired(key) or {}
         return entry.value, entry.flags
     end
 
     function dict:safe_set(key, value, seconds, flags)
         self:delete(key)
-        if size == room then
+        if size == max_entries then
             return false, "no memory"
         end
         size = size + 1
@@ -34,14 +33,14 @@ function _M.dict(now, room)
     end
 
     function dict:safe_add(key, ...)
-        if live(key) then
+        if unexpired(key) then
             return false, "exists"
         end
         return self:safe_set(key, ...)
     end
 
     function dict.incr(_, key, amount)
-        local entry = live(key)
+        local entry = unexpired(key)
         if not entry then
             return nil, "not found"
         end
@@ -68,7 +67,7 @@ function _M.dict(now, room)
     function dict:flush_expired()
         local before = size
         for key in pairs(entries) do
-            if not live(key) then
+            if not unexpired(key) then
                 self:delete(key)
             end
         end
@@ -78,7 +77,7 @@ function _M.dict(now, room)
     function dict.get_keys()
         local keys = {}
         for key in pairs(entries) do
-            keys[#keys + 1] = live(key) and key
+            keys[#keys + 1] = unexpired(key) and key
         end
         return keys
     end
@@ -104,18 +103,19 @@ function _M.dict(now, room)
     return dict
 end
 
---- @tparam table|nil o now: the clock, which stands still by default; and options of store.new
--- @treturn table the stores
--- @treturn table the counted overflows, by "kind/namespace"
-function _M.new(o)
-    o = o or {}
-    local now = o.now or function() return 0 end
+--- Create a store.
+-- @tparam table|nil options `now` is the clock, which stands still by default. The other fields override the arguments of store.new.
+-- @treturn table the store
+-- @treturn table how often a namespace has exceeded its share, by "kind/namespace"
+function _M.new(options)
+    options = options or {}
+    local now = options.now or function() return 0 end
     local overflows = {}
     return store.new({
-        entries = o.entries or _M.dict(now), index = o.index or _M.dict(now),
-        previous = o.previous, kinds = o.kinds, wall_clock = now,
+        entries = options.entries or _M.dict(now), index = options.index or _M.dict(now),
+        previous = options.previous, kinds = options.kinds, wall_clock = now,
         hash = function(text) return "#" .. text end,
-        lost_workers = o.lost_workers or function() return 0 end,
+        lost_workers = options.lost_workers or function() return 0 end,
         overflow_counter = function(kind, namespace)
             local name = kind .. "/" .. namespace
             return function() overflows[name] = (overflows[name] or 0) + 1 end

@@ -1,28 +1,28 @@
---- Counts what a piece of Lua costs, so that a spec can bound it: instructions of the interpreter
--- are the same on every machine, however busy it is. A call into C counts as one.
+--- Measures the cost of Lua code in bytecode instructions, so that a spec can set a limit on it.
+-- Unlike elapsed time, that number does not depend on the machine or its load. A call into C counts as one instruction.
 local _M = {}
 
-local STEP = 1000
+local INSTRUCTIONS_PER_HOOK = 1000
 
 --- Run a function and count its instructions, to within a thousand.
--- @tparam function f gets a function that it calls where it would let others run
--- @treturn number of all instructions
--- @treturn number of those between two pauses, at most
+-- @tparam function f the code to measure; its argument is a fake yield function
+-- @treturn number the total number of instructions
+-- @treturn number the largest number of instructions between two yields
 function _M.count(f)
-    local all, turn, longest = 0, 0, 0
+    local total, since_yield, longest = 0, 0, 0
     jit.off()
-    jit.flush() -- what is compiled already would run on uncounted
+    jit.flush() -- code that is already JIT-compiled would bypass the hook
     debug.sethook(function()
-        all, turn = all + STEP, turn + STEP
-        longest = math.max(longest, turn)
-    end, "", STEP)
-    local ok, err = pcall(f, function() turn = 0 end)
+        total, since_yield = total + INSTRUCTIONS_PER_HOOK, since_yield + INSTRUCTIONS_PER_HOOK
+        longest = math.max(longest, since_yield)
+    end, "", INSTRUCTIONS_PER_HOOK)
+    local ok, err = pcall(f, function() since_yield = 0 end)
     debug.sethook()
     jit.on()
     if not ok then
         error(err, 0)
     end
-    return all, longest
+    return total, longest
 end
 
 return _M

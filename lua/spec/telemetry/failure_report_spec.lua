@@ -2,8 +2,9 @@ local failure_report = require "headgate.telemetry.failure_report"
 local fixture = require "spec.support.fixture"
 local reasons = require "headgate.telemetry.reason"
 
---- Let `fail` add failures, and return the groups that the daemon would get.
-local function reported(variables, fail)
+--- Call add_failures(add), where add(status, reason) records one failed request with the given nginx variables.
+-- Return the groups that the daemon would receive, one for each route and reason.
+local function reported_groups(variables, add_failures)
     local groups = {}
     local function rpush(_, _, lines)
         for line in lines:gmatch("[^\n]+") do
@@ -17,7 +18,7 @@ local function reported(variables, fail)
         label = function() return variables.route end,
         exiting = function() return false end,
     })
-    fail(report.add)
+    add_failures(report.add)
     report.flush()
     return groups
 end
@@ -27,19 +28,19 @@ describe("the report of failures", function()
 
     it("leaves out queries and path parameters", function()
         for _, target in ipairs({ "/cart?token=1", "/cart;jsessionid=1" }) do
-            assert.equal("/cart", reported({ request_uri = target }, fail_once)[1].samples[1].path)
+            assert.equal("/cart", reported_groups({ request_uri = target }, fail_once)[1].samples[1].path)
         end
     end)
 
-    it("only counts the requests of a route that must not be logged", function()
-        local group = reported({ headgate_log = "0" }, fail_once)[1]
+    it("has a count but no samples for a route whose logging is off", function()
+        local group = reported_groups({ headgate_log = "0" }, fail_once)[1]
         assert.equal(1, group.count)
         assert.is_nil(group.samples)
     end)
 
-    it("stays small during a scan, and still describes an outage", function()
+    it("limits the groups during a flood of 404s, and still has a sample of a 503", function()
         local variables = {}
-        local groups = reported(variables, function(add)
+        local groups = reported_groups(variables, function(add)
             for i = 1, 1000 do
                 variables.route = "host" .. i
                 add(404, "no-route")
@@ -52,7 +53,7 @@ describe("the report of failures", function()
             assert.is_true(group.reason == "no-route" or #group.samples == 1)
         end
         assert.equal(1001, total)
-        assert.equal(202, #groups)
+        assert.equal(202, #groups) -- the limit of 200, one overflow group, and the 503
     end)
 end)
 

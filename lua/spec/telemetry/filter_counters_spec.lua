@@ -1,10 +1,11 @@
 local filter_counters = require "headgate.telemetry.filter_counters"
 local fixture = require "spec.support.fixture"
 
+-- filter_counters.new(dict, metric name, label values...) returns a function that increments one Prometheus series.
 describe("the counters of filters", function()
     local NAME, FAMILY = "refusals_total", "headgate_proxy_refusals_total"
 
-    it("list each series once, from its first count, with escaped labels", function()
+    it("list each series that has been incremented once, with escaped labels", function()
         local dict = fixture.dict()
         filter_counters.new(dict, NAME, "unused", "")
         filter_counters.new(dict, NAME, 'a"\n', "x")()
@@ -16,8 +17,8 @@ describe("the counters of filters", function()
         }, filter_counters.lines(dict, FAMILY))
     end)
 
-    it("count what a full dict drops", function()
-        local dict = fixture.dict(110)
+    it("count an increment as dropped if the dict is full", function()
+        local dict = fixture.dict(110) -- 110 bytes are too few to register a series
         dict:safe_set("dropped", 0)
         filter_counters.new(dict, NAME, "a", "b")()
         assert.same({ {}, 1 }, { filter_counters.lines(dict, FAMILY), dict:get("dropped") })
