@@ -1,29 +1,30 @@
 package luastate
 
-// The names of the fields in bodies. What writes bodies and what describes them (Describe) use these; lua/headgate reads them.
+// The field names of the JSON objects that the daemon pushes to nginx. The encoders and decoders of this package share these
+// constants, and the Lua code in lua/headgate reads the same names.
 const (
-	// Of a host.
+	// Fields of a virtual host.
 	fieldName    = "name"
 	fieldPassed  = "passthrough"
 	fieldHSTS    = "hsts"
 	fieldExact   = "exact"
 	fieldPrefix  = "prefix"
-	fieldLengths = "lengths"
-	fieldElder   = "elder"
-	fieldUnder   = "under"
+	fieldLengths = "lengths" // the distinct lengths of the prefixes
+	fieldElder   = "elder"   // prefixes that a regex may outrank
+	fieldUnder   = "under"   // the literal prefix of each regex
 	fieldRegex   = "regex"
 	fieldRoutes  = "routes"
-	fieldRest    = "rest"
+	fieldRest    = "rest" // the route for requests that match no path
 
-	// Of a route.
+	// Fields of a route.
 	fieldBackends    = "backends"
 	fieldWeights     = "weights"
 	fieldUnavailable = "unavailable"
-	fieldGuarded     = "guarded"
-	fieldStepped     = "stepped"
+	fieldGuarded     = "guarded" // wraps a route that has an IP allow-list
+	fieldStepped     = "stepped" // wraps a route that has filters
 	fieldStored      = "stored"
 	fieldLoginHosts  = "loginHosts"
-	fieldSteps       = "steps"
+	fieldSteps       = "steps" // the route's filters
 	fieldOptional    = "optional"
 	fieldClients     = "clients"
 	fieldOrigin      = "origin"
@@ -49,7 +50,7 @@ const (
 	fieldTraceName  = "traceName"
 	fieldSource     = "source"
 
-	// Of an upstream.
+	// Fields of an upstream, which is the port of a Service. Its endpoints are called peers.
 	fieldOnly        = "only"
 	fieldAlgorithm   = "algorithm"
 	fieldHash        = "hash"
@@ -70,16 +71,16 @@ const (
 	fieldOutside     = "outside"
 	fieldClusters    = "clusters"
 
-	// Of its clusters.
+	// Fields of an upstream's clusters.
 	fieldShares      = "shares"
 	fieldWeight      = "weight"
 	fieldStandby     = "standby"
 	fieldFirst       = "first"
 	fieldTestClients = "testClients"
 
-	// Of its cookie, beside its name.
+	// Fields of an upstream's sticky session cookie, which also has fieldName.
 	fieldPersistent      = "persistent"
-	fieldKey             = "key" // also of a certificate
+	fieldKey             = "key" // also the private key of a certificate
 	fieldPath            = "path"
 	fieldDomain          = "domain"
 	fieldExpires         = "expires"
@@ -91,7 +92,7 @@ const (
 	fieldMark            = "mark"
 	fieldBackendPort     = "port"
 
-	// Of its limits, ejection and retry budget.
+	// Fields of an upstream's concurrency limits, ejection settings and retry budget.
 	fieldPeer      = "peer"
 	fieldQueue     = "queue"
 	fieldQueueMs   = "queueMs"
@@ -105,11 +106,11 @@ const (
 	fieldPercent   = "percent"
 	fieldMin       = "min"
 
-	// Of certificates, and of what leads to them.
+	// Fields of a certificate, and of the SNI entry that references it.
 	fieldChain       = "chain"
 	fieldCertificate = "certificate"
 
-	// Of settings, and of lists of clients.
+	// Fields of the global settings and of IP allow-lists.
 	fieldRedirectPort       = "redirectPort"
 	fieldNoTLSRedirect      = "noTLSRedirect"
 	fieldDefaultCertificate = "defaultCertificate"

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeFilters writes "steps": {kind: {…}}, and "optional": true if model.AllOptional.
+// encodeFilters writes a route's filters for nginx, as "steps": {kind: settings}. It adds "optional": true if all filters are optional.
 func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	if model.AllOptional(filters) {
 		j.yes(fieldOptional)
@@ -23,12 +23,14 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 			j.buf = filter.Append(j.buf, f)
 		}
 		if hasStoredChecks(filters) {
-			// An older worker would take a reference for an empty check. It closes a route with a step that it does not know.
+			// An older nginx worker would mistake a reference to a stored check for an empty check. This unknown filter makes it fail closed.
 			j.field(fieldStored).object(func() {})
 		}
 	})
 }
 
+// describeFilters turns the encoded filters of a route into human-readable settings. It also lists each policy's exceptions,
+// and who attached the policy if that was not the route.
 func describeFilters(pushed fields) (s filter.Settings) {
 	exceptions := map[string][]string{} // by policy; each of its checks repeats them
 	owners := map[string]filter.Owner{}
@@ -66,7 +68,7 @@ func describeFilters(pushed fields) (s filter.Settings) {
 	return s
 }
 
-// describeExemptLists appends a hash of the networks in the except of a policy. Each check of the policy may have repeated their names.
+// describeExemptLists appends a hash of the networks in a policy's except list. names may have duplicates, one per check of the policy.
 func describeExemptLists(s filter.Settings, policy string, names []string) filter.Settings {
 	if len(names) == 0 {
 		return s
@@ -75,7 +77,7 @@ func describeExemptLists(s filter.Settings, policy string, names []string) filte
 	return s.Secret("networks in except of "+policy, filter.HashPrefix+strings.Join(distinct, " "))
 }
 
-// reference stands in a route for an entry of a large check, which is described as an object of its own (filter.StoreIfLarge).
+// storedCheckRef is a route's reference to a large check that is pushed, and described, as a separate object (filter.StoreIfLarge).
 type reference struct {
 	filter.Origin
 	Name string `json:"stored"`
@@ -101,14 +103,15 @@ func splitReferences(body []byte) (copied []byte, references []reference) {
 	return filter.Encode(check), slices.CompactFunc(references, func(a, b reference) bool { return a.Policy == b.Policy })
 }
 
-// readAs reads a body into the type of zero.
+// decodeAs decodes JSON into a new value of the same type as zero.
 func readAs(zero filter.Describer, body []byte) filter.Describer {
 	value := reflect.New(reflect.TypeOf(zero)).Interface()
-	_ = json.Unmarshal(body, value) // a field of another type, as another release may write it, stays zero
+	_ = json.Unmarshal(body, value) // another release may use other field types; such fields stay zero
 	return value.(filter.Describer)
 }
 
-// sharedPointer begins the pointers of model.Shared. They are settings for the same reason as lists of clients.
+// sharedPointer is the key prefix of values that several routes share (model.Shared). They use the existing kind "setting",
+// because an older proxy rejects unknown kinds.
 const sharedPointer = "setting/"
 
 func sharedBefore(a, b *model.Shared) bool { return a.Name < b.Name }
@@ -117,7 +120,7 @@ func sharedObject(s *model.Shared) *Object {
 	return newObject(sharedPointer+s.Name, filter.Encode(s.Value))
 }
 
-// sharedAt returns the type of the shared value behind a pointer, or nil.
+// sharedTypeAt returns the type of the shared value with the given key, or nil if the key does not belong to a shared value.
 func sharedAt(pointer string) *filter.Shared {
 	if name, is := strings.CutPrefix(pointer, sharedPointer); is {
 		for _, kind := range all.Kinds() {

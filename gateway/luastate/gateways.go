@@ -11,14 +11,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// The pointers of the listeners of Gateways. A push sets them in this order, and each names only earlier ones.
+// The keys ("pointers") and key prefixes under which nginx stores the listeners of Gateways, with the shape of their JSON.
+// The daemon pushes them in this order, so each object references only objects that nginx already has.
 const (
 	AuthoritiesPointer = "setting/listener-ca/" // {"pem"}
 	// ListenerPointer names {"closed", "stream", "certificates": [{"certificate", "algorithm", "names", "only"}], "waiting": [name],
 	// "authorities", "optional"}.
 	ListenerPointer = "setting/listener/"
-	PortPointer     = "setting/port/" // {"tls", "shared", "stream", "listeners": {host name: ID}, "kept": likewise}
-	PortsPointer    = "setting/ports" // {"addresses": [of Gateways alone], "ports": ["address:port"], "classes": see encodeClasses}
+	PortPointer     = "setting/port/" // {"tls", "shared", "stream", "listeners": {hostname: ID}, "kept": {hostname: ID}}
+	PortsPointer    = "setting/ports" // {"addresses": [IPs that only Gateways use], "ports": ["address:port"], "classes"}
 )
 
 const (
@@ -37,7 +38,7 @@ const (
 	fieldPorts        = "ports"
 )
 
-// gatewaySection remembers the objects of model.Gateways and model.Classes, sorted by pointer.
+// gatewaySection caches the encoded objects of model.Gateways and model.Classes, sorted by key.
 type gatewaySection struct {
 	part    *model.Gateways
 	classes model.Classes
@@ -125,7 +126,7 @@ func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool)
 	}
 }
 
-// describeGateways gives nil for a pointer of something else.
+// describeGateways turns one of the objects above into human-readable settings. It returns nil for any other key.
 func describeGateways(pointer string, f fields) []Part {
 	var w filter.Settings
 	switch {

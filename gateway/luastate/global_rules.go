@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// The fields of the settings that global_rules.lua and certificate.lua read.
+// The JSON fields of the rules that apply to all hosts, such as blocked user agents. global_rules.lua and certificate.lua read them.
 const (
 	fieldAdmitted      = "admitted"
 	fieldUserAgents    = "userAgents"
@@ -47,9 +47,11 @@ func textsUnlessEmpty[T ~string](j *jsonWriter, name string, list []T) {
 	}
 }
 
+// describeGlobalRules appends the encoded rules as human-readable settings, named after the keys of headgate.yaml.
 func describeGlobalRules(w filter.Settings, f fields) filter.Settings {
 	blocked := ""
 	if admitted := read[fields](f, fieldAdmitted); admitted != nil {
+		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses, so the labels are inverted.
 		list := describeClients(Hash(f[fieldAdmitted]), admitted, "all but ", "")[0]
 		blocked = list.Name + list.Value
 	}

@@ -9,10 +9,12 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// This file marks the fields of bodies that people may see. Names of fields, numbers and booleans are always shown. Any text that is
-// not marked here is hidden, so a new field or filter needs no entry to be safe.
+// This file lists the fields of the pushed JSON objects that may be shown to users. Field names, numbers and booleans are always shown.
+// Any string without a rule here is redacted, so a new field or filter is safe by default.
+//
+// objectRule("a b", rules) shows the fields a and b as they are, and applies the given rules to other fields.
 
-// markOf gives the mark of a whole body.
+// ruleForPointer returns the redaction rule for the object with the given key, such as "host/shop.example".
 func markOf(pointer string) mark {
 	if shared := sharedAt(pointer); shared != nil {
 		return markOfType(reflect.TypeOf(shared.Zero))
@@ -54,7 +56,7 @@ var bodyMarks = marks{ //nolint:gochecknoglobals // never changed, and needed fo
 		marks{"admitted": object("ipv6", nil), "setHeaders": headerLines}),
 }
 
-// matchMark marks the fields of a match, and further ones beside them.
+// matchRule returns the rule for an object that has a request match (path, method, headers and query) and the given extra fields.
 func matchMark(harmlessNames string, others marks) mark {
 	both := marks{"headers": namedValues(0, 2), "query": namedValues(0, 2)}
 	maps.Copy(both, others)
@@ -76,7 +78,7 @@ func filterMarks() marks {
 	return byName
 }
 
-// markOfType follows the tags "show" of a type that gateway/filter encodes.
+// ruleForType derives the rule for a filter's settings from the "show" tags of its struct fields.
 func markOfType(t reflect.Type) mark {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()

@@ -9,24 +9,25 @@ import (
 	"strings"
 )
 
-// Held sums up a pushed state of which only the objects are left, such as that in a state log before any source was read.
+// Summary counts the contents of an encoded state. It is used when no model exists yet, for example after a restart, when the daemon
+// has loaded the saved state but has not read the cluster.
 type Held struct {
 	Hosts, Routes, Upstreams, Peers, Certificates int
-	// Ingresses are those whose routes are served, sorted.
+	// Ingresses lists the Ingresses whose routes are served, sorted by namespace and name.
 	Ingresses []Owner
 }
 
 // Owner is the namespace and name of an object.
 type Owner struct{ Namespace, Name string }
 
-// Sum reads pointers, which lead to the hashes of bodies, and the bodies that it needs. What it cannot read is left out and
-// reported by the error.
+// Summarize counts the objects of an encoded state. pointers maps keys such as "host/shop.example" to hashes, and loadBody returns the
+// JSON for a hash. Unreadable objects are skipped, and the first such error is returned with the partial result.
 func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (Held, error) {
 	var (
 		held   Held
 		owners = map[Owner]bool{}
 		failed error
-		// Hosts may share a page.
+		// A large host keeps its routes in pages. Hosts may share a page, so cache the number of routes per page.
 		pageRoutes = map[string]int{}
 	)
 	load := func(pointer string) (f fields) {

@@ -16,15 +16,18 @@ const (
 	defaultTries   = 3
 )
 
-// hostBody writes what the router needs of one host:
+// hostBody encodes an Ingress host as JSON for the Lua router:
 //
-//	{"name", "exact": {path: n}, "prefix": {path: n}, "lengths": [longest prefix first],
+//	{"name", "exact": {path: n}, "prefix": {path: n}, "lengths": [prefix lengths, longest first],
 //	 "regex": [[pattern, n, literal, joins]], "routes": [route], "rest": route, "hsts": true, "passthrough": true}
 //
-// Routes that are the same, as those of one Ingress to one Service mostly are, stand there once. literal is how many bytes of the pattern
-// write the text that it begins with (model.LiteralStart), and joins 1 for one of model.Joins: what is 0 at the end is left out. n counts routes from 1, as Lua does. Prefixes stand without their trailing slash, so that "/" is "".
-// Prefixes that a regex goes before are in "elder": {"prefix", "lengths", "under": [text]}, with model.PathMatch.Under of each regex: a
-// worker that does not know the word answers 404 for them, and opens nothing.
+// n is an index into "routes", starting at 1 as in Lua. Equal routes are stored once. Prefixes have no trailing slash, so "/" becomes "".
+//
+// For a regex, literal is the length of its literal prefix (model.LiteralStart), and joins is 1 if it may be combined with other
+// regexes (model.Joins). Trailing zeros are omitted.
+//
+// Prefixes that a regex may outrank go into "elder": {"prefix", "lengths", "under": [model.PathMatch.Under of each regex]}.
+// An older worker that does not know "elder" responds with 404 for them, so it cannot expose a protected path.
 func hostBody(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
@@ -77,7 +80,7 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 	return j.buf
 }
 
-// goesBefore is where the regexes of a host go before prefixes (model.PathMatch.Under), sorted.
+// regexPrefixes holds the sorted literal prefixes of a host's regexes (model.PathMatch.Under).
 type goesBefore []string
 
 func newGoesBefore(h *model.Host) goesBefore {
@@ -91,7 +94,7 @@ func newGoesBefore(h *model.Host) goesBefore {
 	return under
 }
 
-// some reports whether a regex may take requests from a prefix: it begins with more than that and a slash.
+// outranks reports whether some regex is more specific than a prefix path. For example, "/api/v[12]" outranks "/api".
 func (g goesBefore) some(prefix string) bool {
 	if len(g) == 0 {
 		return false
@@ -109,7 +112,7 @@ func plainPaths(j *jsonWriter, exact, prefix map[string]int) {
 	}
 }
 
-// routeList is the routes of a host, each that differs from the others once.
+// routeList collects the encoded routes of a host without duplicates.
 type routeList struct {
 	jsonWriter
 	names  *profileNames
@@ -120,7 +123,7 @@ func newRouteList(names *profileNames) *routeList {
 	return &routeList{names: names, places: map[string]int{}}
 }
 
-// add gives the number of the route, from 1.
+// add appends a route unless an equal route exists, and returns its number, starting at 1.
 func (l *routeList) add(r *model.Route) int {
 	before := len(l.buf)
 	if before > 0 {
@@ -166,15 +169,15 @@ func encodeRegex(j *jsonWriter, r regex) {
 	})
 }
 
-// addFirst keeps the first definition: routes stand in matching order.
+// addFirst keeps the first route for a path, because the routes are sorted by precedence.
 func addFirst(m map[string]int, path string, n int) {
 	if _, ok := m[path]; !ok {
 		m[path] = n
 	}
 }
 
-// lengths lists the distinct lengths of the prefixes, longest first: the router looks a path up
-// once for each length at which an element of it ends.
+// prefixLengths lists the distinct lengths of the prefixes, longest first. The router looks up a request path once for each of
+// these lengths at which a path segment ends.
 func lengths(prefix map[string]int) []int64 {
 	var all []int64
 	for p := range prefix {
@@ -184,17 +187,18 @@ func lengths(prefix map[string]int) []int64 {
 	return slices.Compact(all)
 }
 
-// encodeRoute leaves out what is the default:
+// encodeRoute writes one route, and omits fields that have their default value:
 //
 //	{"backends": [id], "weights": [w], "unavailable": true, "redirect": {"status", "keepSlash"},
-//	 "rewrite": [literal or group number], "policy": "connect,send,read,tries,total" (ms; total 0: no bound; then ",1" if connect must not be shortened),
+//	 "rewrite": [literal or group number], "policy": see balancerPolicy,
 //	 "maxBody": bytes, "profile": name, "pool": name, "cookiePath": path, "peerHost": host,
 //	 "noLog": true, "mustBuffer": true, "fixedTimeout": true, "source": [kind, namespace, name, service, port]}
 //
-// Some routes have all this but the source in "guarded", and are "unavailable" themselves, for workers whose Lua is older than that
-// field, as there are during an upgrade: those that are not open to all clients ("clients": name), that redirect clients elsewhere
-// ("origin": scheme and host, in place of backends), and that hand on the host of the request ("$host" in "peerHost").
-// Routes with "steps" have it in "stepped" instead, because workers that know "guarded" may not know steps.
+// During an upgrade, old workers must fail closed on features that they do not know. So some routes are marked "unavailable",
+// and have all fields except "source" in a nested object that only newer workers read:
+//
+//   - "guarded", for a route with an IP allow-list ("clients"), a redirect to another site ("origin"), or "$host" in "peerHost";
+//   - "stepped", for a route with filters ("steps"), because workers that know "guarded" may not know filters.
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
 		if !unavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.Elsewhere() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
@@ -220,7 +224,7 @@ func encodeSource(j *jsonWriter, s model.Source) {
 	j.field(fieldSource).array(len(source), func(i int) { j.text(source[i]) })
 }
 
-// encodeService writes how a route is served, as fields of an object.
+// encodeRouteFields writes the fields that say how a route is served.
 func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	encodeBackends(j, r)
 	for _, f := range r.Inline {
@@ -240,7 +244,7 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 		encodeInline(j, r.Profile, names.inlined)
 	}
 	j.nonEmpty(fieldPool, r.Profile.Pool())
-	// nginx itself enforces the cap of the inlined profile, for every kind of body.
+	// nginx itself enforces the body size limit of the default profile, for every kind of body.
 	if r.MaxBodyBytes > 0 && (named || r.MaxBodyBytes != names.inlined.BodyClass.Bytes()) {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
 	}
@@ -266,11 +270,11 @@ func unavailable(r *model.Route) bool {
 		!r.Elsewhere() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
 }
 
-// profileNames remembers the names of profiles, of which there are few: each is a hash.
+// profileNames caches the names of profiles, which are hashes. A profile is a set of proxy settings with its own nginx location.
 type profileNames struct {
-	inlined model.Profile // has no name
+	inlined model.Profile // served by "location /", so it needs no name
 	names   map[model.Profile]string
-	ofRules bool // the routes are those of a Gateway's listener
+	ofRules bool // the routes belong to a Gateway's listener
 }
 
 func newProfileNames(inlined model.Profile) *profileNames {
@@ -335,15 +339,16 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 	}
 }
 
-// needsWholeConnectTimeout is true where model.Upstream.Reconnect would do harm: nginx does not try again after a time-out, or the
-// time-out includes a TLS handshake, which a busy peer would have to begin again and again.
+// needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout (model.Upstream.Reconnect). That is the
+// case if nginx does not retry after a timeout, or if the timeout covers a TLS handshake, which a busy backend would have to restart.
 func needsWholeConnectTimeout(p *model.Profile) bool {
 	return p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS ||
 		p.RetryOn != 0 && (p.RetryOn&model.RetryTimeout == 0 || p.RetryOn&model.RetryNever != 0)
 }
 
-// policy is what the balancer knows of a route, "" for the defaults. It is one string because it
-// is handed over in one variable of nginx.
+// balancerPolicy encodes a route's timeouts and retries as "connect,send,read,tries,total", or "" if all are defaults. Times are in
+// milliseconds, and a total of 0 means no limit. A final ",1" forbids shortening the connect timeout.
+// It is one string, because it reaches the balancer in one nginx variable.
 func policy(r *model.Route) string {
 	milliseconds := func(d, unset time.Duration) int64 {
 		if d <= 0 {
@@ -373,5 +378,5 @@ func policy(r *model.Route) string {
 		values = append(values, 1)
 	}
 	j.numbers(values)
-	return string(j.buf[1 : len(j.buf)-1])
+	return string(j.buf[1 : len(j.buf)-1]) // without the brackets
 }

@@ -8,8 +8,8 @@ import (
 	"headgate/gateway/filter"
 )
 
-// jsonWriter writes JSON without reflection. Unlike encoding/json it passes bytes that are not UTF-8
-// through: a path is data, and the proxy compares bytes.
+// jsonWriter writes JSON without reflection. Unlike encoding/json, it preserves bytes that are not valid UTF-8,
+// because the proxy compares paths byte by byte.
 type jsonWriter struct {
 	buf []byte
 }
@@ -49,17 +49,17 @@ func (j *jsonWriter) number(n int64) { j.buf = strconv.AppendInt(j.buf, n, 10) }
 
 func (j *jsonWriter) bool(b bool) { j.buf = strconv.AppendBool(j.buf, b) }
 
-// yes writes a field that is true. What is false is left out.
+// trueField writes a field with the value true. Callers omit a field that is false.
 func (j *jsonWriter) yes(name string) { j.field(name).bool(true) }
 
-// positive writes a field that is greater than zero; nothing for any other.
+// positive writes a numeric field, unless n is zero or negative.
 func (j *jsonWriter) positive(name string, n int64) {
 	if n > 0 {
 		j.field(name).number(n)
 	}
 }
 
-// nonEmpty writes a field that holds text; nothing for "".
+// nonEmpty writes a string field, unless the string is empty.
 func (j *jsonWriter) nonEmpty(name, text string) {
 	if text != "" {
 		j.field(name).text(text)

@@ -23,7 +23,8 @@ func (l loginHosts) update(h *model.Host) {
 	}
 }
 
-// mayHaveLogin is also true for a closed route with a policy. Browsers keep their cookies while a policy is broken or missing.
+// mayHaveLogin reports whether a route has a login. An unavailable route with a policy also counts,
+// because browsers keep their cookies while a policy is broken or missing.
 func mayHaveLogin(r *model.Route) bool {
 	if len(r.Policies) == 0 {
 		return false
@@ -32,7 +33,8 @@ func mayHaveLogin(r *model.Route) bool {
 	return r.Unavailable != "" || methods.HasLogin()
 }
 
-// names forgets the hosts that are gone, and returns the sorted names of the others, and those that cover the domains of logins.
+// names returns the sorted hostnames on which the proxy must remove the cookie, including the cookie domains of logins.
+// It also deletes the hosts that are no longer in the model.
 func (l loginHosts) names(m *model.Model) []model.HostName {
 	if 2*len(m.LoginDomains) > maxLoginHosts {
 		return []model.HostName{model.AnyHost}

@@ -1,6 +1,8 @@
-// Package luastate encodes the model as the objects that the daemon pushes to the proxy's Lua code. Each object is a name that points
-// to an immutable JSON body, which is identified by its hash. gateway/plan compares two States to find what must be pushed,
-// sync/nginx/luapush sends that, and sync/nginx/statelog stores it. This package does no I/O.
+// Package luastate encodes the routing model as the objects that the daemon pushes to the proxy's Lua code.
+//
+// Each object has a key, called its pointer, such as "host/shop.example". The pointer leads to the hash of an immutable JSON body.
+// gateway/plan compares two States to find what must be pushed, sync/nginx/luapush sends that, and sync/nginx/statelog stores it.
+// This package does no I/O.
 package luastate
 
 import (
@@ -14,15 +16,15 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Schema numbers the shape of pointers and bodies. The proxy refuses any other.
-// lua/headgate/control/schema.lua and nginxconf write the same number; tests compare them.
+// Schema is the version of the format of pointers and bodies. The proxy rejects any other version.
+// lua/headgate/control/schema.lua and package nginxconf have the same number, and tests compare them.
 const Schema = 1
 
-// settingsPointer leads to what Lua needs of the settings.
+// settingsPointer is the key of the global settings.
 const settingsPointer = "setting/global"
 
-// Referring reports whether objects under this pointer refer to objects of other kinds: such
-// pointers (host/, sni/) are set after those that they refer to (upstream/, cert/, setting/).
+// HasReferences reports whether the object with this pointer references other objects. A push must set such pointers (host/, sni/)
+// after the pointers that they reference (upstream/, cert/, setting/).
 func Referring(pointer string) bool {
 	return strings.HasPrefix(pointer, "host/") || strings.HasPrefix(pointer, "sni/")
 }
@@ -30,12 +32,12 @@ func Referring(pointer string) bool {
 // Hash is the name of a body: the first 128 bits of its SHA-256 as 32 hex digits.
 func Hash(body []byte) string { return filter.Hash(body) }
 
-// maxProfileNames is how many names of profiles are remembered before all are forgotten: nginx.conf could not hold as
-// many profiles at once, but over time every Secret of peers makes new ones.
+// maxProfileNames is the size at which the cache of profile names is cleared. nginx.conf never has that many profiles (sets of proxy
+// settings) at once, but each new Secret for backend TLS creates new profiles over time.
 const maxProfileNames = 10_000
 
-// Encoder encodes models. It remembers the objects of the last one by the identity of its parts, so
-// that an unchanged host, upstream or certificate costs the comparison of a pointer. Not goroutine-safe.
+// Encoder encodes models incrementally. It caches the objects of the previous model by Go pointer, so an unchanged host, upstream or
+// certificate costs only one comparison. It is not safe for concurrent use.
 type Encoder struct {
 	profiles     *profileNames
 	certificates section[model.Certificate]
@@ -57,13 +59,12 @@ func NewEncoder() *Encoder {
 	return &Encoder{profiles: newProfileNames(model.Profile{}), pages: pagedHosts{}, logins: loginHosts{}}
 }
 
-// Encode turns m into its objects. Equal models give equal states. Where a model breaks its promise
-// and names a host or certificate twice, the first one counts. The State is never changed later, and the caller
-// must not modify the lists of m either.
+// Encode turns m into its objects. Equal models give equal states. If a model wrongly has a host or certificate twice, the first wins.
+// The returned State is immutable, and the caller must not modify the lists of m afterwards.
 func (e *Encoder) Encode(m *model.Model) State {
 	hostsChanged := !sorted.SameSlice(e.hosts.parts, m.Hosts)
 	if e.profiles.inlined != m.Settings.DefaultProfile {
-		// Routes name every profile but the default one.
+		// The encoding of every route depends on the default profile, so drop the cached hosts.
 		e.hosts, e.profiles = section[model.Host]{}, newProfileNames(m.Settings.DefaultProfile)
 		clear(e.pages)
 	}
@@ -110,8 +111,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	return next
 }
 
-// together makes one list of the sections, in the order of their pointers: as the lists of a model are mostly sorted,
-// there is nothing to sort then.
+// assembleState joins all sections into one list, sorted by pointer. The model's lists are usually sorted, so sorting is rarely needed.
 func (e *Encoder) together(settings *Object) State {
 	var snis []*Object
 	for _, o := range e.snis.objects {
@@ -119,7 +119,7 @@ func (e *Encoder) together(settings *Object) State {
 			snis = append(snis, o)
 		}
 	}
-	// The pointers of all these begin as that of the settings. Those of shared values may stand anywhere among them.
+	// These pointers all start with "setting/". They need sorting, because shared values can fall anywhere between the others.
 	byPointer := func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) }
 	named := slices.Concat(e.clients.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
 	slices.SortStableFunc(named, byPointer)
@@ -131,7 +131,8 @@ func (e *Encoder) together(settings *Object) State {
 	return NewState(all...)
 }
 
-// rising reports whether the pointers are sorted, each once. It does not read objects that are neighbours in a sorted list, too.
+// isStrictlySorted reports whether the pointers of all are ascending and unique. To save string comparisons, it skips each pair
+// of objects that are also neighbours in previous, which is known to be sorted.
 func rising(all, sorted []*Object) bool {
 	for i := 1; i < len(all); i++ {
 		for len(sorted) > 0 && sorted[0] != all[i-1] && sorted[0].Pointer <= all[i-1].Pointer {
@@ -159,7 +160,7 @@ func certificateObject(c *model.Certificate) *Object {
 	return newObject("cert/"+string(c.ID), encodeCertificate(c))
 }
 
-// sniObject leads from a host to the certificate of its own; nil where it has none.
+// sniObject returns the object that maps a hostname to its certificate, or nil if the host has no certificate of its own.
 func sniObject(h *model.Host) *Object {
 	if !h.TLS || h.Certificate == "" {
 		return nil
@@ -170,6 +171,6 @@ func sniObject(h *model.Host) *Object {
 }
 
 func newObject(pointer string, body []byte) *Object {
-	// A copy without spare memory: at 50,000 routes what the writers leave over takes megabytes.
+	// Clone to drop the buffer's spare capacity, which would add up to megabytes with 50,000 routes.
 	return &Object{Pointer: pointer, Hash: Hash(body), Body: bytes.Clone(body)}
 }

@@ -13,14 +13,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// Outline reads back enough of a pushed state to list it: hosts with their paths, sources, filters and backends, upstreams with their
-// peers, and certificates without their keys. Filters lack their settings, so the model must never be encoded or served.
-// What cannot be read is left out.
+// Outline decodes enough of an encoded state to list its contents: hosts with their paths, filters and backends, upstreams with their
+// endpoints, and certificates without their keys. pointers maps keys such as "host/shop.example" to hashes, and loadBody returns the
+// JSON for a hash. Unreadable data is skipped.
+//
+// The filters lack their settings, so the returned model must never be encoded or served.
 func Outline(pointers map[string]string, body func(hash string) ([]byte, error)) *model.Model {
 	load := func(pointer string) (f fields) {
 		if hash, there := pointers[pointer]; there {
 			if text, err := body(hash); err == nil {
-				_ = json.Unmarshal(text, &f) // see above
+				_ = json.Unmarshal(text, &f) // unreadable data is skipped
 			}
 		}
 		return f
@@ -67,17 +69,19 @@ func outlineRoutes(host fields) []*model.Route {
 		n, _ := at(regex, 1).(float64)
 		add(model.PathRegex, pattern, int(n))
 	}
+	// The "elder" prefixes come last, because a regex may outrank them.
 	plain(model.PathPrefix, read[map[string]int](read[fields](host, fieldElder), fieldPrefix))
 	return routes
 }
 
-// outlinedFilter is one of which only the kind is known.
+// outlinedFilter is a placeholder for a filter of which only the kind is known.
 type outlinedFilter string
 
 func (s outlinedFilter) Kind() string { return string(s) }
 
 func outlineRoute(path model.PathMatch, f fields) *model.Route {
 	s := read[[]string](f, fieldSource)
+	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
 		if inner := read[fields](f, wrapper); inner != nil {
 			f = inner

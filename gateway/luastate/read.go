@@ -2,10 +2,10 @@ package luastate
 
 import "encoding/json"
 
-// fields are those of an object that was read.
+// fields is a JSON object whose values have not been decoded yet.
 type fields map[string]json.RawMessage
 
-// read gives the value of a field; the zero value where there is none, or one of another type.
+// read decodes one field. It returns the zero value if the field is missing or has another type.
 func read[T any](f fields, name string) T {
 	var value T
 	if text, there := f[name]; there && json.Unmarshal(text, &value) == nil {
@@ -15,7 +15,7 @@ func read[T any](f fields, name string) T {
 	return none
 }
 
-// or gives what a field that is left out means.
+// readOr is like read, but returns fallback if the field is missing.
 func or[T any](f fields, name string, unset T) T {
 	if _, there := f[name]; there {
 		return read[T](f, name)
@@ -23,7 +23,7 @@ func or[T any](f fields, name string, unset T) T {
 	return unset
 }
 
-// at gives an element of a list; the zero value of one that is not there.
+// elementAt returns list[i], or the zero value if i is out of range.
 func at[T any](list []T, i int) T {
 	if i >= 0 && i < len(list) {
 		return list[i]

@@ -6,11 +6,11 @@ import (
 	"fmt"
 )
 
-// Op says what a record does to the shared state.
+// Op is the operation of a Record. The daemon updates nginx's shared memory with a sequence of records, called a push.
+// That memory holds JSON bodies by their hash, and pointers, which map a key such as "host/shop.example" to a hash.
 type Op byte
 
-// The operations, in the order in which they stand within a push: bodies, pointers, the commit,
-// then what nobody refers to any more.
+// The operations, in their order within a push: add bodies, set pointers, commit, and then remove unused pointers and bodies.
 const (
 	// OpBody adds an immutable body: the key is its hash. A body that is there already is skipped.
 	OpBody Op = 'B'
@@ -28,7 +28,7 @@ const (
 const (
 	MaxKeyBytes   = 1<<16 - 1
 	MaxValueBytes = 1 << 20
-	// RecordHeaderBytes is what a record needs beside its key and value.
+	// RecordHeaderBytes is the size of the operation, the key length and the value length.
 	RecordHeaderBytes = 1 + 2 + 4
 )
 
@@ -43,7 +43,7 @@ var (
 	ErrBadRecord = errors.New("not a record")
 )
 
-// Record is one step of a push, on the control socket and in the state log.
+// Record is one step of a push. The same encoding is used on nginx's control socket and in the state log on disk.
 type Record struct {
 	Op    Op
 	Key   string
@@ -85,8 +85,8 @@ func AppendRecord(dst []byte, r Record) []byte {
 	return append(dst, r.Value...)
 }
 
-// ParseRecord reads the record at the start of b and returns what follows it. The value shares
-// memory with b. Errors: ErrShortRecord (more bytes may complete it), ErrBadRecord (nothing will).
+// ParseRecord reads the record at the start of b, and returns the remaining bytes. The record's value shares memory with b.
+// It returns ErrShortRecord if more bytes could complete the record, and ErrBadRecord if the record is invalid.
 func ParseRecord(b []byte) (r Record, rest []byte, err error) {
 	if len(b) == 0 {
 		return Record{}, b, ErrShortRecord

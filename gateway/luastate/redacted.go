@@ -15,20 +15,22 @@ import (
 	"headgate/gateway/redact"
 )
 
-// Redacted writes the state for comparisons: an object by pointer, indented. Keys are their SHA-256, and whatever else harmless.go does
-// not mark is a redact.Digest. Equal states give equal bytes. Short secrets can be guessed from it: people get Concealed.
+// Redacted returns the state as indented JSON for comparisons. Equal states give equal bytes. Private keys are replaced by their SHA-256,
+// and every other string that redaction_rules.go does not allow is replaced by a redact.Digest.
+// A short secret can be guessed from its digest, so use Concealed for output that users see.
 func Redacted(s State) []byte {
 	return indented(s, func(o *Object) Object {
 		return Object{Pointer: o.Pointer, Hash: o.Hash, Body: RedactedBody(o.Pointer, o.Body)}
 	})
 }
 
-// Concealed writes the state for people. It is Redacted with what hide gives in the place of each digest, and of each hash of a body
-// that has one. The bodies may be redacted already.
+// Concealed returns the state as indented JSON for users. It is like Redacted, but also passes every digest through hide, as well as
+// the hash of every body that contains a secret. The bodies may already be redacted.
 func Concealed(s State, hide redact.Hider) []byte {
 	unnamed := 0
 	return indented(s, func(o *Object) Object {
 		shown := Object{Pointer: ConcealedPointer(o.Pointer, hide), Hash: o.Hash}
+		// Hidden keys all look the same, so number them to keep them unique.
 		if shown.Pointer != o.Pointer && strings.HasSuffix(shown.Pointer, redact.Mark) {
 			unnamed++
 			shown.Pointer += "-" + strconv.Itoa(unnamed)
@@ -45,10 +47,11 @@ func Concealed(s State, hide redact.Hider) []byte {
 	})
 }
 
-// ConcealedPointer hides the name of an object that is named by the hash of secrets.
+// ConcealedPointer hides the part of an object's key that is a hash of possibly secret content.
 func ConcealedPointer(pointer string, hide redact.Hider) string {
 	if shared := sharedAt(pointer); shared != nil && !shared.ShowName {
-		return sharedPointer + shared.Prefix + hide(redact.Digest(strings.TrimPrefix(pointer, sharedPointer))) // as routes name it
+		// matches the references in routes
+		return sharedPointer + shared.Prefix + hide(redact.Digest(strings.TrimPrefix(pointer, sharedPointer)))
 	}
 	if hash, is := strings.CutPrefix(pointer, pagePointer); is {
 		return pagePointer + hide(redact.Digest(hash))
@@ -90,14 +93,14 @@ func indented(s State, show func(*Object) Object) []byte {
 	return out.Bytes()
 }
 
-// redactor copies a body, value by value. What is shown keeps its order and its bytes, even those that are not UTF-8.
+// redactor copies JSON and redacts it on the way. Visible values keep their order and their bytes, even if they are not valid UTF-8.
 type redactor struct {
 	jsonWriter
 	hide       redact.Hider
 	hidesPages bool
 }
 
-// mark writes a value of compact JSON as it may be shown.
+// A redactionRule writes the redacted form of one value of compact JSON. redactionRules holds such rules by field name.
 type (
 	mark  func(r *redactor, value []byte)
 	marks map[string]mark
@@ -113,7 +116,7 @@ func (r *redactor) body(pointer string, body []byte) []byte {
 	return r.buf
 }
 
-// split gives the elements of an array, or the names and values of an object in turn.
+// splitJSON returns the elements of a JSON array, or the alternating names and values of a JSON object.
 func split(value []byte) [][]byte {
 	var parts [][]byte
 	start := 1
@@ -142,11 +145,11 @@ func split(value []byte) [][]byte {
 }
 
 func textOf(value []byte) (text string) {
-	_ = json.Unmarshal(value, &text) // what is not a text counts as an empty one
+	_ = json.Unmarshal(value, &text) // any other JSON type gives ""
 	return text
 }
 
-// walk writes a value, or each element of arrays: texts as show gives them, and the fields of objects by their marks.
+// walk copies a value recursively. It passes each string through show, unless show is nil, and each object field through its rule.
 func (r *redactor) walk(value []byte, show func(string) string, markOfField func(name string) mark) {
 	switch value[0] {
 	case '[':
@@ -175,18 +178,19 @@ func (r *redactor) walk(value []byte, show func(string) string, markOfField func
 
 func noField(string) mark { return unmarked }
 
-// unmarked hides every text.
+// hideStrings is the default rule, which redacts every string.
 func unmarked(r *redactor, value []byte) { r.walk(value, r.hide, noField) }
 
-// harmless shows a text, or arrays of them. The fields of an object need marks of their own.
+// showStrings shows a string or an array of strings. It still redacts the fields of nested objects.
 func harmless(r *redactor, value []byte) { r.walk(value, nil, noField) }
 
-// harmlessValues is for an object whose names are data.
+// showMapValues shows all values of an object whose keys are not known in advance.
 func harmlessValues(r *redactor, value []byte) {
 	r.walk(value, r.hide, func(string) mark { return harmless })
 }
 
-// object marks the fields of an object, or of each in an array. The names of the harmless ones have spaces between them.
+// objectRule returns the rule for an object, or for an array of objects. It shows the fields in the space-separated list plainFields,
+// applies others to their fields, and redacts the rest.
 func object(harmlessNames string, others marks) mark {
 	all := marks{}
 	for name := range strings.FieldsSeq(harmlessNames) {
@@ -210,12 +214,12 @@ func whole(r *redactor, value []byte) {
 func urls(r *redactor, value []byte)        { r.walk(value, r.hide.URL, noField) }
 func headerLines(r *redactor, value []byte) { r.walk(value, r.hide.Header, noField) }
 
-// values is for what is compared with a header, or made of headers.
+// redactHeaderValues is the rule for strings that are compared with a header, or that are built from headers.
 func values(r *redactor, value []byte) {
 	r.walk(value, func(text string) string { return r.hide.Value("", text) }, noField)
 }
 
-// randomKey is for a secret that is too long to be guessed from its hash.
+// hashSecretKey replaces a secret by its SHA-256. It is only for secrets that are too long to be guessed from their hash.
 func randomKey(r *redactor, value []byte) {
 	r.walk(value, func(key string) string {
 		if strings.HasPrefix(key, filter.HashPrefix) {
@@ -226,7 +230,7 @@ func randomKey(r *redactor, value []byte) {
 	}, noField)
 }
 
-// pageNames are hashes of bodies, by which Describe finds them.
+// redactPageHashes is the rule for the hashes of a large host's pages. Redacted keeps them, because Describe finds the pages by them.
 func pageNames(r *redactor, value []byte) {
 	if r.hidesPages {
 		unmarked(r, value)
@@ -235,7 +239,8 @@ func pageNames(r *redactor, value []byte) {
 	}
 }
 
-// namedValues marks a list of arrays that have the name of a header or parameter at one index, and its value from another one on.
+// nameValueRule returns the rule for a list of rows such as ["set", "X-Token", "abc"]. Each row has a header or parameter name at
+// nameIndex, and values from firstValueIndex on.
 func namedValues(name, firstValue int) mark {
 	return func(r *redactor, list []byte) {
 		r.eachElement(list, func(_ int, row []byte) {
@@ -254,7 +259,7 @@ func namedValues(name, firstValue int) mark {
 	}
 }
 
-// rewriteParts marks the literals and group numbers of a target. Behind a group, its query goes on in the next literal.
+// redactRewrite is the rule for the parts of a rewrite target, such as ["/a?id=", 1, "&key=x"]. All parts after a "?" belong to the query.
 func rewriteParts(r *redactor, parts []byte) {
 	inQuery := false
 	r.eachElement(parts, func(_ int, part []byte) {
@@ -267,7 +272,7 @@ func rewriteParts(r *redactor, parts []byte) {
 	})
 }
 
-// hashParts marks the kinds and names of what is hashed. Of literal text, only separators are shown.
+// redactHashKey is the rule for the [kind, name] parts of a load-balancing hash key. It hides literal text other than separators.
 func hashParts(r *redactor, parts []byte) {
 	r.eachElement(parts, func(_ int, part []byte) {
 		var kind model.HashKind
@@ -284,7 +289,7 @@ func hashParts(r *redactor, parts []byte) {
 	})
 }
 
-// eachElement has write write the elements of an array. Any other value is not what its mark expects.
+// eachElement calls write for each element of an array. If the value is unexpectedly not an array, all its strings are redacted.
 func (r *redactor) eachElement(value []byte, write func(i int, element []byte)) {
 	if value[0] != '[' {
 		unmarked(r, value)

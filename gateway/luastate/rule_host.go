@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// The fields of a host of a Gateway's listener, of its rules, and those that only its routes have.
+// The JSON fields that only Gateway API hosts have, grouped by host, rule and route.
 const (
 	fieldRuleList = "rules"
 	fieldPages    = "pages"
@@ -15,21 +15,21 @@ const (
 	fieldRuleMethod  = "method"
 	fieldRuleHeaders = "headers"
 	fieldRuleQuery   = "query"
-	fieldRuleVague   = "vague"
-	fieldRuleYields  = "yields"
+	fieldRuleVague   = "vague"  // marks the placeholder for a rule with an invalid match
+	fieldRuleYields  = "yields" // prefixes that are delegated to other namespaces
 	fieldRuleTo      = "to"
 
 	fieldInvalid = "invalid"
 	fieldInline  = "inline"
 )
 
-// rulesBody writes routes of a host of a Gateway's listener, in their order of precedence:
+// rulesBody encodes the routes of a Gateway API host for the Lua router, in their order of precedence:
 //
-//	{"routes": [route], "rules": [{"type", "path", "regex": as in hostBody, "method", "headers": [value], "query": [value],
-//	 "vague": true, "yields": [prefix], "to": [n], "weights": [w]}]}
+//	{"routes": [route], "rules": [{"type", "path", "regex", "method", "headers": [condition], "query": [condition],
+//	 "vague": true, "yields": [prefix], "to": [route number], "weights": [weight]}]}
 //
-// A value is [name, model.ValueType, text], and for a regex also what is run. Lua that does not know "rules" finds no path here.
-// The name of the host is left out, so that all hosts of a route share one body.
+// A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element.
+// An older worker that does not know "rules" matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
 func rulesBody(all []*model.Route, names *profileNames) []byte {
 	routes := newRouteList(&profileNames{inlined: names.inlined, names: names.names, ofRules: true})
 	var rules [][]*model.Route
@@ -47,7 +47,7 @@ func rulesBody(all []*model.Route, names *profileNames) []byte {
 	return j.buf
 }
 
-// variantCount is how many routes share the match of the first.
+// variantCount returns how many leading routes belong to the first rule. A rule has one route, called a variant, per weighted backend.
 func variantCount(routes []*model.Route) int {
 	n := 1
 	for n < len(routes) && routes[n].Variant.Follows() {
@@ -107,8 +107,8 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 	})
 }
 
-// encodeInline writes up to which length of its body a request may stay in the inlined profile, if that differs only in what it does
-// with bodies.
+// encodeInline lets most requests skip the jump to the nginx location of the route's profile (its set of proxy settings).
+// If that profile differs from the default only in the handling of bodies, it writes the largest body that the default location can serve.
 func encodeInline(j *jsonWriter, p, inlined model.Profile) {
 	most := inlined.BodyClass.Bytes()
 	if p.RequestUnbuffered {

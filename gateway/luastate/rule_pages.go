@@ -8,37 +8,38 @@ import (
 	"headgate/gateway/model"
 )
 
-// pagePointer, with the hash of its body, leads to a run of the rules of a large host. A page never changes, so a worker sees a host
-// as a whole; and a change of one rule costs the encoding, the push and the decoding of one page.
+// pagePointer is the key prefix of a page, and is followed by the page's hash. A page holds consecutive rules of a large Gateway API host.
+// When one rule changes, only its page is encoded, pushed and decoded again. Pages are immutable, so a worker never sees a partial update.
 const pagePointer = "setting/rules/"
 
 const (
-	// mostUnpaged is how many routes stand in the body of their host.
+	// maxUnpagedRoutes is the largest number of routes that a host stores without pages.
 	mostUnpaged = 64
-	// One rule in usualPage ends a page. Its content decides that, so that a new rule moves no other page's bounds.
+	// A page ends after a rule whose hash is divisible by averagePageRules. The boundaries thus depend on content,
+	// and inserting a rule does not shift the other pages.
 	usualPage   = 32
 	longestPage = 256
 )
 
-// IsPage reports whether a pointer leads to a part of a host, which Describe shows with that host.
+// IsPage reports whether a key belongs to a page. Describe shows pages as a part of their host.
 func IsPage(pointer string) bool { return strings.HasPrefix(pointer, pagePointer) }
 
-// page is a run of routes, encoded.
+// page is a sequence of routes together with its encoding.
 type page struct {
 	routes  []*model.Route
 	full    bool      // it would end here even if more routes followed
-	objects []*Object // one, unless that would be too large
+	objects []*Object // usually one; a page above MaxValueBytes is split into several
 }
 
 // pagedHosts remembers the pages of each large host by their first routes.
 type pagedHosts map[model.HostKey]map[*model.Route]*page
 
-// ruleEncoding is the work on the changed hosts of listeners of one model. The hosts of one HTTPRoute have the same routes in memory,
-// which are encoded once.
+// ruleEncoding encodes the changed Gateway API hosts of one model. The hosts of one HTTPRoute share their routes in memory,
+// so those routes are encoded only once.
 type ruleEncoding struct {
 	paged pagedHosts
 	names *profileNames
-	// What it has encoded so far, by the first route.
+	// unpaged and pages cache the results so far, keyed by their first route.
 	unpaged, pages map[*model.Route]*page
 }
 
@@ -46,7 +47,7 @@ func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
 	return ruleEncoding{paged, names, map[*model.Route]*page{}, map[*model.Route]*page{}}
 }
 
-// host encodes a host as rulesBody does, or as {"routes": [], "pages": [hash]}.
+// encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.
 func (e ruleEncoding) host(h *model.Host) *Object {
 	pointer := HostPointer(h)
 	if len(h.Routes) <= mostUnpaged {
@@ -76,7 +77,7 @@ func (e ruleEncoding) host(h *model.Host) *Object {
 	return newObject(pointer, j.buf)
 }
 
-// whole returns the body of all routes, without a pointer.
+// encodeUnpaged returns an object that holds all the routes, and has no key yet.
 func (e ruleEncoding) whole(routes []*model.Route) *Object {
 	var first *model.Route
 	if len(routes) > 0 {
@@ -99,7 +100,7 @@ func (e ruleEncoding) page(routes []*model.Route) *page {
 	return p
 }
 
-// begins reports whether cutPage would give this page again. p may be nil.
+// isFirstPageOf reports whether cutPage(routes) would return this page again, so that it can be reused. p may be nil.
 func (p *page) begins(routes []*model.Route) bool {
 	if p == nil {
 		return false
@@ -108,6 +109,7 @@ func (p *page) begins(routes []*model.Route) bool {
 	return n <= len(routes) && slices.Equal(p.routes, routes[:n]) && (n == len(routes) || p.full && !routes[n].Variant.Follows())
 }
 
+// cutPage returns the first page of routes. It never separates the variants of a rule, which are its routes for weighted backends.
 func cutPage(routes []*model.Route) *page {
 	n := 0
 	full := false
@@ -142,7 +144,7 @@ func (p pagedHosts) forget(hosts []*model.Host) {
 	}
 }
 
-// objects lists all pages by their pointers, each once.
+// objects returns the objects of all pages, sorted by key and without duplicates.
 func (p pagedHosts) objects() []*Object {
 	var all []*Object
 	for _, pages := range p {

@@ -11,15 +11,17 @@ import (
 	"headgate/gateway/model"
 )
 
-// readRule is one variant of a rule, read back from what rulesBody wrote.
+// decodedRule is a Gateway API rule, decoded from the JSON that nginx gets. A rule with several weighted backends has one
+// decodedRule per backend (variant).
 type readRule struct {
 	match   model.Match
 	variant model.Variant
 	route   fields
-	yields  []string
+	yields  []string // prefixes that are delegated to other namespaces
 }
 
-// readRules gives the rules of a host and of its pages in their order, and none for a host of Ingresses.
+// readRules decodes the rules of a host in order. It calls load for the pages into which a large host is split.
+// An Ingress host has no such rules.
 func readRules(host fields, load func(pointer string) fields) []readRule {
 	var all []readRule
 	for _, hash := range read[[]string](host, fieldPages) {
@@ -61,10 +63,11 @@ func readMatch(rule fields) model.Match {
 	return m
 }
 
+// describeRuleHost turns a Gateway API host into human-readable settings, with one part per rule and backend.
 func describeRuleHost(host fields, o References) []Part {
 	load := func(pointer string) (f fields) {
 		if o.Clients != nil {
-			_ = json.Unmarshal(RedactedBody(pointer, o.Clients(pointer)), &f) // what cannot be read is left out
+			_ = json.Unmarshal(RedactedBody(pointer, o.Clients(pointer)), &f) // an unreadable page is skipped
 		}
 		return f
 	}
@@ -94,6 +97,7 @@ func describeRuleHost(host fields, o References) []Part {
 	return parts
 }
 
+// outlineRules decodes the rules of a host into routes that have just enough detail to be listed.
 func outlineRules(host fields, load func(pointer string) fields) []*model.Route {
 	var routes []*model.Route
 	for _, r := range readRules(host, load) {

@@ -2,31 +2,31 @@ package luastate
 
 import "headgate/internal/sorted"
 
-// section remembers the objects of one list of the model, one for each part.
+// section caches the encoding of one list of the model, such as its hosts. objects[i] is the encoding of items[i].
 type section[T any] struct {
 	parts   []*T // the model's own list, which nobody modifies
 	objects []*Object
 }
 
-// changes are what the sections have done to their objects.
+// changes collects the changes of all sections while one model is encoded.
 type changes struct {
 	replaced []replacement
-	more     bool // replaced does not list all of it
+	more     bool // replaced is incomplete, for example because objects were added or removed
 }
 
-// inPlace is how many parts of a list that kept its length are encoded where they stand. Of more it is likely that
-// they were moved by one that came and one that went.
+// maxInPlaceChanges limits the fast path for a list whose length is unchanged. If more items differ, they were probably
+// just shifted by an insertion and a deletion.
 const inPlace = 64
 
-// encode brings the section to a list, and notes what has changed. A part that is known by its pointer is not encoded
-// again, unless the list is not sorted by name.
+// encode updates the cache to a new list, and records the differences in c. Items are compared by pointer. An unchanged item is not
+// encoded again, provided that the list is sorted by less.
 func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, encode func(*T) *Object) {
 	if sorted.SameSlice(parts, s.parts) {
 		return
 	}
 	if len(parts) == len(s.parts) {
 		if places := s.differing(parts); len(places) <= inPlace {
-			// A part whose name has changed moves its neighbours, which keep their objects.
+			// A renamed item shifts its neighbours. Reuse their objects at their new indexes.
 			moved := make(map[*T]*Object, len(places))
 			for _, i := range places {
 				moved[s.parts[i]] = s.objects[i]
@@ -44,6 +44,7 @@ func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, e
 			return
 		}
 	}
+	// Walk through the old and the new list together, and reuse the objects of items that are in both.
 	objects := make([]*Object, len(parts))
 	at := 0
 	for i, p := range parts {
@@ -62,7 +63,7 @@ func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, e
 	c.more = true
 }
 
-// differing lists the places of parts that are not the remembered ones: at most inPlace of them and one more.
+// changedIndexes lists the indexes at which items differs from the cached list. It stops after maxInPlaceChanges+1 indexes.
 func (s *section[T]) differing(parts []*T) []int {
 	var places []int
 	for i, p := range parts {

@@ -2,7 +2,7 @@ package luastate
 
 import "headgate/gateway/model"
 
-// encodeSettings writes what Lua needs of the settings; nginx.conf holds the rest:
+// encodeSettings returns the global settings that the proxy's Lua code needs, as JSON. All other settings are in nginx.conf.
 //
 //	{"redirectPort" (left out for 443), "noTLSRedirect": [path prefix], "defaultCertificate": id, "loginHosts": [name]}
 func encodeSettings(s model.Settings, logins []model.HostName) []byte {

@@ -7,16 +7,16 @@ import (
 )
 
 const (
-	// linkBytes is what leads from a path to its route, beside the text of the path.
+	// pathOverheadBytes is the JSON overhead of one path, such as its route number and punctuation.
 	linkBytes = 16
-	// HostRoom is how many bytes the routes of a host may take together: beside them stand its name and the lengths of its prefixes.
+	// MaxHostRouteBytes limits the total encoded size of a host's routes. It leaves 32 KiB for the hostname and the list of prefix lengths.
 	HostRoom = MaxValueBytes - 32<<10
 )
 
-// RouteSizes says how many bytes of the host's body each of its routes takes at most, where inlined is Settings.DefaultProfile: one for its
-// path, and one for all that is beside it. Of the latter, those that are the same stand there once: next is 0 for all but the first.
+// RouteSizes returns upper bounds for the bytes that each route adds to its host's JSON. pathSizes covers the path, and routeSizes
+// covers everything else. Equal routes are stored once, so routeSizes is 0 for all but the first of them.
 func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
-	// Only hashes are kept: the routes together may be a thousand times what fits into a host.
+	// Remember only hashes, because the encoded routes together may be a thousand times larger than a host's limit.
 	names := newProfileNames(inlined)
 	seen := map[[sha256.Size]byte]bool{}
 	paths = make([]int64, len(h.Routes))
@@ -37,7 +37,7 @@ func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
 	return paths, rests
 }
 
-// FiltersSize is an upper bound of what the filters of some routes take of their host's body.
+// FiltersSize returns an upper bound for the bytes that the filters of the routes add to their host's JSON.
 func FiltersSize(routes []*model.Route) int {
 	var j *jsonWriter
 	sum := 0
