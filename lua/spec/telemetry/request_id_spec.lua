@@ -10,10 +10,10 @@ describe("request_id", function()
         end
     end)
 
-    --- The IDs that a worker with a seed makes.
-    local function made(seed, n)
+    --- Return the first n request IDs that a worker generates from a seed.
+    local function generate_ids(seed, n)
         local ids = {}
-        local maker = request_id.new({
+        local generator = request_id.new({
             set = function(name, value)
                 assert.equal("hg_id", name)
                 ids[#ids + 1] = value:tostring()
@@ -27,17 +27,17 @@ describe("request_id", function()
                 end,
             },
         })
-        maker.seed(seed)
+        generator.seed(seed)
         for _ = 1, n do
-            maker.set()
+            generator.set()
         end
         return ids
     end
 
-    it("gives each request an ID of 32 digits that no other has", function()
+    it("gives each request a unique ID of 32 hex digits", function()
         local seen = {}
         for _, seed in ipairs({ ("a"):rep(16), ("a"):rep(15) .. "b" }) do
-            for _, id in ipairs(made(seed, 5000)) do
+            for _, id in ipairs(generate_ids(seed, 5000)) do
                 assert.truthy(id:find("^" .. ("[0-9a-f]"):rep(32) .. "$"))
                 assert.is_nil(seen[id])
                 seen[id] = true
@@ -45,9 +45,9 @@ describe("request_id", function()
         end
     end)
 
-    it("spreads the first digits, by which one may want to sample", function()
+    it("distributes the first digit evenly, so that logs can be sampled by ID prefix", function()
         local count = {}
-        for _, id in ipairs(made(("a"):rep(16), 16000)) do
+        for _, id in ipairs(generate_ids(("a"):rep(16), 16000)) do
             local first = id:sub(1, 1)
             count[first] = (count[first] or 0) + 1
         end

@@ -12,7 +12,7 @@ local function generator()
 end
 
 describe("traceparent", function()
-    it("is valid as W3C Trace Context says", function()
+    it("is validated according to W3C Trace Context", function()
         for header, want in pairs({
             ["00" .. IDS .. "01"] = true, ["cc" .. IDS .. "ff"] = true,
             ["01" .. IDS .. "01-more"] = true, ["01" .. IDS .. "01more"] = false,
@@ -29,7 +29,7 @@ describe("traceparent", function()
         end
     end)
 
-    it("keeps the trace and the flags that are known", function()
+    it("keeps the parent's trace ID and its 'random' flag, and drops unknown flags", function()
         for flags = 0, 255 do
             local parent = ("01%s%02x-more"):format(IDS, flags)
             assert.equal(flags % 2 == 1, traceparent.sampled(parent))
@@ -38,12 +38,12 @@ describe("traceparent", function()
         end
     end)
 
-    it("never repeats a part of an ID, also once it is compiled", function()
+    it("never repeats a part of an ID, even after JIT compilation", function()
         local ids, seen = generator(), {}
         for _ = 1, 5000 do
             local header = ids.make()
             assert(traceparent.valid(header), header)
-            for _, at in ipairs({ 4, 20, 37 }) do
+            for _, at in ipairs({ 4, 20, 37 }) do -- the two halves of the trace ID, and the span ID
                 assert(not seen[header:sub(at, at + 15)], header)
                 seen[header:sub(at, at + 15)] = true
             end
@@ -52,11 +52,11 @@ describe("traceparent", function()
 end)
 
 describe("tracing", function()
-    local tracer, dict, vars, now, lot, age, timers
+    local tracer, dict, vars, now, random_value, age, timers
 
     before_each(function()
-        dict, vars, now, lot, age = fixture.dict(), {}, 0, 0.5, 0
-        timers = nil -- as in a worker that is leaving
+        dict, vars, now, random_value, age = fixture.dict(), {}, 0, 0.5, 0
+        timers = nil -- no timer can start, as in an exiting worker, so each record is queued at once
         dict:safe_add("dropped", 0)
         local function clock() return now end
         tracer = tracing.new({
@@ -73,82 +73,85 @@ describe("tracing", function()
                 return timers
             end,
             req = { set_header = function() end, clear_header = function() end },
-            ids = generator(), random = function() return lot end,
+            ids = generator(), random = function() return random_value end,
             now = clock, clock = clock, started = clock, age = function() return age end,
         })
     end)
 
-    local function reason(status, namespace)
+    -- Run one request, and return why its trace was exported: "share" (random sampling), "parent", "error", "slow" or "none".
+    -- The reason is the third CR-separated field of the queued record.
+    local function export_reason(status, namespace)
         tracer.begin({ label = "a.test\n" .. (namespace or "shop") .. "/web\nweb\n80" })
         tracer.finish(status)
         local line = dict:rpop("items/1")
         return line and line:match("^.-\r.-\r(.-)\r") or "none"
     end
 
-    it("samples its share, without a limit", function()
-        lot = 0.0099
-        assert.same({ "share", "share" }, { reason(200), reason(500) })
-        lot = 0.0101
-        assert.equal("none", reason(499))
+    it("samples 1% of the requests, without a rate limit", function()
+        random_value = 0.0099
+        assert.same({ "share", "share" }, { export_reason(200), export_reason(500) })
+        random_value = 0.0101
+        assert.equal("none", export_reason(499))
     end)
 
-    it("limits the others by namespace, reason and second", function()
-        assert.same({ "error", "none", "error" }, { reason(500), reason(500), reason(500, "blog") })
+    it("limits other exports to one per second for each namespace and reason", function()
+        assert.same({ "error", "none", "error" }, { export_reason(500), export_reason(500), export_reason(500, "blog") })
         vars.http_traceparent = "00" .. IDS .. "01"
-        assert.same({ "parent", "none" }, { reason(200), reason(200) })
+        assert.same({ "parent", "none" }, { export_reason(200), export_reason(200) })
         now = 1
-        assert.equal("parent", reason(200))
+        assert.equal("parent", export_reason(200))
         assert.equal(2, dict:get("dropped"))
     end)
 
-    it("does not take a tunnel for slow", function()
+    it("does not treat a long-lived WebSocket as a slow request", function()
         age = 5
-        assert.same({ "none", "slow" }, { reason(101), reason(200) })
+        assert.same({ "none", "slow" }, { export_reason(101), export_reason(200) })
     end)
 
-    --- The number of records in the oldest item.
-    local function queued()
+    --- Remove one batch from the queue, and return its number of records. Each record ends with a NUL byte.
+    local function pop_batch_size()
         return select(2, (dict:rpop("items/1") or ""):gsub("%z", ""))
     end
 
-    local function sample(n)
-        lot, timers = 0, timers or {}
+    -- Run n sampled requests with timers enabled. Each record takes about 1.1 KiB, so 15 records fill a batch.
+    local function trace_requests(n)
+        random_value, timers = 0, timers or {}
         for _ = 1, n do
             tracer.begin({ label = ("a"):rep(1000) })
             tracer.finish(200)
         end
     end
 
-    it("queues records together, when their time is up or there are many", function()
-        sample(3)
-        assert.same({ 0, 1 }, { queued(), #timers })
+    it("queues a batch when its timer fires or when it is full", function()
+        trace_requests(3)
+        assert.same({ 0, 1 }, { pop_batch_size(), #timers })
         timers[1]()
-        assert.equal(3, queued())
-        sample(17)
-        assert.same({ 15, 0 }, { queued(), queued() })
+        assert.equal(3, pop_batch_size())
+        trace_requests(17)
+        assert.same({ 15, 0 }, { pop_batch_size(), pop_batch_size() })
         timers[2]()
         timers[3]()
-        assert.equal(2, queued())
+        assert.equal(2, pop_batch_size())
         assert.is_nil(dict:rpop("items/1"))
     end)
 
     it("sets a new timer for the batch after a queued one", function()
-        sample(3)
+        trace_requests(3)
         timers[1]()
-        assert.equal(3, queued())
-        sample(1)
+        assert.equal(3, pop_batch_size())
+        trace_requests(1)
         assert.equal(2, #timers)
     end)
 
     it("counts each record of a batch that is lost", function()
         dict.rpush = function() return nil, "no memory" end
-        sample(3)
+        trace_requests(3)
         timers[1]()
         assert.equal(3, dict:get("dropped"))
     end)
 
-    it("counts what does not fit into the queue", function()
+    it("counts a record as dropped if the queue is full", function()
         dict.rpush = function() return nil, "no memory" end
-        assert.same({ "none", 1 }, { reason(500), dict:get("dropped") })
+        assert.same({ "none", 1 }, { export_reason(500), dict:get("dropped") })
     end)
 end)
