@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 
+	"headgate/internal/process"
 	"headgate/test/kit/netns"
 )
 
@@ -187,6 +187,6 @@ func runNginx(ctx context.Context, a side, dir, conf string) (worker, error) {
 }
 
 func managesCache(pid int) bool {
-	title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // the cache loader ends by itself
-	return strings.HasPrefix(string(title), "nginx: cache ")
+	title, _ := process.ByPID(pid).CommandLine() // the cache loader ends by itself
+	return strings.HasPrefix(title, "nginx: cache ")
 }

@@ -6,10 +6,8 @@ import (
 	"math"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -17,6 +15,7 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
+	"headgate/internal/process"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
 )
@@ -129,9 +128,8 @@ func (l *cpuLab) useOneCore() {
 	l.check(unix.SchedGetaffinity(0, &before))
 	one.Set(core)
 	pin := func(set *unix.CPUSet) {
-		threads, _ := os.ReadDir("/proc/self/task")
-		for _, thread := range threads {
-			id, _ := strconv.Atoi(thread.Name())
+		threads, _ := process.Host.Self().Threads()
+		for _, id := range threads {
 			_ = unix.SchedSetaffinity(id, set) // it may have ended
 		}
 	}
@@ -141,11 +139,10 @@ func (l *cpuLab) useOneCore() {
 		pin(&before)
 		runtime.GOMAXPROCS(procs)
 	})
-	names, _ := filepath.Glob("/proc/[0-9]*/comm")
-	for _, file := range names {
-		if name, _ := os.ReadFile(file); string(name) == fmt.Sprintf("ksoftirqd/%d\n", core) {
-			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-			l.common = append(l.common, pid)
+	all, _ := process.Host.All()
+	for _, p := range all {
+		if p.Name() == fmt.Sprintf("ksoftirqd/%d", core) {
+			l.common = append(l.common, p.PID)
 		}
 	}
 }

@@ -9,13 +9,14 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"headgate/bench/stage"
+	"headgate/internal/process"
 )
 
 const (
@@ -177,11 +178,11 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 func stopped(ctx context.Context, pid int) error {
 	end := time.Now().Add(probeTimeout)
 	for time.Now().Before(end) {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		stat, err := process.ByPID(pid).Stat()
 		if err != nil {
 			return fmt.Errorf("look at worker %d: %w", pid, err)
 		}
-		if bytes.Contains(stat, []byte(") T ")) {
+		if stat.State == "T" {
 			return nil
 		}
 		if err := stage.Wait(ctx, probeEvery); err != nil {
@@ -201,42 +202,29 @@ func belongs(conn net.Conn, pid int) error {
 	if err != nil {
 		return err
 	}
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	inodes, err := process.ByPID(pid).SocketInodes()
 	if err != nil {
 		return fmt.Errorf("list the files of worker %d: %w", pid, err)
 	}
-	for _, file := range files {
-		if target, err := os.Readlink(file); err == nil && target == "socket:["+inode+"]" {
-			return nil
-		}
+	if slices.Contains(inodes, inode) {
+		return nil
 	}
 	return fmt.Errorf("the connection is not worker %d's", pid)
 }
 
 // inodeOf finds a socket of this network namespace by its addresses.
-func inodeOf(local, remote string) (string, error) {
-	table, err := os.ReadFile("/proc/self/net/tcp")
+func inodeOf(local, remote string) (uint64, error) {
+	table, err := os.Open("/proc/self/net/tcp")
 	if err != nil {
-		return "", fmt.Errorf("list connections: %w", err)
+		return 0, fmt.Errorf("list connections: %w", err)
 	}
-	near, far := procAddress(local), procAddress(remote)
-	for line := range strings.Lines(string(table)) {
-		// sl local remote st tx:rx tr:when retrnsmt uid timeout inode
-		if f := strings.Fields(line); len(f) > 9 && f[1] == near && f[2] == far {
-			return f[9], nil
+	defer table.Close()
+	for socket := range process.ScanSockets(table) {
+		if socket.Local.String() == local && socket.Remote.String() == remote {
+			return socket.Inode, nil
 		}
 	}
-	return "", fmt.Errorf("no connection from %s to %s", local, remote)
-}
-
-// procAddress writes an IPv4 address and port as /proc/net/tcp does: bytes of the address in reverse.
-func procAddress(s string) string {
-	a, err := netip.ParseAddrPort(s)
-	if err != nil {
-		return s // found in no line
-	}
-	b := a.Addr().As4()
-	return fmt.Sprintf("%02X%02X%02X%02X:%04X", b[3], b[2], b[1], b[0], a.Port())
+	return 0, fmt.Errorf("no connection from %s to %s", local, remote)
 }
 
 // await asks a worker until it answers as wanted, and gives the time of that; answers in between must be old.

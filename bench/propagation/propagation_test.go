@@ -33,12 +33,6 @@ func TestReadAnswer(t *testing.T) {
 	}
 }
 
-func TestProcAddress(t *testing.T) {
-	if got := procAddress("127.0.0.1:8000"); got != "0100007F:1F40" {
-		t.Errorf("%s, want 0100007F:1F40", got)
-	}
-}
-
 // The other end of a connection within this process is found, and found to be this process's.
 func TestBelongs(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")

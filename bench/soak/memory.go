@@ -1,13 +1,12 @@
 package main
 
 import (
-	"fmt"
 	"maps"
-	"os"
 	"slices"
-	"strings"
 	"testing"
 	"time"
+
+	"headgate/internal/process"
 )
 
 // growth compares the resident memory of a process in two spans of time. Single readings would compare moments of its garbage collector.
@@ -48,15 +47,8 @@ func (s *samples) take(t testing.TB, hosts []*host) {
 // resident is the anonymous and shared memory of a process, or 0 if it has ended. Pages of files are left out: the kernel may drop them
 // at any time, which would hide a leak.
 func resident(pid int) (bytes int64) {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // a process that has ended has none
-	for line := range strings.Lines(string(status)) {
-		var name string
-		var kib int64
-		if _, err := fmt.Sscan(line, &name, &kib); err == nil && (name == "RssAnon:" || name == "RssShmem:") {
-			bytes += kib << 10
-		}
-	}
-	return bytes
+	status, _ := process.ByPID(pid).Status()
+	return int64(status.RssAnon + status.RssShmem)
 }
 
 // growth compares the first span after from with the last one before to.

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -20,6 +19,7 @@ import (
 	"headgate/bench/edge"
 	"headgate/bench/load"
 	"headgate/bench/stage"
+	"headgate/internal/process"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
@@ -133,8 +133,8 @@ func (h *host) processes(t testing.TB) map[string]int {
 	}
 	all := map[string]int{"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID}
 	serving := slices.DeleteFunc(labhost.Children(s.Proxy.MasterPID), func(pid int) bool {
-		title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // a process that has ended has none
-		return strings.TrimRight(string(title), "\x00 ") != "nginx: worker process"
+		title, _ := process.ByPID(pid).CommandLine() // a process that has ended has none
+		return title != "nginx: worker process"
 	})
 	for i, pid := range serving[max(0, len(serving)-workers):] {
 		all[fmt.Sprint("nginx worker ", i+1)] = pid

@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/process"
 )
 
 // Memory of a process, in bytes: what of it is resident.
@@ -66,25 +69,22 @@ func memoryIn(smaps string) (Memory, error) {
 func ProportionalMemory(pids ...int) (int64, error) {
 	var sum int64
 	for _, pid := range pids {
-		size, err := memoryField(pid, "Pss")
+		memory, err := process.ByPID(pid).Memory()
 		if err != nil {
-			return 0, err
+			return 0, fmt.Errorf("read the memory of process %d: %w", pid, err)
 		}
-		sum += size
+		sum += int64(memory.Pss)
 	}
 	return sum, nil
 }
 
 // AnonymousMemory is the resident memory of a process without its mapped files, such as its binary, in bytes.
-func AnonymousMemory(pid int) (int64, error) { return memoryField(pid, "Anonymous") }
-
-func memoryField(pid int, name string) (int64, error) {
-	text := field(fmt.Sprintf("/proc/%d/smaps_rollup", pid), name)
-	kib, err := strconv.ParseInt(strings.TrimSuffix(text, " kB"), 10, 64)
+func AnonymousMemory(pid int) (int64, error) {
+	memory, err := process.ByPID(pid).Memory()
 	if err != nil {
-		return 0, fmt.Errorf("read the memory (%s) of process %d: %w", name, pid, err)
+		return 0, fmt.Errorf("read the memory of process %d: %w", pid, err)
 	}
-	return kib << 10, nil
+	return int64(memory.Anonymous), nil
 }
 
 // ProcessCPU is the time that all threads of a process have spent on a core so far.
@@ -99,14 +99,14 @@ func ProcessCPU(pid int) (time.Duration, error) {
 
 // WakeUps is how often the living threads of a process have gone to sleep so far (voluntary_ctxt_switches in proc_pid_status(5)).
 func WakeUps(pid int) (int64, error) {
-	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	threads, err := procfs.AllThreads(pid)
 	if err != nil {
 		return 0, fmt.Errorf("list the threads of process %d: %w", pid, err)
 	}
 	var sum int64
 	for _, thread := range threads {
-		n, _ := strconv.ParseInt(field(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name()), "voluntary_ctxt_switches"), 10, 64) // 0 if it has just ended
-		sum += n
+		status, _ := thread.NewStatus() // empty if the thread has just ended
+		sum += int64(status.VoluntaryCtxtSwitches)
 	}
 	return sum, nil
 }

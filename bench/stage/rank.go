@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/process"
 )
 
 // Rank says who goes first where several want the same core. It is a niceness (−20 to 19), of a process and, where the kernel
@@ -56,15 +58,11 @@ func Put(pid int, r Rank) error {
 func ended(err error) bool { return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) }
 
 func putThreads(pid int, r Rank) (changed bool, err error) {
-	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	threads, err := process.ByPID(pid).Threads()
 	if err != nil && !ended(err) {
 		return false, fmt.Errorf("list the threads of process %d: %w", pid, err)
 	}
-	for _, thread := range threads {
-		id, err := strconv.Atoi(thread.Name())
-		if err != nil {
-			continue
-		}
+	for _, id := range threads {
 		c, err := putThread(id, r)
 		if err != nil && !ended(err) {
 			return changed, fmt.Errorf("set the niceness of thread %d of process %d: %w", id, pid, err)

@@ -17,6 +17,7 @@ import (
 	"headgate/bench/edge"
 	"headgate/bench/figure"
 	"headgate/bench/stage"
+	"headgate/internal/process"
 	"headgate/test/kit/product"
 )
 
@@ -154,11 +155,11 @@ func allOpen(ctx context.Context, g *edge.Gateway, sockets int) error {
 	}
 	open := 0
 	for _, pid := range workers {
-		files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+		files, err := process.ByPID(pid).OpenFiles()
 		if err != nil {
 			return fmt.Errorf("count the files of a worker: %w", err)
 		}
-		open += len(files)
+		open += files
 	}
 	if open < 2*sockets {
 		return fmt.Errorf("the workers have only %d files open for %d WebSockets", open, sockets)

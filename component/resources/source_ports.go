@@ -1,18 +1,14 @@
 package resources
 
 import (
-	"bufio"
 	"context"
-	"encoding/binary"
-	"encoding/hex"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/internal/process"
 	"headgate/internal/tick"
 	"headgate/sync/nginx/luapush"
 )
@@ -99,32 +95,18 @@ func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Up
 	return busiest
 }
 
-// eachSocket reads a socket table line by line. The procfs and netlink libraries would hold all sockets in memory at once.
+// eachSocket visits the sockets of a table such as /proc/net/tcp. It passes IPv4-mapped addresses as plain IPv4.
 func eachSocket(ctx context.Context, path string, visit func(local, remote netip.AddrPort, state string)) {
 	file, err := os.Open(path)
 	if err != nil {
 		return // for example, IPv6 is turned off
 	}
 	defer file.Close()
-	for lines := bufio.NewScanner(file); lines.Scan() && ctx.Err() == nil; {
-		if fields := strings.Fields(lines.Text()); len(fields) > 3 {
-			visit(parseSocketAddress(fields[1]), parseSocketAddress(fields[2]), fields[3])
+	unmap := func(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
+	for socket := range process.ScanSockets(file) {
+		if ctx.Err() != nil {
+			return
 		}
+		visit(unmap(socket.Local), unmap(socket.Remote), socket.State)
 	}
-}
-
-// parseSocketAddress reads the kernel's notation, in which each 32-bit word is in host byte order: "0100007F:0050" is 127.0.0.1:80.
-// It returns the zero value for other text, such as the table's heading.
-func parseSocketAddress(text string) netip.AddrPort {
-	addressText, portText, _ := strings.Cut(text, ":")
-	raw, addressErr := hex.DecodeString(addressText)
-	port, portErr := strconv.ParseUint(portText, 16, 16)
-	if addressErr != nil || portErr != nil {
-		return netip.AddrPort{}
-	}
-	for word := raw; len(word) >= 4; word = word[4:] {
-		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
-	}
-	address, _ := netip.AddrFromSlice(raw)
-	return netip.AddrPortFrom(address.Unmap(), uint16(port))
 }

@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/process"
 )
 
 const (
@@ -124,7 +126,7 @@ func schedule(threads []int, attr *unix.SchedAttr) {
 }
 
 func threadsUnder(want *unix.SchedAttr) []int {
-	all, _ := threads() // none are changed then
+	all, _ := process.Host.Self().Threads() // none are changed then
 	var some []int
 	for _, id := range all {
 		if have, err := unix.SchedGetAttr(id, 0); err == nil && have.Policy == want.Policy && have.Priority == want.Priority {

@@ -1,7 +1,6 @@
 package vipd
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"headgate/config"
+	"headgate/internal/process"
 	"headgate/internal/tick"
 	"headgate/sync/assemble"
 	"headgate/sync/nginx/luapush"
@@ -215,7 +215,7 @@ const (
 func diagnose(pids []int) condition {
 	asleep := false
 	for _, pid := range pids {
-		switch stateOf(pid) {
+		switch process.ByPID(pid).State() {
 		case 'R', 'D':
 			return starved
 		case 'S', 'I':
@@ -227,16 +227,6 @@ func diagnose(pids []int) condition {
 		return starved
 	}
 	return hung
-}
-
-// stateOf gives the letter of a process's state; 0 for none.
-func stateOf(pid int) byte {
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	// The name may hold anything; the state follows its last bracket.
-	if at := bytes.LastIndexByte(text, ')'); err == nil && at >= 0 && len(text) > at+2 {
-		return text[at+2]
-	}
-	return 0
 }
 
 // runnable is the number of runnable threads; 0 if it is unknown.

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/process"
 	"headgate/sync/nginx/luapush"
 	"headgate/vip/speaker"
 )
@@ -130,7 +131,7 @@ func TestLookAtProcesses(t *testing.T) {
 		_ = spin.Process.Kill()
 		_ = spin.Wait()
 	}()
-	is := func(want byte) bool { return stateOf(spin.Process.Pid) == want }
+	is := func(want byte) bool { return process.ByPID(spin.Process.Pid).State() == want }
 	eventually(t, "it runs", func() bool { return is('R') && diagnose([]int{spin.Process.Pid}) == starved })
 	if err := spin.Process.Signal(unix.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -142,7 +143,7 @@ func TestLookAtProcesses(t *testing.T) {
 	if got := diagnose(nil); got != hung {
 		t.Error("no worker counts as starved")
 	}
-	if stateOf(os.Getpid()) == 0 || runnable() == 0 {
+	if process.ByPID(os.Getpid()).State() == 0 || runnable() == 0 {
 		t.Error("the states of this host cannot be read")
 	}
 }

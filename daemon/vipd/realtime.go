@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/process"
 )
 
 // priority is low among real-time processes: the kernel's own threads that matter run above it.
@@ -28,24 +29,10 @@ func Realtime() error {
 	return nil
 }
 
-func threads() ([]int, error) {
-	entries, err := os.ReadDir("/proc/self/task")
-	if err != nil {
-		return nil, fmt.Errorf("list the threads: %w", err)
-	}
-	var ids []int
-	for _, entry := range entries {
-		if id, err := strconv.Atoi(entry.Name()); err == nil {
-			ids = append(ids, id)
-		}
-	}
-	return ids, nil
-}
-
 func realtimeThreads() (bool, error) {
-	ids, err := threads()
+	ids, err := process.Host.Self().Threads()
 	if err != nil {
-		return false, err
+		return false, fmt.Errorf("list the threads: %w", err)
 	}
 	changed := false
 	for _, id := range ids {

@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"os"
 	"strconv"
 	"strings"
 
@@ -35,21 +34,21 @@ func (r *run) capabilities(ctx context.Context) {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
 		return
 	}
-	pid := "self"
+	checked := r.procFS().Self()
 	whose := "this user"
 	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(r.Config)); err == nil {
-		pid, whose = strconv.Itoa(status.PID), "the VIP process (PID "+strconv.Itoa(status.PID)+")"
+		checked = r.procFS().ByPID(status.PID)
+		whose = "the VIP process (PID " + strconv.Itoa(status.PID) + ")"
 	} else if r.Host.UID != 0 {
 		r.warn("run headgate doctor as root", "no VIP process answers, and what its unit may do is not known to this user")
 		return
 	}
-	text, err := os.ReadFile(r.path("/proc/" + pid + "/status"))
-	set, found := effective(string(text))
-	if err != nil || !found {
+	status, err := checked.Status()
+	if err != nil {
 		r.warn("run headgate doctor as root", "the capabilities of %s cannot be read", whose)
 		return
 	}
-	r.judgeCapabilities(whose, set)
+	r.judgeCapabilities(whose, status.CapEff)
 }
 
 func (r *run) judgeCapabilities(whose string, set uint64) {
@@ -67,15 +66,4 @@ func (r *run) judgeCapabilities(whose string, set uint64) {
 	if len(has) > 0 {
 		r.ok("%s has %s", whose, strings.Join(has, ", "))
 	}
-}
-
-// effective reads CapEff of /proc/PID/status (proc(5)).
-func effective(status string) (uint64, bool) {
-	for line := range strings.Lines(status) {
-		if value, ok := strings.CutPrefix(line, "CapEff:"); ok {
-			set, err := strconv.ParseUint(strings.TrimSpace(value), 16, 64)
-			return set, err == nil
-		}
-	}
-	return 0, false
 }

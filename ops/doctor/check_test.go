@@ -104,7 +104,7 @@ const tcp6 = `  sl  local_address                         remote_address        
 func TestParseSockets(t *testing.T) {
 	got := map[string]string{}
 	for _, s := range parseSockets(tcp+tcp6, listen) {
-		got[s.address.String()] = s.inode
+		got[s.address.String()] = fmt.Sprint(s.inode)
 	}
 	want := map[string]string{"0.0.0.0:80": "4001", "127.0.0.1:8080": "4002", "[::]:443": "4004", "[2001:db8::1]:80": "4005"}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -118,7 +118,7 @@ func FuzzParseSockets(f *testing.F) {
 	f.Add("0: 0:0 0 0A 0 0 0 0 0 1")
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, s := range parseSockets(text, listen) {
-			if !s.address.IsValid() || s.inode == "" {
+			if !s.address.IsValid() {
 				t.Errorf("%+v", s)
 			}
 		}
@@ -192,8 +192,8 @@ func TestPrivileges(t *testing.T) {
 		"nothing":    {nil, config.Managed, []string{"fail ports below 1024 (80) need root or CAP_NET_BIND_SERVICE, and this user (UID 1000)… -> run headgate as root"}},
 		"external":   {nil, config.External, []string{"warn ports below 1024 (80) need root"}},
 		"sysctl":     {map[string]string{"proc/sys/net/ipv4/ip_unprivileged_port_start": "80\n"}, config.Managed, nil},
-		"capability": {map[string]string{"proc/self/status": "Name:\tx\nCapEff:\t0000000000000400\n"}, config.Managed, []string{"ok ports below 1024"}},
-		"another":    {map[string]string{"proc/self/status": "CapEff:\t0000000000000200\n"}, config.Managed, []string{"fail ports below 1024"}},
+		"capability": {ownStatus("Name:\tx\nCapEff:\t0000000000000400\n"), config.Managed, []string{"ok ports below 1024"}},
+		"another":    {ownStatus("CapEff:\t0000000000000200\n"), config.Managed, []string{"fail ports below 1024"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := subject(t, host(t, c.files))
@@ -593,6 +593,10 @@ func TestSubnet(t *testing.T) {
 }
 
 func TestCapabilities(t *testing.T) {
+	effective := func(set string) (uint64, bool) {
+		status, err := subject(t, host(t, ownStatus("Name:\tx\nCapEff:\t"+set+"\n"))).procFS().Self().Status()
+		return status.CapEff, err == nil
+	}
 	for set, want := range map[string][]string{
 		"0000000000803000": {"ok x has CAP_NET_ADMIN, CAP_NET_RAW, CAP_SYS_NICE"},
 		"0000000000002000": {
@@ -601,14 +605,14 @@ func TestCapabilities(t *testing.T) {
 		},
 	} {
 		r := subject(t, "")
-		number, ok := effective("Name:\tx\nCapEff:\t" + set + "\n")
+		number, ok := effective(set)
 		if !ok {
 			t.Fatal(set)
 		}
 		r.judgeCapabilities("x", number)
 		says(t, r, want...)
 	}
-	if _, ok := effective("CapEff:\tmany\n"); ok {
+	if _, ok := effective("many"); ok {
 		t.Error("a broken status was read")
 	}
 	r := subject(t, "")
@@ -722,4 +726,9 @@ func TestEstablished(t *testing.T) {
 		t.Errorf("%d connections, want 1", n)
 	}
 	_ = conn.Close()
+}
+
+// ownStatus returns the files of a host on which /proc/self/status has the given text.
+func ownStatus(text string) map[string]string {
+	return map[string]string{"proc/self@": "9", "proc/9/status": text}
 }

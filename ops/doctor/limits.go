@@ -50,7 +50,7 @@ const (
 	hardLimit
 )
 
-// openFiles reads one of them.
+// openFiles reads the soft or the hard limit of open files from the text of /proc/PID/limits. procfs only provides the soft limit.
 func openFiles(text string, column int) (uint64, bool) {
 	for line := range strings.Lines(text) {
 		rest, ok := strings.CutPrefix(line, "Max open files")

@@ -142,9 +142,8 @@ func (r *run) privileges(addresses []netip.AddrPort) {
 
 // mayBind reads the effective capabilities (capabilities(7)).
 func (r *run) mayBind() bool {
-	text, err := os.ReadFile(r.path("/proc/self/status"))
-	set, found := effective(string(text))
-	return err == nil && found && set&(1<<unix.CAP_NET_BIND_SERVICE) != 0
+	status, err := r.procFS().Self().Status()
+	return err == nil && status.CapEff&(1<<unix.CAP_NET_BIND_SERVICE) != 0
 }
 
 // ours reports whether a process is a proxy with our configuration file.

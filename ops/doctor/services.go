@@ -53,12 +53,10 @@ func (r *run) services(context.Context) {
 // processNames are those of all processes, each with a PID.
 func (r *run) processNames() map[string]int {
 	names := map[string]int{}
-	files, _ := filepath.Glob(r.path("/proc/[0-9]*/comm")) // the pattern is ours
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		pid, pidErr := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-		if err == nil && pidErr == nil {
-			names[strings.TrimSpace(string(text))] = pid
+	all, _ := r.procFS().All() // without /proc, no process is found
+	for _, p := range all {
+		if name := p.Name(); name != "" {
+			names[name] = p.PID
 		}
 	}
 	return names

@@ -1,21 +1,22 @@
 package doctor
 
 import (
-	"encoding/hex"
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
+
+	"headgate/internal/process"
 )
 
 // socket is one that listens.
 type socket struct {
 	address netip.AddrPort
-	inode   string
+	inode   uint64
 }
 
 // listening is a socket with its processes, the lowest PID first: of an nginx that is the master.
@@ -42,37 +43,16 @@ const (
 
 // parseSockets reads /proc/net/tcp or tcp6 (proc(5)): those in one state. A line that it does not understand is left out.
 func parseSockets(text, wanted string) []socket {
-	const local, remote, state, inode = 1, 2, 3, 9 // columns
 	var all []socket
 	// The kernel writes the file page by page, and repeats sockets if others are opened meanwhile.
-	seen := map[[3]string]bool{}
-	for line := range strings.Lines(text) {
-		fields := strings.Fields(line)
-		if len(fields) <= inode || fields[state] != wanted {
-			continue
-		}
-		identity := [3]string{fields[local], fields[remote], fields[inode]}
-		if address, ok := parseHexAddress(fields[local]); ok && !seen[identity] {
-			seen[identity] = true
-			all = append(all, socket{address, fields[inode]})
+	seen := map[process.Socket]bool{}
+	for s := range process.ScanSockets(strings.NewReader(text)) {
+		if s.State == wanted && !seen[s] {
+			seen[s] = true
+			all = append(all, socket{s.Local, s.Inode})
 		}
 	}
 	return all
-}
-
-// parseHexAddress reads "0100007F:0050". The address is in 32-bit words of host byte order, which is little-endian on all our platforms.
-func parseHexAddress(text string) (netip.AddrPort, bool) {
-	host, port, _ := strings.Cut(text, ":")
-	raw, err := hex.DecodeString(host)
-	number, err2 := strconv.ParseUint(port, 16, 16)
-	if errors.Join(err, err2) != nil || len(raw)%4 != 0 {
-		return netip.AddrPort{}, false
-	}
-	for word := range slices.Chunk(raw, 4) {
-		slices.Reverse(word)
-	}
-	address, ok := netip.AddrFromSlice(raw)
-	return netip.AddrPortFrom(address, uint16(number)), ok
 }
 
 // held finds every listening socket of this network namespace, and whose it is as far as we may see.
@@ -125,47 +105,33 @@ func Established(wanted func(local netip.AddrPort) bool) (int, error) {
 }
 
 // owners maps the inodes of sockets to the processes that hold them, in order.
-func (r *run) owners() map[string][]int {
-	owners := map[string][]int{}
-	links, _ := filepath.Glob(r.path("/proc/[0-9]*/fd/*")) // the pattern is ours; what we may not see is not found
-	for _, link := range links {
-		target, err := os.Readlink(link)
-		inode, ok := strings.CutPrefix(target, "socket:[")
-		if err != nil || !ok {
-			continue
+func (r *run) owners() map[uint64][]int {
+	owners := map[uint64][]int{}
+	all, _ := r.procFS().All() // without /proc, the owners stay unknown
+	for _, p := range all {
+		inodes, _ := p.SocketInodes() // only root can read the sockets of other users
+		for _, inode := range inodes {
+			if !slices.Contains(owners[inode], p.PID) {
+				owners[inode] = append(owners[inode], p.PID)
+			}
 		}
-		inode = strings.TrimSuffix(inode, "]")
-		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(filepath.Dir(link))))
-		if err == nil && !slices.Contains(owners[inode], pid) {
-			owners[inode] = append(owners[inode], pid)
-		}
-	}
-	for _, pids := range owners {
-		slices.Sort(pids)
 	}
 	return owners
 }
+
+// procFS returns the proc file system of the host that is being checked.
+func (r *run) procFS() process.FS { return process.FS(r.path("/proc")) }
 
 // unknownProcess is the name of one whose name cannot be read.
 const unknownProcess = "a process"
 
 // process reads what is known of one; what cannot be read stays empty.
 func (r *run) process(pid int) holder {
-	dir := r.path("/proc/" + strconv.Itoa(pid))
-	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			return ""
-		}
-		return string(text)
-	}
-	h := holder{pid: pid, name: strings.TrimSpace(read("comm")), line: strings.ReplaceAll(read("cmdline"), "\x00", " ") + " "}
-	if h.name == "" {
-		h.name = unknownProcess
-	}
-	for line := range strings.Lines(read("cgroup")) {
-		// 0::/system.slice/nginx.service
-		if base := filepath.Base(strings.TrimSpace(line)); strings.HasSuffix(base, ".service") && !strings.HasPrefix(base, "user@") {
+	p := r.procFS().ByPID(pid)
+	commandLine, _ := p.CommandLine()
+	h := holder{pid: pid, name: cmp.Or(p.Name(), unknownProcess), line: commandLine + " "}
+	for _, cgroup := range p.Cgroups() {
+		if base := filepath.Base(cgroup); strings.HasSuffix(base, ".service") && !strings.HasPrefix(base, "user@") {
 			h.unit = base
 		}
 	}

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/model"
+	"headgate/internal/process"
 )
 
 // Connection is a socket with a remote address.
@@ -66,17 +66,12 @@ func list(transport model.Transport, wanted func(netip.AddrPort) bool) ([]Connec
 }
 
 func deleteOwnSockets(inodes map[uint32]bool) error {
-	const folder = "/proc/self/fd/"
-	entries, err := os.ReadDir(folder)
+	own, err := process.Host.Self().SocketInodes()
 	if err != nil {
 		return fmt.Errorf("list the sockets of this process: %w", err)
 	}
-	for _, entry := range entries {
-		target, _ := os.Readlink(folder + entry.Name()) // it may be closed by now
-		var inode uint32
-		if _, err := fmt.Sscanf(target, "socket:[%d]", &inode); err == nil {
-			delete(inodes, inode)
-		}
+	for _, inode := range own {
+		delete(inodes, uint32(inode))
 	}
 	return nil
 }

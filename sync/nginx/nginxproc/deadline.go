@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	hostprocess "headgate/internal/process"
 )
 
 const (
@@ -22,7 +24,7 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 	timeout := p.cfg.ReloadTimeout
 	ctx, cancel := context.WithTimeout(ctx, busyFactor*timeout)
 	defer cancel()
-	oldChildren := childIDs(master.pid)
+	oldChildren := hostprocess.ByPID(master.pid).Children()
 	deadline := time.Now().Add(timeout)
 	expired := false
 	err := poll(ctx, period, func() bool {
@@ -43,7 +45,7 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 
 // isStartingWorkers ignores the old workers, which are busy with requests even if the master hangs.
 func isStartingWorkers(master process, oldChildren []int) bool {
-	return isBusy(master.pid) || slices.ContainsFunc(childIDs(master.pid), func(pid int) bool {
+	return isBusy(master.pid) || slices.ContainsFunc(hostprocess.ByPID(master.pid).Children(), func(pid int) bool {
 		return !slices.Contains(oldChildren, pid) && isBusy(pid)
 	})
 }

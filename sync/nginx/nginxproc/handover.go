@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	hostprocess "headgate/internal/process"
 )
 
 // HandOver follows an upgrade of nginx's binary (USR2, https://nginx.org/en/docs/control.html#upgrade), and reports whether the new master has
@@ -56,7 +56,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 
 // succession finds two masters that both take requests: ours and its successor, or its predecessor and ours.
 func (p *Proxy) succession() (before, after process, ok bool) {
-	for _, pid := range childIDs(p.master.pid) {
+	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {
 		if c, ok := inspectMaster(pid); ok && p.ours(c) && accepts(c) {
 			return p.master, c, true
 		}
@@ -110,25 +110,9 @@ func accepts(master process) bool {
 // children lists the processes that pid has started and that live.
 func children(pid int) []process {
 	var list []process
-	for _, child := range childIDs(pid) {
+	for _, child := range hostprocess.ByPID(pid).Children() {
 		if c, ok := inspect(child); ok {
 			list = append(list, c)
-		}
-	}
-	return list
-}
-
-// childIDs reads the children of the main thread (proc(5)): nginx has one thread that forks.
-func childIDs(pid int) []int {
-	id := strconv.Itoa(pid)
-	text, err := readProc(id + "/task/" + id + "/children")
-	if err != nil {
-		return nil
-	}
-	var list []int
-	for field := range strings.FieldsSeq(text) {
-		if child, err := strconv.Atoi(field); err == nil {
-			list = append(list, child)
 		}
 	}
 	return list

@@ -16,6 +16,8 @@ import (
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	hostprocess "headgate/internal/process"
 )
 
 // Holder is the process that listens on an address, as far as we can see: the descriptors of other users' processes are hidden, but the
@@ -128,12 +130,13 @@ func (p *Proxy) isOurs(h Holder) bool {
 		return true
 	}
 	parent, ok := inspect(one.parent)
-	return ok && parent.runs(p.cfg.Conf) || strings.HasPrefix(one.title, workerTitle) && holdsAny(one.pid, p.controlInodes())
+	return ok && parent.runs(p.cfg.Conf) ||
+		strings.HasPrefix(one.title, workerTitle) && hostprocess.ByPID(one.pid).HasAnySocket(p.controlInodes()...)
 }
 
 // controlInodes are the inodes of our control socket. Orphaned workers hold it, too.
-func (p *Proxy) controlInodes() map[string]bool {
-	inodes, err := socketInodes(p.cfg.Sockets[0])
+func (p *Proxy) controlInodes() []uint64 {
+	inodes, err := hostprocess.UnixListeners(p.cfg.Sockets[0])
 	if err != nil {
 		return nil
 	}
@@ -288,7 +291,7 @@ func (l listener) holder() Holder {
 		h.User = u.Username
 	}
 	if pid := openedBy(l.inode); pid != 0 {
-		h.PID, h.Name, h.Unit = pid, programOf(pid), unitOf(pid)
+		h.PID, h.Name, h.Unit = pid, hostprocess.ByPID(pid).Name(), unitOf(pid)
 		return h
 	}
 	dir := cgroupFolder(l.cgroup)
@@ -297,44 +300,25 @@ func (l listener) holder() Holder {
 	}
 	h.Unit = unitIn(dir)
 	if pids := members(dir); len(pids) > 0 && oneProgram(pids) {
-		h.PID, h.Name = pids[0], programOf(pids[0])
+		h.PID, h.Name = pids[0], hostprocess.ByPID(pids[0]).Name()
 	}
 	return h
 }
 
 // openedBy returns the lowest PID that has the socket open, which for nginx is the master; 0 if none is visible.
 func openedBy(inode uint32) int {
-	links, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is ours; what we may not see is not found
-	wanted := "socket:[" + strconv.FormatUint(uint64(inode), 10) + "]"
-	lowest := 0
-	for _, link := range links {
-		pid, err := strconv.Atoi(strings.Split(link, "/")[2])
-		if err != nil || lowest != 0 && pid >= lowest {
-			continue
-		}
-		if target, err := os.Readlink(link); err == nil && target == wanted {
-			lowest = pid
+	all, _ := hostprocess.Host.All() // without /proc, no process is visible
+	for _, candidate := range all {
+		if candidate.HasAnySocket(uint64(inode)) {
+			return candidate.PID
 		}
 	}
-	return lowest
-}
-
-func programOf(pid int) string {
-	text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "comm"))
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(text))
+	return 0
 }
 
 func unitOf(pid int) string {
-	text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cgroup"))
-	if err != nil {
-		return ""
-	}
-	for line := range strings.Lines(string(text)) {
-		// 0::/system.slice/nginx.service
-		if unit := unitIn(strings.TrimSpace(line)); unit != "" {
+	for _, cgroup := range hostprocess.ByPID(pid).Cgroups() {
+		if unit := unitIn(cgroup); unit != "" {
 			return unit
 		}
 	}
@@ -399,7 +383,7 @@ func members(dir string) []int {
 // oneProgram reports whether all the processes run the same program.
 func oneProgram(pids []int) bool {
 	for _, pid := range pids {
-		if programOf(pid) != programOf(pids[0]) {
+		if hostprocess.ByPID(pid).Name() != hostprocess.ByPID(pids[0]).Name() {
 			return false
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	hostprocess "headgate/internal/process"
 )
 
 func TestHolderOf(t *testing.T) {
@@ -22,7 +24,7 @@ func TestHolderOf(t *testing.T) {
 		t.Cleanup(func() { _ = l.Close() })
 		at := netip.MustParseAddrPort(l.Addr().String())
 		h, ok := HolderOf(at)
-		if !ok || h.PID != os.Getpid() || h.Name != programOf(os.Getpid()) || h.User == "" {
+		if !ok || h.PID != os.Getpid() || h.Name != hostprocess.ByPID(os.Getpid()).Name() || h.User == "" {
 			t.Errorf("%s: %+v, %t", address, h, ok)
 		}
 		wildcard := netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port())

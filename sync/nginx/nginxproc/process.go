@@ -1,17 +1,16 @@
 package nginxproc
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	hostprocess "headgate/internal/process"
 )
 
 // The titles that nginx gives its processes.
@@ -35,70 +34,30 @@ const forkedFlag = 0x40
 
 // inspect reads a process from /proc. ok is false when there is none, or only its zombie.
 func inspect(pid int) (process, bool) {
-	dir := filepath.Join("/proc", strconv.Itoa(pid))
-	stat, err := os.ReadFile(filepath.Join(dir, "stat"))
+	stat, err := hostprocess.ByPID(pid).Stat()
+	if err != nil || stat.State == "Z" || stat.State == "X" {
+		return process{}, false
+	}
+	title, err := hostprocess.ByPID(pid).CommandLine()
 	if err != nil {
 		return process{}, false
 	}
-	// The name in parentheses may hold spaces and parentheses; what follows the last one does not.
-	i := strings.LastIndexByte(string(stat), ')')
-	fields := strings.Fields(string(stat[i+1:]))
-	const state, parent, session, flags, started = 0, 1, 3, 6, 19 // counted from field 3
-	if i < 0 || len(fields) <= started || fields[state] == "Z" || fields[state] == "X" {
-		return process{}, false
-	}
-	p := process{pid: pid}
-	var errs [3]error
-	var set uint64
-	set, errs[2] = strconv.ParseUint(fields[flags], 10, 64)
-	p.copied = set&forkedFlag != 0 && fields[session] != strconv.Itoa(pid)
-	p.parent, errs[0] = strconv.Atoi(fields[parent])
-	p.started, errs[1] = strconv.ParseUint(fields[started], 10, 64)
-	if errors.Join(errs[:]...) != nil {
-		return process{}, false
-	}
-	line, err := os.ReadFile(filepath.Join(dir, "cmdline"))
-	if err != nil {
-		return process{}, false
-	}
-	p.title = strings.TrimRight(strings.ReplaceAll(string(line), "\x00", " "), " ")
-	return p, true
+	copied := stat.Flags&forkedFlag != 0 && stat.Session != pid
+	return process{pid: pid, started: stat.Starttime, parent: stat.PPID, title: title, copied: copied}, true
 }
 
 // inspectMaster is inspect for a process with the title of a master. Of any other it reads only the title.
 func inspectMaster(pid int) (process, bool) {
-	if title, _ := readProc(strconv.Itoa(pid) + "/cmdline"); !strings.HasPrefix(title, masterTitle) {
+	if title, _ := hostprocess.ByPID(pid).CommandLine(); !strings.HasPrefix(title, masterTitle) {
 		return process{}, false
 	}
 	return inspect(pid)
 }
 
-// readProc reads a file below /proc, with less than half the system calls of os.ReadFile.
-func readProc(name string) (string, error) {
-	fd, err := unix.Open("/proc/"+name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = unix.Close(fd) }() // only read from
-	var text strings.Builder
-	var piece [1024]byte
-	for {
-		n, err := unix.Read(fd, piece[:])
-		switch {
-		case errors.Is(err, unix.EINTR):
-		case err != nil || n == 0:
-			return text.String(), err
-		default:
-			text.Write(piece[:n])
-		}
-	}
-}
-
 // isBusy reports whether a process runs, or waits for a CPU or a disk: its state is R or D.
 func isBusy(pid int) bool {
-	stat, _ := readProc(strconv.Itoa(pid) + "/stat") // a process that has ended is not busy
-	state := stat[strings.LastIndexByte(stat, ')')+1:]
-	return strings.HasPrefix(state, " R") || strings.HasPrefix(state, " D")
+	state := hostprocess.ByPID(pid).State()
+	return state == 'R' || state == 'D'
 }
 
 // alive reports whether p still runs (and is not another process by now).
@@ -200,59 +159,20 @@ func poll(ctx context.Context, period time.Duration, done func() bool) error {
 // holders are the nginx processes that have the listening unix socket at path open. Reading other
 // users' descriptors needs privileges: without them those processes are not seen.
 func holders(path string) ([]process, error) {
-	inodes, err := socketInodes(path)
+	inodes, err := hostprocess.UnixListeners(path)
 	if err != nil || len(inodes) == 0 {
 		return nil, err
 	}
-	entries, err := os.ReadDir("/proc")
+	all, err := hostprocess.Host.All()
 	if err != nil {
-		return nil, fmt.Errorf("list processes: %w", err)
+		return nil, err
 	}
 	var found []process
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		p, ok := inspect(pid)
-		if ok && strings.HasPrefix(p.title, "nginx: ") && holdsAny(pid, inodes) {
+	for _, candidate := range all {
+		p, ok := inspect(candidate.PID)
+		if ok && strings.HasPrefix(p.title, "nginx: ") && candidate.HasAnySocket(inodes...) {
 			found = append(found, p)
 		}
 	}
 	return found, nil
-}
-
-// socketInodes finds the sockets bound to path, also when the file itself was removed (unix(7), /proc/net/unix).
-func socketInodes(path string) (map[string]bool, error) {
-	f, err := os.Open("/proc/net/unix")
-	if err != nil {
-		return nil, fmt.Errorf("list unix sockets: %w", err)
-	}
-	defer func() { _ = f.Close() }() // only read from
-	inodes := make(map[string]bool)
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		// Num RefCount Protocol Flags Type St Inode Path
-		fields := strings.Fields(lines.Text())
-		const listening, flags, inode, name = "00010000", 3, 6, 7
-		if len(fields) == name+1 && fields[name] == path && fields[flags] == listening {
-			inodes["socket:["+fields[inode]+"]"] = true
-		}
-	}
-	return inodes, lines.Err()
-}
-
-func holdsAny(pid int, links map[string]bool) bool {
-	dir := filepath.Join("/proc", strconv.Itoa(pid), "fd")
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return false
-	}
-	for _, e := range entries {
-		link, err := os.Readlink(filepath.Join(dir, e.Name()))
-		if err == nil && links[link] {
-			return true
-		}
-	}
-	return false
 }

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	hostprocess "headgate/internal/process"
 	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 	"headgate/sync/nginx/luapush"
@@ -332,7 +333,7 @@ func (p *Proxy) socketRemoved() bool {
 	if !removed(p.cfg.Sockets[0]) {
 		return false
 	}
-	inodes, err := socketInodes(p.cfg.Sockets[0])
+	inodes, err := hostprocess.UnixListeners(p.cfg.Sockets[0])
 	return err == nil && len(inodes) > 0
 }
 

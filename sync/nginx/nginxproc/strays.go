@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	hostprocess "headgate/internal/process"
 	"headgate/internal/retry"
 	"headgate/internal/wakeup"
 )
@@ -129,18 +129,14 @@ func (p *Proxy) endOrphansIf(ctx context.Context, these func(process) bool) erro
 // the next one. They hold no sockets, so they are recognised by their working directory.
 func (p *Proxy) endLostCacheManagers() {
 	ours, _ := os.Stat(p.cfg.Prefix) // without it, or without /proc, none is recognised
-	entries, _ := os.ReadDir("/proc")
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
+	all, _ := hostprocess.Host.All()
+	for _, candidate := range all {
+		if title, _ := candidate.CommandLine(); !strings.HasPrefix(title, cacheTitle) {
 			continue
 		}
-		if title, _ := readProc(e.Name() + "/cmdline"); !strings.HasPrefix(title, cacheTitle) {
-			continue
-		}
-		one, _ := inspect(pid)
+		one, _ := inspect(candidate.PID)
 		parent, _ := inspect(one.parent)
-		if dir, err := os.Stat("/proc/" + e.Name() + "/cwd"); err == nil && os.SameFile(dir, ours) && !parent.isMaster() {
+		if dir, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", candidate.PID)); err == nil && os.SameFile(dir, ours) && !parent.isMaster() {
 			_ = one.signal(unix.SIGTERM) // it may have ended by itself
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	hostprocess "headgate/internal/process"
 )
 
 // diesAt is a log that ends the goroutine which writes a certain message.
@@ -122,9 +124,9 @@ func TestStartingWorkerIsNoMaster(t *testing.T) {
 	if err := os.WriteFile(b.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
-	b.kill(childIDs(master)[0])
+	b.kill(hostprocess.ByPID(master).Children()[0])
 	b.eventually("the next worker", func() bool { return !removed(b.path("held")) })
-	starting := childIDs(master)[0]
+	starting := hostprocess.ByPID(master).Children()[0]
 	b.kill(master)
 
 	p := New(b.config())

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	hostprocess "headgate/internal/process"
 	"headgate/internal/statefile"
 	"headgate/sync/nginx/luapush"
 )
@@ -46,7 +47,7 @@ func (p *Proxy) Check(ctx context.Context) error {
 func (p *Proxy) ClearSockets(ctx context.Context) error {
 	var errs []error
 	for _, s := range p.cfg.Sockets {
-		inodes, err := socketInodes(s)
+		inodes, err := hostprocess.UnixListeners(s)
 		if err == nil && len(inodes) == 0 {
 			err = removeDeadSocket(ctx, s)
 		}

@@ -1,6 +1,7 @@
 package labhost
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/internal/process"
 	"headgate/test/kit/netns"
 )
 
@@ -147,14 +149,7 @@ func Ended(pid int) bool { return state(pid) == gone }
 const gone = 'Z'
 
 // state is the letter of a process's state (proc_pid_stat(5)); gone for none.
-func state(pid int) byte {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	at := strings.LastIndexByte(string(text), ')')
-	if err != nil || at < 0 || len(text) < at+3 {
-		return gone
-	}
-	return text[at+2]
-}
+func state(pid int) byte { return cmp.Or(process.ByPID(pid).State(), gone) }
 
 // Children is [netns.Children] for a process that may have ended.
 func Children(pid int) []int {
