@@ -13,15 +13,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// site is where the listeners of a Gateway are opened.
+// site says on which addresses the listeners of a Gateway are opened. A Gateway either shares the edge hosts' addresses, or leases its
+// own address from a pool.
 type site struct {
-	claim.Placement              // without Faults
-	served          []netip.Addr // unless everywhere
-	everywhere      bool         // on the addresses of the configured listeners
-	pooled          bool
+	claim.Placement              // Its Faults are filled in later.
+	served          []netip.Addr // the addresses to listen on, unless onAllListeners is set
+	everywhere      bool         // listen on the addresses of all configured listeners
+	pooled          bool         // the addresses come from a pool
 }
 
-// locate decides whether a Gateway is served on the hosts' addresses, and otherwise adds it to those who ask the pools.
+// chooseSite decides whether a Gateway is served on the hosts' addresses. If not, it adds the Gateway's request to the allocator's input.
 func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
 	s := &site{}
 	asked := *e.Parsed.Addresses
@@ -41,7 +42,7 @@ func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
 	ofHosts := func(a netip.Addr) bool {
 		return !slices.Contains(leased, a) && (st.configured(a) || in.Reserved[a] == edgeHost)
 	}
-	// The status of a Gateway of our class is ours to replace, whoever wrote it. It may hold addresses that are no leases.
+	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on only the addresses that can be leases.
 	asked.Status = snapshot.AddressStatus{Ours: asked.Status.Ours,
 		Addresses: slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool {
 			inPool := slices.ContainsFunc(in.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
@@ -49,18 +50,19 @@ func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
 		})}
 	hasLease := len(leased)+len(asked.Status.Addresses) > 0
 	switch {
-	case asked.Unreadable && !hasLease: // it keeps the VIPs that it has
+	case asked.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
 		s.served = slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool { return !st.bindable(a) || st.Options.IsExclusive(a) })
 		s.Addresses = s.served
 		return
-	case asked.Unreadable || asked.Pool != "":
+	case asked.Unreadable || asked.Pool != "": // The allocator decides.
 	case len(asked.Wanted) > 0 && !slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !st.configured(a) }):
+		// All requested addresses belong to the edge hosts.
 		s.Addresses = asked.Wanted
 		s.served = slices.Compact(slices.SortedFunc(slices.Values(asked.Wanted), netip.Addr.Compare))
 		s.everywhere = slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !st.bindable(a) })
 		return
 	case len(asked.Wanted) == 0 && !hasLease && (slices.ContainsFunc(recorded, ofHosts) || !in.Offers(e.Parsed.Claim)):
-		// A new pool does not move a Gateway that DNS may point to.
+		// A Gateway that already uses the hosts' addresses stays there when a pool is added, because DNS may point to them.
 		s.OnHosts = true
 		s.everywhere = true
 		return
@@ -84,19 +86,19 @@ func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
 	return nil
 }
 
-// bindable reports whether the configuration names an address at which connections arrive.
+// isListenAddress reports whether an address is a configured VIP or the address of a configured listener.
 func (st *Stage) bindable(a netip.Addr) bool {
 	return slices.Contains(st.Options.VIPs, a) ||
 		!a.IsUnspecified() && slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
 }
 
-// configured also counts published addresses, which may be those of a router in front.
+// isConfiguredAddress also accepts the gateway's public addresses, which may belong to a router in front of it.
 func (st *Stage) configured(a netip.Addr) bool {
 	return st.bindable(a) || slices.Contains(st.Options.PublicAddresses, a)
 }
 
-// completeRequest sets the families, and says what is wrong with the wish. Gateways of one namespace that name the same addresses
-// share them.
+// completeRequest fills in the IP families of an address request, and returns an error message if the request is invalid. Gateways of
+// one namespace that request the same address share it.
 func completeRequest(asked *claim.Addresses, namespace string) string {
 	if len(asked.Wanted) == 0 {
 		asked.Families = []snapshot.Family{snapshot.IPv4, snapshot.IPv6}
@@ -104,7 +106,7 @@ func completeRequest(asked *claim.Addresses, namespace string) string {
 		return ""
 	}
 	if asked.SharingKey == "" {
-		asked.SharingKey = "\x00" + namespace
+		asked.SharingKey = "\x00" + namespace // NUL avoids collisions with the sharing keys that users write.
 	}
 	asked.Families = nil
 	for _, a := range asked.Wanted {
@@ -118,7 +120,7 @@ func completeRequest(asked *claim.Addresses, namespace string) string {
 	return ""
 }
 
-// takeLeases completes the sites from an allocation, and returns its problems together with theirs.
+// applyLeases copies the allocated addresses and the allocation errors into the sites. It returns all problems about addresses.
 func (st *Stage) takeLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
 	for key, s := range st.Gateways.Sites {
 		if v := st.Inputs.Entries[key].Parsed; s.AddressError != "" {
@@ -140,7 +142,7 @@ func (st *Stage) takeLeases(leases []ipam.Lease, problems []problem.Problem) []p
 	return problems
 }
 
-// addressesAt lists where one port of a site is opened.
+// addressesAt lists the socket addresses on which a site opens a port.
 func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 	var all []netip.AddrPort
 	if !s.everywhere {
@@ -150,7 +152,7 @@ func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 		return all
 	}
 	known := slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
-	for _, l := range st.Options.Listeners { // sorted: an unspecified address is the first of its family
+	for _, l := range st.Options.Listeners { // They are sorted, so 0.0.0.0 and :: come before the addresses that they cover.
 		a := netip.AddrPortFrom(l.Address.Addr(), port)
 		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) {
 			continue

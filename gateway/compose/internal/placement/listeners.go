@@ -15,45 +15,46 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Gateways are the listeners of Gateways in the last model. They compete for addresses and ports as streams do, so all are
-// placed again when one changes. A change of an HTTP route does not come here.
+// Gateways holds the result of placing the listeners of all Gateways, which means giving them their ports and certificates. Listeners
+// compete for addresses and ports, so all are placed again when one changes. Ordinary changes of HTTP routes do not cause that. A
+// "closed" listener serves no traffic.
 type Gateways struct {
 	gatewayParts
-	Sites map[claim.Key]*site
+	Sites map[claim.Key]*site // the addresses of each Gateway
 	Model *model.Gateways
-	// listeners are those of the model, and portNumbers their ports; both are nil without Gateways.
+	// listeners are nginx's listening sockets, and portNumbers the ports that Gateways open on the hosts. Both are nil without Gateways.
 	listeners   []model.Listener
 	portNumbers []uint16
-	hostTLS     bool // some host had a handshake of its own
+	hostTLS     bool // Some Ingress host has its own client CA or ciphers.
 }
 
 type gatewayParts struct {
 	Placements map[snapshot.Key]*claim.Placement
-	Placed     map[model.ListenerID]*Listener // without closed ones
-	Slots      slots
-	// seenSecrets were looked at, and the certificates of pushed are in the model.
+	Placed     map[model.ListenerID]*Listener // excludes closed listeners
+	Slots      slots                          // the owner of each address and port
+	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
 	seenSecrets, pushed map[snapshot.Key]struct{}
-	Kept                map[snapshot.Key]*certs.KeptSecret // see Kept.Certificates
-	bundles             map[string]*clientBundle           // by their text
-	Refused             map[netip.AddrPort]string
-	Forwarded, UDP      []netip.AddrPort
+	Kept                map[snapshot.Key]*certs.KeptSecret // last good versions of invalid Secrets
+	bundles             map[string]*clientBundle           // parsed client CAs, by PEM text
+	Refused             map[netip.AddrPort]string          // ports that this host cannot open, and why
+	Forwarded, UDP      []netip.AddrPort                   // TCP and UDP ports on the hosts' own addresses
 	Orders              []ListenerOrder
 	routeOrders         routeOrders
 }
 
-// Listener is a listener that has its ports.
+// Listener is a Gateway listener together with its addresses and certificates.
 type Listener struct {
 	*claim.PortListener
 	Gateway   *core.Entry
 	Addresses []netip.AddrPort
-	pooled    bool // they are from a pool
-	// offered are the Secrets that the listener serves with, and certificates those of them that can be read.
+	pooled    bool // The addresses come from a pool.
+	// offered lists the listener's certificate Secrets, and certificates holds the ones that could be parsed.
 	offered      []snapshot.Key
 	certificates []*model.Certificate
 	Served       *model.PortListener
 }
 
-// gatewayBuild is the work on all Gateways.
+// gatewayBuild holds the temporary state while all listeners are placed.
 type gatewayBuild struct {
 	*Stage
 	gatewayParts
@@ -63,8 +64,7 @@ type gatewayBuild struct {
 	problems []problem.Problem
 }
 
-// RefusePorts says why this host cannot listen on some addresses. It replaces what was said before, and the next Build
-// closes the listeners of Gateways that need them.
+// RefusePorts sets the addresses on which this host cannot listen, each with a reason. The next build closes the listeners that need them.
 func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 	if !maps.Equal(why, st.refusedPorts) {
 		st.refusedPorts = maps.Clone(why)
@@ -72,7 +72,7 @@ func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 	}
 }
 
-// PlaceListeners gives the listeners their ports, those of the oldest Gateway first. It reports whether it had anything to do.
+// PlaceListeners assigns ports to all listeners, starting with the oldest Gateway. It returns false if no input has changed.
 func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
@@ -139,7 +139,7 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	g.Placements[key] = collection.ReuseIfEqual(g.Gateways.Placements[key], &p)
 }
 
-// place opens a listener on all of its addresses, or on none.
+// placeListener opens a listener on all its addresses, or on none, and returns its errors.
 func (g *gatewayBuild) place(l *Listener) claim.ListenerFaults {
 	f := claim.ListenerFaults{Closed: l.Closed}
 	l.Served = &model.PortListener{
@@ -166,7 +166,7 @@ func (g *gatewayBuild) place(l *Listener) claim.ListenerFaults {
 	}
 	for _, a := range l.Addresses {
 		g.Slots.add(l, a)
-		// It keeps its place although this host cannot serve it, so that all hosts settle conflicts alike.
+		// The listener keeps its port even if this host cannot open it, so that all hosts resolve conflicts in the same way.
 		if why := g.refusedHere(l, a); why != "" {
 			f.Port = why
 			f.Closed = true
@@ -202,7 +202,7 @@ func (g *gatewayBuild) reportFaults(c *claim.PortListener, f claim.ListenerFault
 	report("", problem.InvalidCertificate, f.Authority, problem.Ref{})
 }
 
-// assemble makes the parts of the model.
+// assembleModel builds the model's Gateways and nginx's listening sockets.
 func (g *gatewayBuild) assemble() {
 	out := &g.Gateways
 	var m *model.Gateways
@@ -234,6 +234,8 @@ func (g *gatewayBuild) assemble() {
 	}
 }
 
+// addPorts adds each port that nginx serves, with a table from hostname to listener. A specific address also gets the listeners on
+// 0.0.0.0 or ::, unless the address is dedicated to certain Gateways.
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.OfProxy() {
@@ -261,7 +263,8 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	m.Listeners = slices.SortedFunc(maps.Values(listeners), func(x, y *model.PortListener) int { return cmp.Compare(x.ID, y.ID) })
 }
 
-// listen has the proxy accept the connections of a slot. A configured listener that will do saves a reload.
+// addSocket makes nginx listen on the slot's address. It reuses a suitable configured listener, which avoids a reload. configuredIndex
+// is the index of the configured listener that covers the address, or -1.
 func (g *gatewayBuild) listen(s *slot, configured int) {
 	out := &g.Gateways
 	if configured >= 0 && g.canServe(g.Options.Listeners[configured], s) {
@@ -288,8 +291,8 @@ func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 	return true
 }
 
-// servesAnyAddress reports whether nothing about a configured listener is meant for the hosts' addresses alone: a load balancer in
-// front, or handshakes that Ingresses have chosen for some names.
+// servesAnyAddress reports whether a configured listener can also serve a pool address. It cannot if it is set up for a load balancer
+// in front of the hosts (PROXY protocol, or another public port), or if Ingresses have changed its TLS settings.
 func (g *gatewayBuild) servesAnyAddress(l model.Listener, scheme model.Scheme) bool {
 	published := g.Options.Settings.HTTPPort
 	if scheme == model.HTTPS {
@@ -299,7 +302,7 @@ func (g *gatewayBuild) servesAnyAddress(l model.Listener, scheme model.Scheme) b
 		(scheme == model.HTTP || !g.Gateways.hostTLS)
 }
 
-// ModelListeners are the configured listeners, and those that Gateways need.
+// ModelListeners returns nginx's listening sockets: the configured ones, and those that Gateways need.
 func (st *Stage) ModelListeners() []model.Listener {
 	if st.Gateways.listeners != nil {
 		return st.Gateways.listeners

@@ -11,13 +11,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// refusedHere says why this host cannot serve a listener at one of its addresses, whatever the other hosts can.
+// checkLocalPort explains why this particular host cannot serve a Gateway listener on an address, or returns "". It also records the
+// port, so that the daemon can check whether another program uses it.
 func (g *gatewayBuild) refusedHere(l *Listener, a netip.AddrPort) string {
 	ofProxy := schemeOf(l.Protocol) != ""
 	if !ofProxy && (l.pooled || l.Protocol != claim.ListenTCP) {
 		return ""
 	}
-	// Such a program may be down just now, and could then not start again.
+	// Reserve the ports of Kubernetes even if they are free now. The program may be restarting, and would then fail to start.
 	if program := kubernetesProgram(l.Port); program != "" && g.configuredAt(a) < 0 && g.runsKubernetes() {
 		return fmt.Sprintf("an edge host is a node of the cluster, and keeps port %d for %s; write another port", l.Port, program)
 	}
@@ -34,7 +35,7 @@ func (g *gatewayBuild) refusedHere(l *Listener, a netip.AddrPort) string {
 	return why
 }
 
-// kubernetesProgram names what listens on a TCP port of a node by default, or is "".
+// kubernetesProgram returns the Kubernetes component that uses a TCP port by default, or "".
 func kubernetesProgram(port uint16) string {
 	switch port {
 	case 2379, 2380, 2381:
@@ -53,7 +54,7 @@ func kubernetesProgram(port uint16) string {
 	return ""
 }
 
-// runsKubernetes reports whether this host has the address of a node or of the API server. VIPs come and go, and do not count.
+// runsKubernetes reports whether this host has the address of a node or of the API server. VIPs do not count, because they move.
 func (st *Stage) runsKubernetes() bool {
 	own := func(a netip.Addr) bool {
 		return a.IsLoopback() ||
@@ -63,7 +64,7 @@ func (st *Stage) runsKubernetes() bool {
 		slices.ContainsFunc(st.Inputs.Last.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, own) })
 }
 
-// TakenPort is another program's hold on the address of a UDP listener.
+// TakenPort describes another program that uses the port of a UDP listener.
 type TakenPort struct {
 	// Why names the program and where it listens.
 	Why string `json:"why"`
@@ -71,8 +72,8 @@ type TakenPort struct {
 	InPart bool `json:"inPart,omitempty"`
 }
 
-// ReportTakenUDP says which of Result.UDPPorts other programs of this host have. It replaces what was said before. The next Build
-// reports them and closes nothing: the kernel leaves a program its packets anyway, and a client's socket may have a port for a moment.
+// ReportTakenUDP sets which of Result.UDPPorts other programs on this host use. The next build reports the conflicts, but keeps
+// forwarding the ports: the kernel delivers a program's packets to it anyway, and a client socket may hold a port only briefly.
 func (st *Stage) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	if !maps.Equal(taken, st.TakenUDP) {
 		st.TakenUDP = maps.Clone(taken)
@@ -80,7 +81,7 @@ func (st *Stage) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	}
 }
 
-// checkUDP notes where other programs get the packets of a UDP listener. They get none that are sent to a VIP.
+// checkUDP records a fault if another program gets the packets of a UDP listener. Packets to a VIP always reach the listener.
 func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
 	if l.Protocol != claim.ListenUDP || l.pooled {
 		return

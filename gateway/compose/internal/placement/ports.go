@@ -11,15 +11,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// slot is one port of one address, and who has it.
+// slot is one port on one address, and the Gateway listeners or the Service that use it.
 type slot struct {
 	address netip.AddrPort
-	pooled  bool         // the address is from a pool, so the unspecified address does not stand for it
-	scheme  model.Scheme // "" if the proxy does not see the connections
-	// owner came first, from namespace.
+	pooled  bool         // The address comes from a pool, so 0.0.0.0 and :: do not cover it.
+	scheme  model.Scheme // "" for plain TCP and UDP, which nginx does not handle
+	// owner describes the first user of the slot, for messages. namespace is that user's namespace.
 	owner, namespace string
 	Listeners        map[model.HostName]*Listener // nil for the stream of a Service
-	nameBytes        int
+	nameBytes        int                          // the encoded size of Listeners
 }
 
 type portNumber struct {
@@ -29,7 +29,7 @@ type portNumber struct {
 
 type slots map[portNumber]map[netip.Addr]*slot
 
-// schemeOf is "" for the protocols that the proxy has no part in.
+// schemeOf returns the scheme with which nginx accepts a protocol, or "" for TCP and UDP.
 func schemeOf(p claim.ListenerProtocol) model.Scheme {
 	if p == claim.ListenHTTP {
 		return model.HTTP
@@ -51,7 +51,7 @@ func (l *Listener) title() string {
 	return fmt.Sprintf("%s %s/%s (%s)", l.Owner.Kind, l.Owner.Namespace, l.Owner.Name, l.Field)
 }
 
-// open returns the slot at the address of s, which is s if there was none.
+// getOrAdd returns the existing slot with the address of s, or else adds s and returns it.
 func (all slots) open(s *slot, transport model.Transport) *slot {
 	key := portNumber{s.address.Port(), transport}
 	if all[key] == nil {
@@ -72,9 +72,10 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 	s.nameBytes += l.nameBytes()
 }
 
-// overlapping lists the slots that would get some of the connections to a, sorted.
+// overlapping lists the slots that would get some of the connections to an address, sorted. dedicated means that 0.0.0.0 and :: do not
+// cover the address, as with a pool address.
 //
-//nolint:revive // flag-parameter: see slot.own
+//nolint:revive // flag-parameter: a property of the address
 func (all slots) overlapping(a netip.AddrPort, transport model.Transport, own bool) []*slot {
 	var found []*slot
 	byAddress := all[portNumber{a.Port(), transport}]
@@ -109,7 +110,7 @@ func (all slots) OfProxy() []*slot {
 
 func compareSlots(x, y *slot) int { return x.address.Compare(y.address) }
 
-// ListenerAt names the listener of a Gateway that has the port of a stream, or is "".
+// ListenerAt describes the Gateway listener that already uses a stream's port, or returns "".
 func (all slots) ListenerAt(stream *model.Stream, own bool) string {
 	for _, s := range all.overlapping(stream.Address, stream.Transport, own) {
 		if s.Listeners != nil {
@@ -119,7 +120,7 @@ func (all slots) ListenerAt(stream *model.Stream, own bool) string {
 	return ""
 }
 
-// reserveStreams keeps the ports of a Service or of a ConfigMap from younger Gateways.
+// reserveStreams reserves the ports of a LoadBalancer Service or a port-map ConfigMap, so that younger Gateways cannot take them.
 func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 	for i := range e.Served.Streams {
 		c := &e.Served.Streams[i]
@@ -146,11 +147,12 @@ func (st *Stage) configuredAt(a netip.AddrPort) int {
 	return -1
 }
 
-// checkPort notes why a listener cannot have its port at one of its addresses.
+// checkPort records a fault if a listener cannot have its port on one of its addresses.
 func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, f *claim.ListenerFaults) {
 	const advice = "write another %s, or give this Gateway an address of its own"
 	scheme := schemeOf(l.Protocol)
-	// A socket on any address keeps a program from listening on all of them. Rules of the kernel for a VIP do not.
+	// The hosts reserve ports such as SSH. An nginx socket on any address would keep sshd from listening on 0.0.0.0, whereas kernel
+	// forwarding rules for a VIP would not.
 	reserved := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
 	if reserved >= 0 && g.configuredAt(a) < 0 &&
 		(scheme != "" || !l.pooled && (g.Options.HostPorts[reserved].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
@@ -168,7 +170,7 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, f *claim.Listene
 		case s.scheme != scheme || scheme == "":
 			f.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
 		case s.address != a && (g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())):
-			// The two share a socket, but not their hostnames.
+			// No conflict: an exclusive address shares the socket, but has its own set of hostnames.
 		case other != nil:
 			f.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
 		case s.nameBytes+l.nameBytes() > MaxPortNameBytes:
@@ -177,7 +179,7 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, f *claim.Listene
 	}
 }
 
-// Sharing returns, by host name, the listeners that have the port of l on one of its addresses.
+// Sharing returns the listeners that share l's port on the given address, by hostname.
 func (all slots) Sharing(l *Listener, a netip.Addr) map[model.HostName]*Listener {
 	return all[portNumber{l.Port, l.transport()}][a].Listeners
 }

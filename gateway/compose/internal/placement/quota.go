@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// What the listeners of one namespace may take. Each port number is a server in nginx.conf that repeats all profiles.
+// These are the quotas for the Gateway listeners of one namespace. Ports are expensive, because each needs a server block in
+// nginx.conf that repeats all proxy settings.
 const (
 	maxListeners         = 2048
 	maxListenerPorts     = 64
@@ -15,9 +16,10 @@ const (
 	maxListenerNameBytes = 192 << 10
 	maxListenerTLSBytes  = 16 << 20
 
-	// allNamespaces is how many times the ports and sockets of one namespace all of them may have together.
+	// All namespaces together may have totalQuotaFactor times the ports and sockets of one namespace.
 	allNamespaces = 4
-	// MaxPortNameBytes keeps the names of two slots within one pushed object.
+	// MaxPortNameBytes limits the hostnames on one address and port. Twice this size must fit into one record of the proxy's state,
+	// because a specific address also gets the hostnames of 0.0.0.0.
 	MaxPortNameBytes = 480 << 10
 )
 
@@ -25,10 +27,10 @@ type listenerShare struct {
 	listeners, nameBytes, tlsBytes int
 	ports                          map[uint16]bool
 	sockets                        map[netip.AddrPort]bool
-	counted                        map[string]bool // IDs of certificates and authorities
+	counted                        map[string]bool // IDs of the certificates and CAs that tlsBytes includes
 }
 
-// listenerShares are by namespace; "" has the sum.
+// usageByNamespace holds the quota usage of each namespace. The key "" holds the total.
 type listenerShares map[string]*listenerShare
 
 func (all listenerShares) of(namespace string) *listenerShare {
@@ -45,7 +47,7 @@ func NameBytes(host model.HostName, id model.ListenerID) int {
 	return len(host) + len(id) + len(`"":"",`)
 }
 
-// tlsBytes are the sizes of what a listener needs in the proxy for TLS, by ID.
+// tlsBytes returns the proxy memory that the listener's certificates and client CAs need, by ID.
 func (l *Listener) tlsBytes() map[string]int {
 	sizes := map[string]int{}
 	for _, c := range l.certificates {
@@ -69,7 +71,7 @@ func (s *listenerShare) hasRoomFor(a netip.AddrPort, shares int) bool {
 	return (s.ports[a.Port()] || len(s.ports) < shares*maxListenerPorts) && (s.sockets[a] || len(s.sockets) < shares*maxListenerSockets)
 }
 
-// takeShare counts a listener for the namespace of its object, or says why there is no room for it.
+// chargeQuota counts a listener against the quota of its namespace. If it does not fit, it returns an error message.
 func (g *gatewayBuild) takeShare(l *Listener) string {
 	own := g.shares.of(l.Owner.Namespace)
 	all := g.shares.of("")
@@ -86,7 +88,7 @@ func (g *gatewayBuild) takeShare(l *Listener) string {
 	}
 	for _, a := range l.Addresses {
 		switch {
-		case schemeOf(l.Protocol) == "" || g.configuredAt(a) >= 0:
+		case schemeOf(l.Protocol) == "" || g.configuredAt(a) >= 0: // nginx needs no new socket.
 		case !own.hasRoomFor(a, 1) || !all.hasRoomFor(a, allNamespaces):
 			return fmt.Sprintf("a namespace may open %d ports for HTTP, HTTPS and TLS, %d if each counts once for each address, "+
 				"and all together %d times "+

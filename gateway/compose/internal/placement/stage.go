@@ -13,7 +13,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Stage holds the allocated addresses and the placed listeners. Its lists and maps are replaced, never changed in place.
+// Stage is the build stage that assigns addresses and ports to Gateways and LoadBalancer Services. Its lists and maps are replaced,
+// never changed in place.
 type Stage struct {
 	*core.State
 	certs     *certs.Stage
@@ -23,16 +24,16 @@ type Stage struct {
 	rules     *rulehost.Stage
 
 	Gateways Gateways
-	// Leases has the addresses of each object that asks for some, and ServiceAddresses lists those that are served.
+	// Leases records the IP addresses assigned to each object. ServiceAddresses lists the assigned addresses that are being served.
 	Leases           []ipam.Lease
 	ServiceAddresses []model.ServiceAddress
 	// Freed lists the addresses that objects have given up.
 	Freed ipam.History
-	// MetalLB has all pools, including those of the configuration.
+	// MetalLB holds all address pools, from MetalLB's objects and from the configuration.
 	MetalLB ipam.MetalLB
-	// leasedHere are the addresses of this host that come from present or past leases.
+	// leasedHere lists the addresses on this host's interfaces that come from current or recently ended leases.
 	leasedHere []netip.Addr
-	// refusedPorts and TakenUDP are what the daemon has found out about the ports of this host.
+	// refusedPorts lists the ports that this host cannot open, and TakenUDP the UDP ports that other programs use. The daemon reports both.
 	refusedPorts map[netip.AddrPort]string
 	TakenUDP     map[netip.AddrPort]TakenPort
 }

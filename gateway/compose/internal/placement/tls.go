@@ -13,10 +13,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxAuthorityBytes keeps the client CAs of a listener within one pushed object.
+// maxAuthorityBytes limits the client CAs of a listener, so that they fit into one record of the proxy's state.
 const maxAuthorityBytes = 256 << 10
 
-// readCertificates closes a listener none of whose certificates can be used.
+// readCertificates loads the certificates of a Gateway listener. If it needs one and none is usable, the listener is closed.
 func (g *gatewayBuild) readCertificates(l *Listener, f *claim.ListenerFaults) {
 	l.offered = g.chooseOffered(l)
 	for _, key := range l.offered {
@@ -42,12 +42,13 @@ func (g *gatewayBuild) readCertificates(l *Listener, f *claim.ListenerFaults) {
 				named = g.namedAmong(l.offered, cert)
 			}
 		}
-		// If a Secret broke while the daemon was down, only the proxy and the stream process have its last good certificate.
+		// List the certificate even if it cannot be read. If its Secret broke while the daemon was down, the proxy and the stream process
+		// still have the last good certificate.
 		l.Served.Certificates = append(l.Served.Certificates, named)
 	}
 	switch {
 	case len(l.certificates) > 0:
-	case l.Protocol == claim.ListenHTTPS && l.Order != "":
+	case l.Protocol == claim.ListenHTTPS && l.Order != "": // The ACME order is still pending.
 		l.Served.Waiting = []model.HostName{l.Host}
 	case !l.OrdersForRoutes && (l.Protocol == claim.ListenHTTPS || len(l.Certificates)+len(l.Stored) > 0):
 		f.Closed = true
@@ -55,7 +56,8 @@ func (g *gatewayBuild) readCertificates(l *Listener, f *claim.ListenerFaults) {
 	}
 }
 
-// readAuthorities closes a listener none of whose bundles can be used. They have no last good version: see authority.
+// readClientCAs loads the CAs that verify client certificates, and closes the listener if none is usable. There is no fallback to a
+// last good version, because that could admit a client that is no longer trusted.
 func (g *gatewayBuild) readAuthorities(l *Listener, f *claim.ListenerFaults) {
 	if l.Clients == nil {
 		return
@@ -88,13 +90,13 @@ func (g *gatewayBuild) readAuthorities(l *Listener, f *claim.ListenerFaults) {
 	l.Served.Clients = &model.ClientAuthorities{ID: id, PEM: g.joined[id], Optional: l.Clients.Optional}
 }
 
-// clientBundle is what one ca.crt of a listener comes to.
+// clientBundle is the result of parsing one ca.crt.
 type clientBundle struct {
 	ca, hash string
 	err      error
 }
 
-// readBundle parses a text once.
+// readBundle parses a CA bundle, or reuses the result from this build or the previous one.
 func (g *gatewayBuild) readBundle(text string) *clientBundle {
 	a := cmp.Or(g.bundles[text], g.Gateways.bundles[text])
 	if a == nil {
@@ -111,10 +113,11 @@ type portName struct {
 	name string
 }
 
-// overlappingCertificates finds the listeners whose certificates are valid for a name that another one on the port has, too.
+// overlappingCertificates finds the listeners that share a port and have certificates that are valid for the same hostname.
 func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) map[model.ListenerID]bool {
 	holders := g.certifiedNames(listeners)
 	overlapping := map[model.ListenerID]bool{}
+	// markOverlap marks each listener in candidates for which others contains a different listener.
 	meet := func(some, others map[model.ListenerID]bool) {
 		for id := range some {
 			if len(others) > 1 || len(others) == 1 && !others[id] {
@@ -127,7 +130,7 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 		_, parent, _ := strings.Cut(at.name, ".")
 		wide := holders[portName{at.port, "*." + parent}]
 		meet(ids, wide)
-		if len(wide) == 1 { // several have met each other
+		if len(wide) == 1 { // Several holders of one wildcard already overlap with each other.
 			meet(wide, ids)
 		}
 	}
@@ -138,7 +141,7 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 }
 
 func (g *gatewayBuild) certifiedNames(listeners []claim.PortListener) map[portName]map[model.ListenerID]bool {
-	const mostNames = 100 // of one certificate: as many as Let's Encrypt issues
+	const mostNames = 100 // per certificate; the same limit as Let's Encrypt's
 	holders := map[portName]map[model.ListenerID]bool{}
 	for i := range listeners {
 		l := g.Placed[listeners[i].ID]
@@ -162,7 +165,7 @@ func (g *gatewayBuild) certifiedNames(listeners []claim.PortListener) map[portNa
 	return holders
 }
 
-// keepCertificate notes the last good certificate of a listener's broken Secret. Its entry keeps its pointer while the Secret is broken.
+// keepCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. An existing entry is reused.
 func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certs.Certificate) {
 	kept := g.Gateways.Kept[key]
 	if kept == nil {

@@ -8,10 +8,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// The access control of a route is identified by a string, model.Route.Checks. It has one entry for each policy with a check,
-// followed by one for the object's own annotations or filters:
+// A check is a piece of access control. The checks of a route are summarized in a string, model.Route.Checks. It has one entry for
+// each policy with a check, followed by one for the object's own annotations or filters:
 //
 //	infra/blocklist for most;shop/login;shop/1f3a…
+//
+// The suffix of an entry gives its strength, by saying for whom the route stays open. " for all" marks rate limits (claim.Limits), and
+// " for most" marks deny-lists (claim.Bans). An entry without a suffix admits only selected clients, as a login does (claim.Selects).
 //
 // Equal strings mean equal checks. The strings never leave the daemon.
 const (
@@ -71,8 +74,8 @@ type Baseline struct {
 	Policies []edgepolicy.Default
 }
 
-// Weaker reports whether one route keeps fewer kinds of clients out than another of its namespace. The baseline applies to both
-// anyway, so it cannot make up for a login or a list that only the other route has.
+// Weaker reports whether route has weaker access control than other, which is in the same namespace. The baseline applies to both, so
+// it cannot make up for a login or an IP list that only the other route has.
 func (b Baseline) Weaker(route, other *model.Route) bool {
 	if StrengthOf(route.Checks) < StrengthOf(other.Checks) {
 		return true
@@ -84,7 +87,8 @@ func (b Baseline) Weaker(route, other *model.Route) bool {
 // ownChecks returns the checks of a route without the baseline.
 func (b Baseline) ownChecks(route *model.Route) string {
 	checks := strings.TrimSuffix(route.Checks, b.Checks)
-	for _, ref := range edgepolicy.Defaults(b.Policies, route.Source.Namespace) { // their entries come first, in this order
+	// The default policies are the first entries, in this order.
+	for _, ref := range edgepolicy.Defaults(b.Policies, route.Source.Namespace) {
 		for _, mark := range []string{separator, limitsMark, bansMark} {
 			checks = strings.TrimPrefix(checks, ref.String()+mark)
 		}

@@ -12,18 +12,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Delegated is an entry of a policy that an object must keep to.
+// Delegated is one delegation rule, together with the EdgePolicy that contains it. The rule says which namespaces may serve which
+// paths of a hostname, for example "/blog belongs to the namespace blog".
 type Delegated struct {
 	*edgepolicy.Delegation
 	Policy snapshot.Key
 }
 
-// Refusal says that a path is not delegated to a namespace.
+// Refusal returns the error message for a path that is not delegated to a namespace.
 func (d Delegated) Refusal(namespace, path string) string {
 	return fmt.Sprintf("EdgePolicy %s does not delegate %s of host %q to namespace %s", d.Policy, problem.Quote(path), d.Host, namespace)
 }
 
-// DelegationsOn lists the entries of some policies that apply to a host name.
+// DelegationsOn lists the delegation rules of the policies that apply to a hostname.
 func DelegationsOn(policies []*edgepolicy.Policy, host model.HostName) (all []Delegated) {
 	for _, p := range policies {
 		for _, d := range p.Delegations(host) {
@@ -33,7 +34,8 @@ func DelegationsOn(policies []*edgepolicy.Policy, host model.HostName) (all []De
 	return all
 }
 
-// Withheld returns the first entry that keeps a part of an extent from a namespace, and a path in that part. The path is "" if none does.
+// FindDenial returns the first rule that denies a namespace some of the paths in extent, and an example of such a path. The path is ""
+// if everything is allowed.
 func Withheld(all []Delegated, namespace string, e edgepolicy.Extent) (by Delegated, path string) {
 	for _, d := range all {
 		if path := d.Withholds(namespace, e); path != "" {
@@ -43,7 +45,8 @@ func Withheld(all []Delegated, namespace string, e edgepolicy.Extent) (by Delega
 	return Delegated{}, ""
 }
 
-// HostWithheld says why a namespace may not have a whole host, or returns "". What has no host name gets only the names that nobody has.
+// WhyHostDenied explains why a namespace may not serve all paths of a hostname, or returns "". The catch-all host is always allowed,
+// because it gets only the hostnames that no other object serves.
 func HostWithheld(policies []*edgepolicy.Policy, namespace string, name model.HostName) string {
 	if name == model.AnyHost {
 		return ""
@@ -55,7 +58,8 @@ func HostWithheld(policies []*edgepolicy.Policy, namespace string, name model.Ho
 	return by.Refusal(namespace, path)
 }
 
-// ExtentOf says which requests a match may take. Conditions only decide among matches of the same path.
+// ExtentOf returns the set of paths that a match may cover. It ignores conditions such as headers, which only choose among matches of
+// the same path. A regex covers everything below the last slash of its literal prefix.
 func ExtentOf(m *claim.Match) edgepolicy.Extent {
 	if !m.Regex {
 		return edgepolicy.Extent{Path: m.Value, Exact: m.Exact, Yields: !m.Exact}

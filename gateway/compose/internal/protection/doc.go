@@ -2,7 +2,7 @@
 //
 // For example, an open Ingress and a younger one with a password both claim /admin. The older one wins, so the password would
 // never be asked for. Such a case is called a gap. FindGaps finds the gaps of one host, and says which requests must fail closed.
-// The package also compares sets of checks, and applies the field delegate of a policy to paths and hosts.
+// The package also compares the access checks of routes, and enforces path delegation (the "delegate" field of an EdgePolicy).
 //
 // It keeps no state. The stages attach and conflict call it. docs/design/0025-protection.md explains the rule.
 package protection

@@ -13,25 +13,30 @@ import (
 	"headgate/gateway/model"
 )
 
-// The bounds of the work on one host. A route that exceeds them is closed as a whole. That hits only the namespace that is at fault:
-// the route is outdated, or has won against a protected rule of its own namespace.
+// This file finds protection gaps. In a gap, a served route gets the requests of a "hidden" rule, but lacks that rule's access checks.
+// For example, an older public Ingress hides a younger one that requires a password for /admin. A gap is closed by rejecting those
+// requests. A route is "withdrawn" if it exists only in the last good version of an invalid object. A "vague" rule stands in for a
+// match that cannot be run. A rule with several backends has one route, called a variant, for each.
+//
+// These constants limit the work for one host. A route that exceeds them rejects all its requests. That affects only the namespace at
+// fault, because the route is either withdrawn, or has won against a protected rule of its own namespace.
 const (
 	maxComparisons   = 1 << 22
 	maxClosingsBytes = 64 << 10 // of one route
-	bytesOfMatch     = 256      // beside its texts
+	bytesOfMatch     = 256      // the fixed size of a match, without its strings
 )
 
 // Hidden is a list of rules that would get some requests of a host if all objects were valid and had no conflicts.
 type Hidden struct {
 	// Rules are in matching order.
 	Rules []Rule
-	// Before get requests ahead of the host.
+	// Before lists the rules that get requests before this host does.
 	Before []Rule
-	// Name and port limit them to some requests of the host.
+	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
 	Why  hiddenBy
-	// SameMatch is set if they have lost only to the rule with their own match.
+	// SameMatch is set if the rules have lost only to a rule with an identical match.
 	SameMatch bool
 	// regexLength is the length that an invalid regular expression would probably have without its mistake.
 	regexLength int
@@ -55,16 +60,16 @@ func StringPrefix(route *model.Route) Hidden {
 	return Hidden{Rules: []Rule{rule}, Why: ByWholeSegments}
 }
 
-// hiddenBy is what keeps rules from their requests.
+// hidingReason says why a rule does not get its requests.
 type hiddenBy uint8
 
-// The reasons for which a rule does not get its requests.
+// Each constant names the thing that hides the rule.
 const (
 	ByWithdrawn     hiddenBy = iota // a rule of a last good version that the newest one lacks
 	ByConflict                      // an older object
-	ByRight                         // an older route that may keep them: it has the same match, or its listener verifies clients
+	ByRight                         // an older route that may keep the requests: its match is identical, or its listener verifies clients
 	ByWithdrawnHost                 // the other side of a conflict, which wins the hostname only through a last good version
-	ByInvalidRegex                  // a mistake in their own regular expression
+	ByInvalidRegex                  // a mistake in the rule's own regex
 	ByWholeSegments                 // headgate's prefixes match whole segments, unlike those of the old gateway
 )
 
@@ -104,16 +109,17 @@ type comparison struct {
 	listeners []model.Listener
 	served    []Rule
 	work      int // pairs of rules compared so far
-	// skipped has a rule for each namespace, and under "" one of any.
+	// skipped holds a rule that was not compared because of maxComparisons, for each namespace. The key "" holds any such rule.
 	skipped map[string]*Rule
 }
 
+// compare finds the gaps for one list of hidden rules, and closes them where necessary.
 func (c *comparison) compare(h *Hidden) {
 	served := c.served
 	if h.Why == ByWithdrawn {
 		served = slices.DeleteFunc(slices.Clone(served), func(r Rule) bool { return !r.Withdrawn })
 	}
-	closedBy := map[*Rule][]int{}
+	closedBy := map[*Rule][]int{} // for each served rule, the indexes of the hidden rules that close it
 	for i := range h.Rules {
 		s := &h.Rules[i]
 		if s.Checks == "" || s.Withdrawn || s.Variant.Follows() {
@@ -139,10 +145,10 @@ func (c *comparison) compare(h *Hidden) {
 	}
 }
 
-// reached yields the routes that may get requests which s, the hidden rule i, would get.
+// reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
 func (c *comparison) reached(served []Rule, s *Rule, h *Hidden, i int) iter.Seq[*Rule] {
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(s) }
-	yields := s.Match.Vague || s.Match.Path.Under != "" // to some routes that follow it
+	yields := s.Match.Vague || s.Match.Path.Under != ""
 	return func(yield func(*Rule) bool) {
 		first := true
 		for k := range served {
@@ -153,10 +159,12 @@ func (c *comparison) reached(served []Rule, s *Rule, h *Hidden, i int) iter.Seq[
 			if first {
 				first = false
 				c.work = c.work + len(h.Before) + i
+				// If an earlier rule would take all its requests anyway, the rule protects nothing.
 				if slices.ContainsFunc(h.Before, takesAll) || slices.ContainsFunc(h.Rules[:i], takesAll) {
 					return
 				}
 			}
+			// Stop at the first rule that certainly takes all remaining requests.
 			lastVariant := k+1 == len(served) || !served[k+1].Variant.Follows()
 			if !yield(r) || lastVariant && !r.Match.Vague && r.Match.Path.Under == "" && r.covers(s) {
 				return
@@ -165,7 +173,7 @@ func (c *comparison) reached(served []Rule, s *Rule, h *Hidden, i int) iter.Seq[
 	}
 }
 
-// judge reports whether the served rule r lacks a check that the hidden rule s asks for, and whether those requests must fail.
+// classifyGap reports whether the served rule lacks a check of the protected rule, and whether those requests must be rejected.
 func (c *comparison) judge(r, s *Rule, h *Hidden) (found, closed bool) {
 	why := h.Why
 	hasChecks := Satisfies(r.Checks, s.Checks)
@@ -190,7 +198,8 @@ func (c *comparison) judge(r, s *Rule, h *Hidden) (found, closed bool) {
 	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(r, h)) > 0 && r.Source.Namespace == s.Source.Namespace
 }
 
-// uncheckedPorts narrows h.Port, where 0 means all, to the ports on which the winner of a conflict asks for no client certificate.
+// uncheckedPorts returns the ports on which the winner of a conflict requires no client certificate, within hidden.Port. 0 means all
+// ports.
 func (c *comparison) uncheckedPorts(r *Rule, h *Hidden) (ports []uint16) {
 	port := h.Port
 	check, asks := model.FilterOf[clientcertificate.Filter](r.Filters)
@@ -205,7 +214,8 @@ func (c *comparison) uncheckedPorts(r *Rule, h *Hidden) (ports []uint16) {
 	return collection.SortedUnique(ports, cmp.Compare)
 }
 
-// close closes what rule i would get of the requests of r. closing are all rules that close some of them.
+// closeGap makes a served route reject the requests that hidden.Rules[i] would get. closingRules holds the indexes of all hidden rules
+// that close a part of this route.
 func (c *comparison) close(r *Rule, h *Hidden, i int, closing []int) {
 	if _, closed := c.Whole[r.Route]; closed {
 		return
@@ -219,6 +229,7 @@ func (c *comparison) close(r *Rule, h *Hidden, i int, closing []int) {
 		c.skip(s, h.Why)
 		return
 	}
+	// Exempt the requests that an earlier hidden rule would get, unless that rule closes the route too.
 	for k := range h.Rules[:i] {
 		before := &h.Rules[k]
 		if _, closes := slices.BinarySearch(closing, k); closes || before.Withdrawn || before.Variant.Follows() ||
@@ -242,7 +253,7 @@ func (c *comparison) close(r *Rule, h *Hidden, i int, closing []int) {
 	}
 }
 
-// skip notes a rule that there is no time to compare.
+// recordSkipped records a rule that exceeds maxComparisons. It keeps the strongest such rule of each namespace.
 func (c *comparison) skip(s *Rule, why hiddenBy) {
 	c.skipped[""] = s
 	if why == ByWithdrawn || why == ByRight || s.Checks == c.baseline.Checks {
@@ -253,7 +264,7 @@ func (c *comparison) skip(s *Rule, why hiddenBy) {
 	}
 }
 
-// closeForSkipped closes every route that such a rule could have closed.
+// closeForSkipped fails closed: it rejects all requests of each route that a skipped rule might have closed.
 func (c *comparison) closeForSkipped() {
 	for _, r := range c.served {
 		s := c.skipped[r.Source.Namespace]
@@ -267,16 +278,16 @@ func (c *comparison) closeForSkipped() {
 	}
 }
 
-// closingsBytes is an upper bound of what they take in the proxy.
+// closingsBytes returns an upper bound on the proxy memory that the closings need.
 func closingsBytes(closings []model.Closing) (size int) {
-	const escaped = 2 * 6 // a regex stands there twice, and JSON may make six bytes of one
+	const escaped = 2 * 6 // A regex is stored twice, and JSON may escape one byte as six.
 	for i := range closings {
 		size += (1+len(closings[i].Except))*bytesOfMatch + escaped*len(closings[i].String())
 	}
 	return size
 }
 
-// Duplicates gives the places of the protected routes of a listener whose match an earlier rule has.
+// Duplicates returns the indexes of the protected routes whose match is identical to that of an earlier route.
 func Duplicates(routes []*model.Route, common string) (places []int) {
 	seen := map[model.PathMatch]map[string]bool{} // for the paths of protected routes: the conditions so far
 	for _, r := range routes {

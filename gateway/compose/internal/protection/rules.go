@@ -8,15 +8,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// Rule is a route together with what can be said of the requests that it matches without running a regular expression.
+// Rule is a route prepared for comparison with other routes. It holds the facts about the route's paths that are known without running
+// a regex.
 type Rule struct {
 	*model.Route
-	Place int // in its host
-	// match has a regex as one of an Ingress is run, whichever kind the route is of.
+	Place int // the position among the routes of its host
+	// match is the normalized match. A Gateway API regex is converted to the form that Ingress regexes have.
 	match model.Match
-	// text is what all its paths begin with, in lower case. A prefix has no slash at its end.
+	// literalPrefix is the text that all matching paths start with, in lower case. For a Prefix match, it has no trailing slash.
 	text string
-	// literal is set if the path is no more than that text, compared as the type of the match says.
+	// literal is set if the path is plain text, so that literalPrefix and the type of match describe it completely.
 	literal bool
 }
 
@@ -46,7 +47,7 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 
 func (r *Rule) is(t model.PathType) bool { return r.match.Path.Type == t }
 
-// overlaps reports whether some request may match both.
+// overlaps reports whether a request may match both rules.
 func (r *Rule) overlaps(o *Rule) bool {
 	if len(r.text) > len(o.text) {
 		r, o = o, r
@@ -61,7 +62,7 @@ func (r *Rule) overlaps(o *Rule) bool {
 	return !r.is(model.PathExact)
 }
 
-// covers reports whether it certainly matches every request that o matches.
+// covers reports whether r certainly matches every request that o matches.
 func (r *Rule) covers(o *Rule) bool {
 	mine := r.match.Path
 	other := o.match.Path
@@ -78,7 +79,7 @@ func (r *Rule) covers(o *Rule) bool {
 	return false
 }
 
-// narrowerThan reports whether it would go before the protected rule of the other side of a conflict, if both were served.
+// narrowerThan reports whether r is more specific than the protected rule, so that it would win even if both were served.
 func (r *Rule) narrowerThan(protected *Rule) bool {
 	depth := func(of *Rule) int {
 		if of.is(model.PathExact) {

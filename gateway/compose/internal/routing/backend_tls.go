@@ -17,7 +17,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// setBackendTLS sets the identity of a route that speaks TLS to its peers, or says why that cannot be.
+// setBackendTLS gives a route with an HTTPS or GRPCS backend its "identity": the client certificate, CA and other TLS settings from
+// the proxy-ssl-* annotations. It returns a reason if the route must return 503, and otherwise "".
 func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
 	t := c.Path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
@@ -34,6 +35,7 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 	h.SeenSecrets = append(h.SeenSecrets, key)
 	h.PeerSecretKeys = append(h.PeerSecretKeys, key)
 	secret, err := h.certs.ReadPeerSecret(key)
+	// Verification needs a CA. If the Secret has lost its ca.crt, fall back to the last version that had one.
 	if t.Verify && secret != secret.WithCA() {
 		secret = secret.WithCA()
 		if err == nil {
@@ -68,7 +70,7 @@ func (h *Builder) notePeerSecret(c *ClaimedPath, key snapshot.Key, last *certs.K
 	h.Problems = append(h.Problems, p.UntilThen(problem.Refused, "the paths that need it answer 503"))
 }
 
-// identity makes the identity of a route, once for each host.
+// buildIdentity returns the identity for the given settings. Routes of a host with equal settings share one value.
 func (h *Builder) identity(t *claim.PeerTLS, secret *certs.KeptSecret, ref upstream.Ref) *model.Identity {
 	i := &model.Identity{
 		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey), Verify: t.Verify, Depth: usualAsZero(t.Depth, 1),
@@ -81,12 +83,12 @@ func (h *Builder) identity(t *claim.PeerTLS, secret *certs.KeptSecret, ref upstr
 	}
 	switch {
 	case !t.Verify && !t.ServerName:
-		i.Name = "" // nobody would look at it
+		i.Name = "" // The name is used only for verification and SNI.
 	case t.NameOfHost:
 		i.Name = h.Name
 	case i.Name == "":
-		// The name of the pool, which nginx would take, stands in nobody's certificate. A Service whose name is no
-		// label of DNS, as only manifests have it, keeps that one.
+		// Default to the Service's DNS name. nginx would use the name of its upstream block, which no certificate contains. That remains the
+		// fallback for a Service from a manifest file whose name is not a valid DNS label.
 		if name, err := model.ParseHostName(ref.Service.Name + "." + ref.Service.Namespace + ".svc"); err == nil {
 			i.Name = name
 		}
@@ -99,16 +101,16 @@ func (h *Builder) identity(t *claim.PeerTLS, secret *certs.KeptSecret, ref upstr
 	return i
 }
 
-// identityID hashes the content. The key enters as bytes: in JSON it would be redacted.
+// identityID hashes an identity. The private key is appended separately, because JSON redacts it.
 func identityID(i *model.Identity) model.IdentityID {
 	text, err := json.Marshal(i)
 	if err != nil {
-		panic("compose: an identity cannot be written: " + err.Error()) // every field of it can
+		panic("compose: an identity cannot be written: " + err.Error()) // All its fields can be marshalled.
 	}
 	return model.IdentityID(filter.Hash(append(text, i.Key...)))
 }
 
-// dropUnused forgets the parts of profiles that no route has in the end.
+// dropUnused removes the identities and FastCGI settings that none of the final routes uses.
 func (h *Builder) dropUnused(profiles []model.Profile) {
 	if len(h.identities)+len(h.fastcgis) == 0 {
 		return

@@ -6,10 +6,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// choice is what the paths of one object to one service have in common.
+// balancingChoice says how the paths of one Ingress or route balance requests to one Service.
 type choice struct {
-	Variant string // name, or ""
-	Cookie  bool   // a sticky cookie whose path is that of the rule
+	Variant string // names a separate upstream with the object's settings; "" means the Service's own upstream
+	Cookie  bool   // there is a sticky cookie, whose Path attribute is the rule's path
 }
 
 type choiceKey struct {
@@ -17,7 +17,7 @@ type choiceKey struct {
 	service snapshot.Key
 }
 
-// ChooseBalancing finds out whether the object changes how the service is balanced.
+// ChooseBalancing determines whether an object's annotations override the balancing settings of a Service. The result is cached.
 func (h *Builder) ChooseBalancing(over *claim.Balancing, service *snapshot.Service) choice {
 	if over == nil {
 		return choice{}
@@ -35,7 +35,8 @@ func (h *Builder) ChooseBalancing(over *claim.Balancing, service *snapshot.Servi
 	return c
 }
 
-// WithWrittenPort notes in a sticky cookie how the backend names its port, unless it does so by its number.
+// WithWrittenPort records the backend's port in the sticky cookie's settings as the user wrote it, for example "http". It returns the
+// settings unchanged if the user wrote the Service's port number.
 func WithWrittenPort(over *claim.Balancing, backend claim.Backend, port uint16) *claim.Balancing {
 	if over == nil || !over.Affinity || backend.PortNumber == port {
 		return over

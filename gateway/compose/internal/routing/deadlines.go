@@ -8,20 +8,21 @@ import (
 	"headgate/gateway/model"
 )
 
-// longestSilence is as long as nginx's timers can be.
+// maxIdleTimeout is about the longest timeout that nginx's timers support.
 const longestSilence = 24 * 24 * time.Hour
 
-// addDelivery gives a route its deadlines, retries, session and pushed TLS.
+// addDelivery applies a model.Delivery to a route: the Gateway API settings for deadlines, retries, session persistence and backend TLS.
 func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
 	d := settings.Delivery
-	if d == nil && !settings.Patient || r.Elsewhere() {
+	if d == nil && !settings.Patient || r.Elsewhere() { // There is nothing to apply, or the route only redirects.
 		return
 	}
+	// Raise nginx's idle timeouts, so that they do not end a request before its deadline.
 	if settings.Patient {
 		silence := longestSilence
 		if d != nil {
-			silence = min(silence, cmp.Or(d.Try, d.Request, silence)+time.Second) // the deadline comes first
+			silence = min(silence, cmp.Or(d.Try, d.Request, silence)+time.Second) // The extra second lets the deadline expire first.
 		}
 		r.Timeouts.Send = max(r.Timeouts.Send, silence)
 		r.Timeouts.Read = max(r.Timeouts.Read, silence)
@@ -32,7 +33,8 @@ func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	}
 }
 
-// supervised returns the twin of a profile for routes with a Delivery. nginx itself must not retry answers there.
+// supervisedProfile returns the variant of an nginx profile for routes with a Delivery. The Delivery decides whether to retry a
+// response, so nginx itself may retry only errors and timeouts.
 func supervised(p model.Profile) model.Profile {
 	const unanswered = model.RetryError | model.RetryTimeout
 	if p.RetryOn != 0 {
@@ -42,7 +44,7 @@ func supervised(p model.Profile) model.Profile {
 	return p
 }
 
-// supervisedTwins returns that twin of a profile in the clear, and the same over TLS.
+// supervisedProfiles returns that variant twice: for cleartext backends, and for TLS backends.
 func supervisedTwins(p model.Profile) []model.Profile {
 	secured := p
 	secured.Protocol = model.ProtocolHTTPS

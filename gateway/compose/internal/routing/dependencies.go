@@ -10,13 +10,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Use records which objects a unit was made from, and counts it as a user of its upstreams, certificates and profiles.
+// Use registers the output of a unit, which is one Ingress host, one Gateway API route or one policy. It records which objects the
+// unit depends on, and increments the reference counts of its upstreams, certificates and other shared values.
 func (st *Stage) Use(u core.Unit, out *Output) {
 	for _, key := range out.services {
 		st.unitsOfService.Add(key, u)
 	}
 	for _, key := range out.Secrets {
 		st.unitsOfSecret.Add(key, u)
+		// Secrets that are not watched automatically must be fetched by name. Certificates from ACME are not in the cluster at all.
 		collection.Mark(st.unlistedSecrets, key, key.Namespace != claim.IssuedNamespace && !st.Inputs.ListsSecret(key))
 	}
 	for _, key := range out.configMaps {
@@ -76,10 +78,11 @@ func (st *Stage) Release(u core.Unit, out, next *Output) {
 	}
 }
 
-// MarkConfigMap marks the units that were made from a ConfigMap.
+// MarkConfigMap marks the units that depend on a ConfigMap for rebuilding.
 func (st *Stage) MarkConfigMap(key snapshot.Key) { st.unitsOfConfigMap.Each(key, st.Inputs.MarkUnit) }
 
-// MarkDependents marks the hosts that changed Services and Secrets reach. Policies have been resolved by then.
+// MarkDependents marks the units that depend on a changed Service or Secret for rebuilding. It skips policies, which an earlier stage
+// has already updated.
 func (st *Stage) MarkDependents() {
 	st.EachDependent(func(u core.Unit) {
 		if _, isPolicy := u.Policy(); !isPolicy {

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fastCGI gives a route its FastCGI parameters, or returns why it is closed.
+// setFastCGI gives a route its FastCGI index and parameters. It returns a reason if the route must return 503, and otherwise "".
 func (h *Builder) fastCGI(c *ClaimedPath, r *model.Route) string {
 	if r.Profile.Protocol != model.ProtocolFastCGI {
 		return ""

@@ -21,7 +21,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// filterWorld implements filter.World for one path. It notes each read in the host, which is built again when that object changes.
+// filterWorld implements filter.World, through which the filters of one path look up Secrets, ConfigMaps and Services. It records each
+// lookup as a dependency, so that the path is rebuilt when that object changes.
 type filterWorld struct {
 	*Builder
 	c   *ClaimedPath
@@ -45,6 +46,7 @@ func (w *filterWorld) Report(p problem.Problem) { w.Problems = append(w.Problems
 
 func (w *filterWorld) Tune(p *claim.Proxying) { w.tuneProxying(w.env.Route, p) }
 
+// Secret returns an Opaque Secret of the object's namespace. content describes the expected entries, for error messages.
 func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error) {
 	namespace := w.c.Version.Meta.Namespace
 	key := ref.In(namespace)
@@ -59,17 +61,17 @@ func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content strin
 	w.SeenSecrets = append(w.SeenSecrets, key)
 	w.PeerSecretKeys = append(w.PeerSecretKeys, key)
 	switch secret := w.Inputs.Secrets[key]; {
-	case secret == nil || secret.Type == core.TLSSecretType: // nothing bounds the number of those
+	case secret == nil || secret.Type == core.TLSSecretType: // TLS Secrets are not accepted, because their number is not limited.
 		why := fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", problem.SecretName(key), content)
 		return nil, w.env.RefuseMissing(setting, problem.SecretNotFound, problem.Ref{Kind: "Secret", Key: key}, why)
-	case secret.Draft != nil:
+	case secret.Draft != nil: // The Secret's manifest has an invalid edit.
 		return nil, w.env.Refuse(setting, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
 	default:
 		return secret, nil
 	}
 }
 
-// inUse reports whether a host names this version of a Secret.
+// inUse reports whether this is the current version of a Secret, and some object references it.
 func (st *Stage) inUse(secret *snapshot.Secret) bool {
 	return st.Inputs.Secrets[secret.Key] == secret && st.certs.PeerSecretUsers[secret.Key] > 0
 }
@@ -98,7 +100,7 @@ func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*sna
 	return configMap, nil
 }
 
-// refuseConfigMap closes the paths that need a ConfigMap. If creating the ConfigMap would fix that, the problem says so.
+// refuseConfigMap makes the paths that need a ConfigMap fail closed. If creating the ConfigMap would fix that, the problem says so.
 func (w *filterWorld) refuseConfigMap(key snapshot.Key, setting claim.Setting, why string) error {
 	err := w.env.RefuseConfigMap(key, setting, why)
 	if w.mayReadConfigMap(key) && w.Inputs.ConfigMaps[key] == nil {
@@ -111,7 +113,8 @@ func (w *filterWorld) mayReadConfigMap(key snapshot.Key) bool {
 	return key.Namespace == w.c.Version.Meta.Namespace || slices.Contains(w.Options.SharedConfigMaps, key)
 }
 
-// OptionalConfigMap serves the paths as older releases did, which read no ConfigMaps.
+// OptionalConfigMap is like ConfigMap, but only warns if headgate is not permitted to read it. Older releases read no ConfigMaps, and
+// the paths that they served must keep working.
 func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
 	if ref.Name == "" {
 		return nil, nil
@@ -125,7 +128,7 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 	return w.ConfigMap(ref, setting)
 }
 
-// findConfigMap says why a ConfigMap cannot be used, and whether the administrator has allowed it: by the roles, or by sharedConfigMaps.
+// findConfigMap returns a ConfigMap, or the reason why it cannot be used. allowed is false if RBAC or sharedConfigMaps denies access.
 func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, why string, allowed bool) {
 	if !w.mayReadConfigMap(key) {
 		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", false
@@ -137,11 +140,11 @@ func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, wh
 	case found.Unreadable != "":
 		return nil, found.Unreadable, !found.Forbidden
 	default:
-		return found.Bounded(), "", true // those from manifests arrive whole
+		return found.Bounded(), "", true // ConfigMaps from manifest files have not been limited in size yet.
 	}
 }
 
-// encodedSize is what entries take as JSON, if they have no control characters but tabs.
+// encodedSize returns the size of the entries in JSON. It assumes that tabs are the only control characters.
 func encodedSize(data map[string]string) int {
 	size := 0
 	for key, value := range data {
@@ -150,6 +153,7 @@ func encodedSize(data map[string]string) int {
 	return size
 }
 
+// Backend returns the upstream for a Service that a filter calls, such as a mirror.
 func (w *filterWorld) Backend(to claim.Callee) (model.UpstreamID, error) {
 	other := *w.c
 	other.Path = &claim.Path{Position: w.c.Path.Position, Backend: to.Backend, Settings: to.Settings}
@@ -161,6 +165,8 @@ func (w *filterWorld) Backend(to claim.Callee) (model.UpstreamID, error) {
 	return ref.ID(), nil
 }
 
+// FirstPort returns the upstream for the first port of a Service. protected is true if the Service is behind access control somewhere,
+// or is the path's own backend.
 func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
 	ref, found := w.firstPort(w.c, key, setting)
 	if !found {
@@ -182,6 +188,7 @@ func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remot
 	return to, b.found, nil
 }
 
+// Share registers a value that is sent to the proxy once for all routes. value is called only if the name is new.
 func (w *filterWorld) Share(name string, value func() any) {
 	collection.Store(&w.shared, name, cmp.Or(w.shared[name], w.sharedValues.Get(name)))
 	if w.shared[name] == nil {
@@ -191,8 +198,8 @@ func (w *filterWorld) Share(name string, value func() any) {
 
 func (w *filterWorld) ShareClients(c *model.Clients) string { return luastate.ClientsName(w.OpenTo(c)) }
 
-// Plugin also keeps the profiles of usual routes in nginx.conf, with and without the phase for bodies. So the plugin can be installed, and
-// get that hook or lose it, without a reload.
+// Plugin looks up a plugin. It also keeps the default profiles (sets of nginx directives) in nginx.conf, both with and without a body
+// filter. The plugin can then be installed, and add or remove its body hook, without an nginx reload.
 func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	ingress := w.DefaultProfile
 	rule := ForFilters(w.ruleProfile())
@@ -209,8 +216,9 @@ func (w *filterWorld) Provider(id string) *snapshot.Provider {
 	return w.Inputs.Providers[id]
 }
 
-// Server sends calls to this gateway through its listener. The routes that a worker would find depend on the listener of the client's
-// request, so a tenant's Gateway could answer in the place of the provider. At the listener, the certificate proves who answers.
+// Server returns the upstream for the URL of an identity provider. If the URL points to this gateway, the call goes through the HTTPS
+// listener, where the certificate authenticates the server. Routing it inside nginx would depend on the listener of the client's
+// request, so a tenant's Gateway could impersonate the provider.
 func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
 	b := &remoteBuild{Builder: w.Builder, version: w.c.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
@@ -232,7 +240,8 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 	return id, b.found
 }
 
-// OwnListener does not ask whether some object has the host. The caller verifies the certificate, which proves who answers.
+// OwnListener returns an upstream for this gateway's HTTPS listener, if DNS does not know the URL's host. It does not check that any
+// object serves that host, because the caller verifies the certificate.
 func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 	b := &remoteBuild{Builder: w.Builder, version: w.c.Version, url: url}
 	answer := b.Inputs.Resolutions[url.Host]
@@ -269,7 +278,7 @@ func (b *remoteBuild) localAddressOf(listener model.Listener) (_ netip.Addr, fou
 	return netip.Addr{}, false
 }
 
-// servicesBehind lists a Service and those that it may lead to as an ExternalName, whatever DNS says.
+// servicesBehind lists a Service and the chain of Services that its ExternalName may refer to, regardless of DNS.
 func (h *Builder) servicesBehind(key snapshot.Key) []snapshot.Key {
 	keys := []snapshot.Key{key}
 	for range snapshot.MaxAliases {
