@@ -8,9 +8,10 @@ import (
 )
 
 // A pod that leaves its Service keeps its open connections, so that it can finish its work. If its node is dead, nobody ever closes
-// them. This file finds such endpoints. It needs both signs: the cluster has removed the endpoint, and this host's probes fail.
+// them. This file finds such "abandoned" endpoints, and the VIP process (headgate's privileged network process) then resets their
+// connections. An endpoint is abandoned only if the cluster has removed it and this host's probes of its node fail.
 const (
-	// deadBeforeReset lets connections survive a short fault of the network.
+	// deadBeforeReset is how long a node must be unreachable, so that connections survive a short network fault.
 	deadBeforeReset = 10 * time.Second
 	// rememberRemoval is how long the node of a removed endpoint stays under watch.
 	rememberRemoval = 10 * time.Minute
@@ -29,7 +30,8 @@ type removal struct {
 
 // noteRemoval remembers an endpoint whose connections may outlive it.
 func (p *Planner) noteRemoval(n *node, terms *Terms, e Endpoint) {
-	if terms.UDP || e.ByHand { // UDP flows move at once, and an endpoint that was written by hand need not be on its node
+	// UDP flows move to another endpoint at once, and a manually written endpoint may not really be on this node.
+	if terms.UDP || e.ByHand {
 		return
 	}
 	if len(n.removals) >= maxPerNode {
@@ -38,8 +40,8 @@ func (p *Planner) noteRemoval(n *node, terms *Terms, e Endpoint) {
 	n.removals = append(n.removals, removal{e.Address, terms.NodePort, p.in.Now})
 }
 
-// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that have led to them. It must run before freeze,
-// because a node behind a router is no longer probed once its last endpoint is gone, and freeze then forgets that it was lost.
+// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them. It must run before updateFreeze: a
+// node behind a router is no longer probed once its last endpoint is gone, and updateFreeze then clears its lostSince.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.sorted {
 		for len(n.removals) > 0 && p.in.Now.Sub(n.removals[0].at) > rememberRemoval {
@@ -58,7 +60,7 @@ func (p *Planner) findAbandoned() []netip.AddrPort {
 	return list[:min(len(list), maxAbandoned)]
 }
 
-// isSurelyDead is false while the fault may be that of this host's own link.
+// isSurelyDead reports whether a node has been unreachable for long enough, and the cause is not this host's own network.
 func (p *Planner) isSurelyDead(n *node) bool {
 	return !n.lostSince.IsZero() && !n.cut && !p.held(n) && !p.before(n.lostSince.Add(deadBeforeReset))
 }
@@ -85,7 +87,7 @@ func (p *Planner) abandonDeletedNode(n *node) {
 	p.abandonRemovals(n)
 }
 
-// spareEndpointsInUse drops the addresses that another Service still lists, or that a new pod has got.
+// spareEndpointsInUse removes addresses from the abandoned set if another Service still lists them, or a new pod has reused them.
 func (p *Planner) spareEndpointsInUse() {
 	for _, n := range p.sorted {
 		for _, u := range n.uses {

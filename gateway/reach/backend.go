@@ -11,29 +11,32 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Backend is a port of a Service that is served. It is never changed, and keeps its pointer while it stays equal.
+// Backend is one port of a Service in one cluster, with its endpoints. It is immutable. An unchanged Backend keeps its pointer, so
+// comparing pointers detects changes.
 type Backend struct {
 	Terms
 	// Endpoints have passed the deny-list, and are sorted by Endpoint.Compare.
 	Endpoints []Endpoint
-	// NeedsCompanion is set if the Service has no NodePort of its own for this port, and cannot be reached without one.
+	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
+	// Service that headgate creates for the same pods.
 	NeedsCompanion bool
-	// HomeOnly says why only the home cluster serves the upstream, although other clusters list its namespace.
+	// HomeOnly explains why only the home cluster (the cluster that defines the routes) serves the upstream, although other clusters are
+	// configured for its namespace.
 	HomeOnly string
 }
 
 // Terms are the settings of a Service that decide how one of its ports is reached.
 type Terms struct {
 	Upstream   model.UpstreamID
-	Service    snapshot.Key // that has the pods; behind an ExternalName it is not the one that Upstream names
+	Service    snapshot.Key // Service owns the pods. If Upstream names an ExternalName Service, this is its target.
 	Mode       model.ReachMode
-	NodePort   uint16 // 0: there is none
+	NodePort   uint16 // 0 if the port has no NodePort
 	Local      bool   // externalTrafficPolicy: Local
-	PreferIPv6 bool   // IPv6 is its primary family
-	UDP        bool   // probes use TCP, so the best answer is a reset
-	// Companion is set if NodePort and Local are those of the Service's companion.
+	PreferIPv6 bool   // IPv6 is the Service's primary IP family
+	UDP        bool   // probes use TCP, so a UDP port can at best respond with a reset
+	// Companion is set if NodePort and Local come from the companion Service.
 	Companion bool
-	Port      uint16 // of the Service
+	Port      uint16 // the Service's port number
 	// Cluster is the snapshot.Cluster.Qualifier of the cluster that has the pods. An upstream has one Backend for each cluster.
 	Cluster string
 }
@@ -41,10 +44,10 @@ type Terms struct {
 // Endpoint is one address of a pod that is ready or draining.
 type Endpoint struct {
 	Address netip.AddrPort
-	// Node and Pod are names, or "" where the EndpointSlice has none.
+	// Node and Pod are the names from the EndpointSlice, or "" if it has none.
 	Node, Pod string
 	Draining  bool
-	ByHand    bool // no controller ensures that it is a pod on that node
+	ByHand    bool // written manually, so it may not be a pod on that node
 }
 
 // Compare sorts by address.
@@ -86,12 +89,12 @@ func (t *Terms) namespace() string {
 	return namespace
 }
 
-// wantsPods is also true where NodePorts are asked for and there is none.
+// wantsPods reports whether pod IPs should be tried. They are also the fallback if the mode is NodePort but there is no NodePort.
 func (t *Terms) wantsPods() bool { return t.Mode != model.ReachNodePort || t.NodePort == 0 }
 
 func (t *Terms) allowsNodePort() bool { return t.Mode != model.ReachPod && t.NodePort != 0 }
 
-// use is an endpoint of a backend, in the list of its node.
+// use is an endpoint in the list of its node, together with the settings of its backend.
 type use struct {
 	address          netip.AddrPort
 	terms            *Terms
@@ -116,7 +119,7 @@ func (p *Planner) takeBackends(next sorted.List[*Backend]) {
 		case old != nil && old.Terms == b.Terms:
 			gone, added = difference(gone, added)
 		default:
-			p.terms[id] = new(b.Terms) // a copy, which does not keep old endpoints alive
+			p.terms[id] = new(b.Terms) // copy, so that the old Backend's endpoints can be garbage collected
 		}
 		p.dropUses(before, gone)
 		p.addUses(p.terms[id], added)
@@ -156,7 +159,7 @@ func (p *Planner) dropUses(terms *Terms, endpoints []Endpoint) {
 	}
 }
 
-// difference drops what two sorted lists have in common.
+// difference returns the endpoints that are only in old, and the endpoints that are only in next. Both lists must be sorted.
 func difference(old, next []Endpoint) (gone, added []Endpoint) {
 	for len(old) > 0 && len(next) > 0 {
 		switch {

@@ -7,24 +7,27 @@ import (
 	"time"
 )
 
-// check is the probe of one node by one method.
+// check is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route or a
+// NodePort. In each round, the prober opens TCP connections to a few targets. A single pod may be blocked by a NetworkPolicy, so the
+// targets rotate through a longer list of candidates until one accepts.
 type check struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
-	targets    []netip.AddrPort // never changed in place: the prober has them
+	targets    []netip.AddrPort // shared with the prober, so never modified in place
 	stale      bool             // the candidates may have changed
-	// sample is how many candidates are tried without a pause when none answers. failed are those of them that have not accepted a
-	// connection since any target last did.
+	// The first sampleSize candidates are the sample, which is tried without pauses while no target responds. failed lists the sample's
+	// candidates that have failed since the last accepted connection.
 	sample int
 	failed []netip.AddrPort
-	// connected is set once a target has accepted a connection. A reset can also come from a firewall in between.
+	// connected is set once a target has accepted a connection. A reset proves less, because a firewall on the way may send it.
 	connected bool
-	// rejected is set from a rejection until the probe succeeds. A node sends one ICMP error a second, so most rounds time out.
+	// rejected is set by an ICMP rejection, and stays set until the probe succeeds. A node sends only one ICMP error per second, so most
+	// rounds in between simply time out.
 	rejected bool
 	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
 	udpOnly  bool
-	nextTurn time.Time // of other candidates; the prober tries new targets at once
-	result   Probe     // without attempts before the first round
+	nextTurn time.Time // the earliest time to rotate to other candidates; the prober tries new targets at once
+	result   Probe     // has no attempts before the first round
 }
 
 func (c *check) active() bool { return len(c.targets) > 0 }
@@ -47,7 +50,7 @@ func (c *check) saw(outcome Outcome) bool {
 	return slices.ContainsFunc(c.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
-// searching reports whether further candidates may still succeed, because only the pods tried so far may be closed.
+// searching reports whether a failing probe may still succeed: a target has just accepted, or part of the sample is untried.
 func (c *check) searching() bool {
 	if c.accepted() {
 		return !c.result.Up
@@ -68,7 +71,7 @@ func (p *Planner) stop(c *check) {
 	*c = check{stale: true}
 }
 
-// setCandidates sets what a check may connect to. Targets stay while they are candidates and the probe succeeds.
+// setCandidates sets the endpoints that a check may connect to. While the probe succeeds, it keeps the targets that are still candidates.
 func (p *Planner) setCandidates(c *check, key ProbeKey, uses []use) {
 	if c.key != key || len(uses) == 0 {
 		p.stop(c)
@@ -93,11 +96,12 @@ func (p *Planner) setCandidates(c *check, key ProbeKey, uses []use) {
 	p.target(c, append(first, c.candidates...))
 }
 
-// sampledBackends is how many backends are in a sample, unless there are more namespaces. Trying them takes four time-outs.
+// sampledBackends is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four timeouts.
 const sampledBackends = 4 * MaxProbeTargets
 
-// candidatesOf puts one endpoint of each namespace first, and then one of each backend, because a NetworkPolicy closes these as a
-// whole. Terminating pods are not probed: their silence says nothing about the network.
+// candidatesOf orders the endpoints for probing, and returns the sample size. One endpoint per namespace comes first, and then one per
+// backend, because a NetworkPolicy usually blocks a whole namespace or Service. Terminating pods are skipped, because their failure to
+// respond says nothing about the network.
 func candidatesOf(uses []use) (candidates []netip.AddrPort, sample int) {
 	var ofNamespaces, ofBackends, rest []netip.AddrPort
 	listed := make(map[netip.AddrPort]bool, len(uses))
@@ -122,7 +126,7 @@ func candidatesOf(uses []use) (candidates []netip.AddrPort, sample int) {
 	return slices.Concat(ofNamespaces, ofBackends, rest), max(len(ofNamespaces), min(len(ofNamespaces)+len(ofBackends), sampledBackends))
 }
 
-// target takes the first few of a list.
+// target makes the first MaxProbeTargets distinct addresses of a list the check's targets.
 func (p *Planner) target(c *check, list []netip.AddrPort) {
 	var targets []netip.AddrPort
 	for _, a := range list {
@@ -130,7 +134,7 @@ func (p *Planner) target(c *check, list []netip.AddrPort) {
 			targets = append(targets, a)
 		}
 	}
-	// One connection to a NodePort says little: the node may pass it to a pod of a dead node.
+	// Probe a NodePort several times per round. A single failure means little, because kube-proxy may have chosen a pod on a dead node.
 	for len(targets) > 0 && len(targets) < MaxProbeTargets && strings.HasPrefix(c.key.Path, string(WayNodePort)) {
 		targets = append(targets, targets[0])
 	}
@@ -163,7 +167,8 @@ func (p *Planner) evaluate(c *check) State {
 	return Down
 }
 
-// turn moves on to the rest of the sample at once, and afterwards to further candidates once in each interval.
+// turn chooses new targets after a failed round. It tries the rest of the sample at once, and then other candidates once per probe
+// interval.
 func (p *Planner) turn(c *check) {
 	sample := c.candidates[:c.sample]
 	for _, a := range c.result.Attempts {
@@ -173,9 +178,10 @@ func (p *Planner) turn(c *check) {
 	}
 	switch {
 	case !slices.EqualFunc(c.result.Attempts, c.targets, func(a Attempt, target netip.AddrPort) bool { return a.Target == target }):
+		// The result is for earlier targets, so wait for the next round.
 	case c.searching():
 		p.target(c, append(without(sample, c.failed), c.candidates...))
-		if c.result.Up && !c.connected { // after resets the prober would wait for a whole interval
+		if c.result.Up && !c.connected { // resets count as success, so the prober would otherwise wait a whole interval
 			p.recheck = append(p.recheck, c.key)
 		}
 	case len(c.candidates) > MaxProbeTargets && !p.before(c.nextTurn):

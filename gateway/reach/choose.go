@@ -9,18 +9,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Choice is where the requests of a backend go.
+// Choice lists the addresses to which this host sends a backend's traffic, and the reachability problems found while choosing them.
 type Choice struct {
 	Peers []Peer
 	// Unreached are the live nodes whose ready pods cannot be reached by any method, sorted.
 	Unreached []string
-	// Rejected is set if one of them rejects the connections.
+	// Rejected is set if one of the Unreached nodes actively rejects the connections.
 	Rejected bool
-	// AllDown is set if no peer is reachable. They are then kept, because probes can be wrong and the alternative is a 503.
+	// AllDown is set if no peer is reachable. The peers are kept anyway, because probes can be wrong and the alternative is a 503.
 	AllDown bool
 }
 
-// Peer is a pod, or the NodePort of a node.
+// Peer is a load-balancing target: a pod, or the NodePort of a node. Way is the method by which it is reached, and State is the result
+// of the probes.
 type Peer struct {
 	Address netip.AddrPort `json:"address"`
 	Node    string         `json:"node,omitempty"`
@@ -30,15 +31,16 @@ type Peer struct {
 	// Weight of a NodePort is the number of ready pods that it stands for.
 	Weight   uint16 `json:"weight"`
 	Draining bool   `json:"draining,omitempty"`
-	// OnlyPod is the address of the pod behind a NodePort, if kube-proxy has no other choice. It is only set for companions and overlapping
-	// clusters, because hosts of release 0.3 bind the sessions of all other NodePorts to the node's address.
+	// OnlyPod is the address of the only pod to which kube-proxy can forward this NodePort, for session affinity. It is set only for
+	// NodePorts that headgate created (companions) and for clusters with overlapping pod networks. For all other NodePorts, sessions stay
+	// bound to the node's address, as in release 0.3.
 	OnlyPod netip.AddrPort `json:"-"`
 
-	ambiguous bool // see Table.ambiguous
+	ambiguous bool // another cluster may have a pod at this address, so it must never be used
 }
 
-// Choose picks the peers of a backend. Each pod is reached by its best address or else by the NodePort of its node. Peers that are not
-// probed yet are used only while no ready one is up.
+// Choose picks the peers of a backend. Each pod is reached by its best address, or else by its node's NodePort. Peers that have not
+// been probed yet are used only while no ready peer is up.
 func (t *Table) Choose(b *Backend) Choice {
 	peers := make([]Peer, len(b.Endpoints))
 	for i, e := range b.Endpoints {
@@ -58,7 +60,7 @@ func (t *Table) Choose(b *Backend) Choice {
 			peers = append(peers, t.spares(b)...)
 		}
 		if slices.ContainsFunc(peers, func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }) {
-			c.Unreached = nil // any node leads to all pods
+			c.Unreached = nil // with externalTrafficPolicy Cluster, any node forwards to all pods
 		}
 	}
 	c.Rejected = slices.ContainsFunc(c.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
@@ -71,7 +73,7 @@ func (t *Table) Choose(b *Backend) Choice {
 	return c
 }
 
-// podOf says how an endpoint is reached at its own address.
+// podOf returns the peer for reaching an endpoint at its pod IP.
 func (t *Table) podOf(b *Backend, e Endpoint) Peer {
 	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
 	if n := t.Nodes[e.Node]; n != nil {
@@ -84,10 +86,11 @@ func (t *Table) podOf(b *Backend, e Endpoint) Peer {
 	return pod
 }
 
-// reach finds the method for one endpoint.
+// reach returns the peer for one endpoint: the pod itself if possible, and otherwise its node's NodePort.
 func (t *Table) reach(b *Backend, e Endpoint) Peer {
 	pod := t.podOf(b, e)
 	n := t.Nodes[e.Node]
+	// Prefer the NodePort to an unprobed pod if all other probes fail, or if the pod's cluster joined after another cluster.
 	doubtful := (t.Blocked || n != nil && n.Later) && (pod.State == Pending || n == nil && e.Node != "")
 	if !b.allowsNodePort() || b.wantsPods() && pod.State != Down && !doubtful {
 		return pod
@@ -121,6 +124,7 @@ func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort,
 	return nodePort, nodePort.IsValid()
 }
 
+// rank orders peers by state. The NodePort of a node that is not ready, or is excluded from load balancers, is only a second choice.
 func (t *Table) rank(p Peer) int {
 	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].Avoid {
 		return Pending.rank()
@@ -138,7 +142,7 @@ func (t *Table) bestReady(peers []Peer) int {
 	return best
 }
 
-// oneForEachPod keeps the better family of each pod that has both. peers are in the order of the endpoints: IPv4 first.
+// oneForEachPod keeps the better address of each dual-stack pod. peers must have the IPv4 addresses first.
 func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
 	first6 := slices.IndexFunc(peers, func(p Peer) bool { return p.Address.Addr().Is6() })
 	if first6 <= 0 {
@@ -160,7 +164,7 @@ func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
 		preference6 := t.preference(v6)
 		switch {
 		case preference4 == preference6 && preference4 <= meritDefaultRoute && v6.Way == WayDirect:
-			out = append(out, v6) // nothing says which family works: retries find out
+			out = append(out, v6) // it is unknown which family works, so keep both and rely on retries
 		case preference6 > preference4 || preference6 == preference4 && b.PreferIPv6:
 			out[i] = v6
 		}
@@ -168,7 +172,7 @@ func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
 	return out
 }
 
-// The preference for a peer, in rising order.
+// The results of Table.preference, from worst to best.
 const (
 	meritDown = iota
 	meritNoRoute
@@ -199,7 +203,8 @@ func (t *Table) preference(p Peer) int {
 	return meritNoRoute
 }
 
-// spares returns the NodePorts of the spare nodes, each in the better of the backend's families.
+// spares returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. The endpoints are sorted, so the
+// first and the last endpoint cover both IP families, and the better family is chosen.
 func (t *Table) spares(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.Spares {
@@ -220,7 +225,7 @@ func (t *Table) spares(b *Backend) []Peer {
 	return peers
 }
 
-// mergeNodePorts lists each NodePort once. It drains only if all of its pods do.
+// mergeNodePorts merges the peers with the same NodePort, and weights it by its ready pods. It is draining only if all its pods are.
 func mergeNodePorts(peers []Peer) []Peer {
 	place := map[netip.AddrPort]int{}
 	out := peers[:0]

@@ -10,16 +10,16 @@ import (
 // This file keeps the pod networks of several clusters apart. Two default installations have the same pod addresses, but a host has one
 // routing table. So the cluster that joined first keeps its addresses, and a later one that overlaps it is reached only through NodePorts.
 
-// cluster is what the planner knows of one cluster.
+// cluster is the planner's state for one Kubernetes cluster. A "block" is a pod CIDR of a node.
 type cluster struct {
 	name      string // "" if only one cluster is configured
-	qualifier string
+	qualifier string // the prefix of its node names; "" for the home cluster, which defines the routes
 	objects   *snapshot.Snapshot
 	// later is set for every cluster but the one that joined first.
 	later bool
 	// overlaps names the earlier cluster that has, or may have, the same pod addresses.
 	overlaps string
-	// blocks are those that its nodes claim.
+	// blocks is the set of the pod CIDRs of its nodes.
 	blocks prefixMap[bool]
 }
 
@@ -52,7 +52,7 @@ func HasNodes(s *snapshot.Snapshot) bool {
 	return len(s.Nodes) > 0 || slices.ContainsFunc(s.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && HasNodes(c.Objects) })
 }
 
-// mayOverlap also returns true if the pod blocks of the earlier cluster are unknown.
+// mayOverlap reports whether two clusters may share pod addresses. It assumes that they do if the earlier cluster's blocks are unknown.
 func (c *cluster) mayOverlap(earlier *cluster) bool {
 	if len(earlier.blocks.values) == 0 {
 		nodesUnread := slices.ContainsFunc(earlier.objects.Unread, func(u snapshot.Unread) bool { return u.Kind == "Node" })
@@ -70,7 +70,7 @@ func (c *cluster) hasBlockIn(other *cluster) bool {
 	return false
 }
 
-// separateClusters takes the blocks away from the nodes of each cluster that overlaps an earlier one.
+// separateClusters clears the blocks of each cluster that overlaps an earlier cluster, so that no routes to them are added.
 func (p *Planner) separateClusters(clusters []*cluster) {
 	p.podNetworks = nil
 	if len(clusters) == 1 {
@@ -126,12 +126,12 @@ func (t *Table) ambiguous(b *Backend, pod Peer) bool {
 	switch {
 	case !a.IsGlobalUnicast():
 		return false
-	case n == nil:
+	case n == nil: // the pod's node is unknown
 		later := b.Cluster != "" || t.PodNetworks[""].Overlaps != ""
 		return later && pod.Node != "" || t.inOtherCluster(b.Cluster, a)
 	case slices.Contains(n.Addresses[:], a): // a pod in the host network
 		return false
-	case n.Unproven:
+	case n.Unproven: // the pod networks overlap or did so earlier, so require a successful probe
 		return pod.Way == WayDirect || pod.State != Up
 	case len(t.PodNetworks) == 0, slices.ContainsFunc(n.Pods, func(s Span) bool { return s.To.Contains(a) }):
 		return false

@@ -2,8 +2,11 @@ package reach
 
 import "headgate/gateway/model"
 
-// NeedsCompanion reports whether a backend lacks a NodePort of its own, and cannot be reached without one. An existing companion stays
-// needed until a pod answers directly, so it survives a Service that is scaled to zero or a cluster that is down.
+// NeedsCompanion reports whether a backend needs a companion: an additional NodePort Service that headgate creates if this host cannot
+// reach the pods directly and their Service has no NodePort.
+//
+// An existing companion stays needed until a pod responds directly. So it is not deleted while the Service is scaled to zero or the
+// cluster is down.
 func (t *Table) NeedsCompanion(b *Backend) bool {
 	if b.NodePort != 0 && !b.Companion || b.Mode == model.ReachPod {
 		return false
@@ -15,7 +18,7 @@ func (t *Table) NeedsCompanion(b *Backend) bool {
 			continue
 		}
 		pod := t.podOf(b, e)
-		// A NetworkPolicy that rejects connections would do the same behind a NodePort.
+		// If the node rejects the connections, the cause is a NetworkPolicy, and a NodePort would not help.
 		if b.Mode == model.ReachNodePort || pod.State == Down && !n.Rejects {
 			return true
 		}

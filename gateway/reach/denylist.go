@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Reason says why an address is refused.
+// Reason says why an address must not be used as an upstream.
 type Reason string
 
 // The reasons, in the order in which they are checked. Allowed is the zero value.
@@ -23,7 +23,7 @@ const (
 	Denied      Reason = "in a denied network"
 )
 
-// Config lists what is refused in addition to the built-in rules.
+// Config lists the addresses that a DenyList refuses in addition to its built-in rules. An "edge host" is a machine that runs headgate.
 type Config struct {
 	// AllowLoopback accepts 127.0.0.0/8 and ::1. The zero value refuses them.
 	AllowLoopback bool
@@ -34,26 +34,27 @@ type Config struct {
 	Allow []netip.Prefix
 	// Own are the addresses of this host, its virtual ones included.
 	Own []netip.Addr
-	// VIPs are the addresses that the edge hosts share, wherever they are.
+	// VIPs are the virtual IP addresses that the edge hosts share, no matter which host holds them now.
 	VIPs []netip.Addr
-	// Edge are addresses of other edge hosts, and those by which clients reach them. They are refused at GatewayPorts alone: an edge
-	// host may be a node of the cluster, too.
+	// Edge lists the addresses of the other edge hosts, including their public addresses. They are refused only at GatewayPorts, because
+	// an edge host may also be a cluster node with legitimate endpoints.
 	Edge         []netip.Addr
 	GatewayPorts []uint16
 	// APIServers are the addresses of the Kubernetes API.
 	APIServers []netip.Addr
-	// ControlPlane is refused whatever Allow says.
+	// ControlPlane is refused even if Allow contains it.
 	ControlPlane ControlPlane
 }
 
 // ControlPlane is the load balancer that the edge hosts run for the API servers. The zero value means that there is none.
 type ControlPlane struct {
 	VIP netip.Addr `json:"vip"`
-	// Endpoints are the forwarded ports of the nodes. Their other ports stay allowed, because pods may use the network of such a node.
+	// Endpoints are the API servers' addresses and ports. Other ports of these nodes stay allowed, because hostNetwork pods may use them.
 	Endpoints []netip.AddrPort `json:"endpoints"`
 }
 
-// List is a deny-list. It is immutable and safe for concurrent use.
+// List decides which addresses must not be used as upstreams. It keeps the author of an EndpointSlice or an ExternalName Service from
+// pointing the gateway at itself or at the API server (SSRF). It is immutable and safe for concurrent use.
 type List struct {
 	allowLoopback   bool
 	deny, allow     []netip.Prefix
@@ -63,7 +64,7 @@ type List struct {
 	controlPlane    ControlPlane
 }
 
-// New makes a List. Prefixes and addresses may be IPv4 written as IPv6 (::ffff:0:0/96).
+// New creates a DenyList. Prefixes and addresses may be IPv4-mapped (::ffff:0:0/96).
 func New(c Config) *List {
 	return &List{
 		allowLoopback: c.AllowLoopback,

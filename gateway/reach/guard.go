@@ -7,16 +7,16 @@ import (
 	"slices"
 )
 
-// guard is the deny-list for routes. It is stricter than that for peers, because a route diverts all traffic of the host:
-// upstreams.allow makes exceptions only from upstreams.deny.
+// guard decides which IP routes to pods headgate must not add. It is stricter than the deny-list for upstreams, because a route
+// diverts the traffic of the whole host. Here, the setting upstreams.allow only overrides upstreams.deny, and no built-in rule.
 type guard struct {
 	list      *List
 	podCIDRs  []netip.Prefix
-	networks  []netip.Prefix // connected or reserved
-	essential []essential    // sorted
+	networks  []netip.Prefix // the connected and the reserved networks
+	essential []essential    // sorted by address
 }
 
-// essential is an address whose route must not change, such as that of the default gateway.
+// essential is an address whose routing must not change, such as the default gateway's.
 type essential struct {
 	address netip.Addr
 	what    Reason
@@ -74,10 +74,10 @@ func (g *guard) refuse(to netip.Prefix) string {
 	return ""
 }
 
-// shortest is the length of the largest block that a node can plausibly have.
+// shortest returns the prefix length of the largest plausible pod CIDR of a node: /12 for IPv4, and /40 for IPv6.
 func shortest(of netip.Prefix) int { return [...]int{12, 40}[familyOf(of.Addr())] }
 
-// private includes the shared address space (RFC 6598), which many clusters use for pods.
+// private reports whether an address is private. This includes 100.64.0.0/10 (RFC 6598), which many clusters use for pods.
 func private(a netip.Addr) bool {
 	return a.IsPrivate() || netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64}), 10).Contains(a)
 }

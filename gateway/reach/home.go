@@ -8,13 +8,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file protects the home cluster from the Nodes of the other clusters. Whoever can write a Node there chooses its address and its pod
-// blocks, and a route to such a block diverts the traffic of the whole host.
+// With several clusters, the "home" cluster defines the routes, and the other clusters only contribute pods. This file protects the
+// home cluster from their Node objects. Anybody who can write such a Node chooses its address and its pod CIDRs ("blocks"), and an IP
+// route to a block diverts the traffic of the whole host.
 
 func (c *cluster) isHome() bool { return c.qualifier == "" }
 
-// updateHomeServers lists the addresses other than pods that the home's objects send traffic to, such as a server behind a Service
-// without a selector. It reports whether the list has changed.
+// updateHomeServers collects the home cluster's backend addresses that are not pods, such as a server behind a Service without a
+// selector. It reports whether the list has changed.
 func (p *Planner) updateHomeServers(before *Input) bool {
 	if len(p.in.Snapshot.Clusters) == 0 {
 		p.homeServers = nil
@@ -44,7 +45,7 @@ func (p *Planner) updateHomeServers(before *Input) bool {
 	return changed
 }
 
-// homeServersOf returns the endpoints of a backend of the home that need not be pods. The backend may be nil.
+// homeServersOf returns the endpoints of a home cluster backend that may be something other than pods. b may be nil.
 func homeServersOf(b *Backend) (servers []netip.Addr) {
 	if b == nil || b.Cluster != "" {
 		return nil
@@ -57,7 +58,7 @@ func homeServersOf(b *Backend) (servers []netip.Addr) {
 	return servers
 }
 
-// externalPeers returns the addresses of an upstream without EndpointSlices, such as an ExternalName or an auth-url. It may be nil.
+// externalPeers returns the addresses of an upstream without EndpointSlices, such as an ExternalName or an auth-url. u may be nil.
 func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 	if u == nil || u.Clusters != nil || in.Backends.Find(BackendKey(u.ID, "")) != nil {
 		return nil
@@ -68,11 +69,11 @@ func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 	return servers
 }
 
-// capturedServer says which server of the home a route into another cluster would capture, or returns "".
+// capturedServer returns a message if a route into another cluster would hijack the traffic to one of homeServers, and otherwise "".
 func (p *Planner) capturedServer(to netip.Prefix) string {
 	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
 	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
-		// If the home's own pod blocks have the address, separateClusters decides who keeps it.
+		// If the address is in a pod block of the home cluster, this is an ordinary overlap, which separateClusters resolves.
 		if _, isPod := p.home.blocks.find(single(p.homeServers[at])); !isPod {
 			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeServers[at])
 		}
@@ -80,10 +81,10 @@ func (p *Planner) capturedServer(to netip.Prefix) string {
 	return ""
 }
 
-// dropNodesInHomeBlocks stops using each node of another cluster whose address lies in a pod block of the home. No route may cover the
-// address of a node, so that node would otherwise remove the home's route.
+// dropNodesInHomeBlocks disables each node of another cluster whose address is inside a pod block of the home cluster. No route may
+// cover a node's address, so such a node would otherwise cause the route to that block to be removed.
 func (p *Planner) dropNodesInHomeBlocks() {
-	if p.home.overlaps != "" { // the home has no routes
+	if p.home.overlaps != "" { // there are no routes to the home cluster's pods anyway
 		return
 	}
 	for _, n := range p.sorted {
@@ -102,13 +103,13 @@ func (p *Planner) dropNodesInHomeBlocks() {
 	}
 }
 
-// noteOtherNodes updates Planner.otherNodes.
+// noteOtherNodes records which node addresses belong to other clusters. A deleted node is remembered while an old route leads to it.
 func (p *Planner) noteOtherNodes() {
 	others := map[netip.Addr]bool{}
 	for _, l := range p.leftovers {
 		others[l.route.Via] = p.otherNodes[l.route.Via]
 	}
-	for _, home := range []bool{false, true} { // an address that both have counts as the home's
+	for _, home := range []bool{false, true} { // the home cluster comes last, so it wins a shared address
 		for _, n := range p.sorted {
 			if n.cluster.isHome() == home {
 				for _, a := range n.addresses {

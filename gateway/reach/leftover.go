@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// leftover is a route that no path wants any more. It stays while endpoints depend on it, and then for the time to drain.
+// leftover is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. It is kept
+// while endpoints depend on it, and then for the drain period, so that open connections can finish.
 type leftover struct {
 	route  Route
-	needed bool      // at the last check
-	until  time.Time // of the next check; zero before the first
+	needed bool      // whether it was needed at the last check
+	until  time.Time // zero before the first check
 }
 
-// setRoutes replaces the routes of a path by a copy of next.
+// setRoutes replaces the routes of a path (the way to one node's pods) by a copy of next. Dropped routes become leftovers.
 func (p *Planner) setRoutes(pa *path, next []Route) {
 	if slices.Equal(pa.routes, next) {
 		return
@@ -31,7 +32,8 @@ func (p *Planner) setRoutes(pa *path, next []Route) {
 	p.unsettled = true
 }
 
-// adopt takes over the routes of the previous daemon. Only the VIP process knows all of them.
+// adopt takes over the routes that are installed when the daemon starts. Only the VIP process, which installs the routes, knows all of
+// them. So this is repeated until that process responds.
 func (p *Planner) adopt() {
 	if p.adopted {
 		return
@@ -47,7 +49,8 @@ func (p *Planner) adopt() {
 		return
 	}
 	for _, n := range p.sorted {
-		n.open(ipv4).hostWorked, n.open(ipv6).hostWorked = false, false // it may have been these routes that worked
+		// Earlier probes may have succeeded through the adopted routes, and not through the host's own routes.
+		n.open(ipv4).hostWorked, n.open(ipv6).hostWorked = false, false
 	}
 }
 
@@ -69,6 +72,7 @@ func (p *Planner) sweep() {
 	needed := p.neededOf(&due)
 	for to, l := range due.values {
 		first := l.until.IsZero()
+		// Also keep the route while the proxy may still use the peers of an earlier plan.
 		keep := needed[to] || !first && !p.in.Applied
 		if !first && !keep && !l.needed {
 			delete(p.leftovers, to)
@@ -76,7 +80,7 @@ func (p *Planner) sweep() {
 			continue
 		}
 		l.needed, l.until = keep, p.in.Now.Add(p.in.Options.Drain)
-		p.before(l.until)
+		p.before(l.until) // schedules a new plan for that time
 	}
 }
 
@@ -94,8 +98,8 @@ func (p *Planner) harmful(r Route) bool {
 		slices.ContainsFunc(owner.uses, func(u use) bool { return r.To.Contains(u.address.Addr()) })
 }
 
-// neededOf finds the routes that lead to endpoints for which the planner has no other: their Node is gone or cannot be read, or the
-// link to it is down.
+// neededOf returns the leftover routes that are still the only route to some endpoint. That is the case if the endpoint's Node is
+// deleted or unusable, or if the link to it is down.
 func (p *Planner) neededOf(routes *prefixMap[*leftover]) map[netip.Prefix]bool {
 	needed := map[netip.Prefix]bool{}
 	for b := range p.backends.All() {

@@ -8,14 +8,17 @@ import (
 	"time"
 )
 
-// lossWindow is how far apart nodes that were lost at the same moment can be detected, besides the probe interval.
+// This file decides which nodes are alive, from their ARP or NDP (neighbour) state and from probes. If most nodes are lost at once,
+// the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
+//
+// lossWindow plus the probe interval is the longest time between the detections of two nodes that have failed at the same moment.
 const lossWindow = 5 * time.Second
 
 // referenceNodes is how many ready nodes are watched even without served pods, so that the failure of the only node with pods is
 // not mistaken for the loss of the whole cluster.
 const referenceNodes = 5
 
-// watched lists the addresses whose neighbour state is wanted.
+// watched lists the node addresses whose neighbour state must be monitored.
 func (p *Planner) watched() []netip.Addr {
 	if !p.in.Options.WatchNodes {
 		return nil
@@ -46,7 +49,7 @@ func (p *Planner) readNeighbours(n *node) {
 		state := p.in.Observed.Neighbours[s.neighbour]
 		n.heard = n.heard || state == NeighbourAlive
 		if state == NeighbourDead && !n.heard && p.answersProbes(n) {
-			state = NeighbourUnknown // its address only seems to be on the link
+			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
 		}
 		if n.silent[f] && state != NeighbourDead {
 			n.given(f).state, n.open(f).state = Pending, Pending
@@ -58,6 +61,7 @@ func (p *Planner) readNeighbours(n *node) {
 	n.dead = !alive && (n.silent[ipv4] || n.silent[ipv6])
 }
 
+// answersProbes reports whether a node's pods respond to probes without any route that headgate has added.
 func (p *Planner) answersProbes(n *node) bool {
 	for i := range n.paths {
 		if c := &n.paths[i].check; c.active() && !n.paths[i].own && p.in.Probes[c.key].Up {
@@ -67,7 +71,8 @@ func (p *Planner) answersProbes(n *node) bool {
 	return false
 }
 
-// liveness is Up or Down by the neighbour state or, without one, by the probes. It is Pending where nothing says either.
+// liveness returns Up or Down from the neighbour state if that is known, and otherwise from the probes. It returns Pending if neither
+// is conclusive.
 func (p *Planner) liveness(n *node) State {
 	if n.dead || n.cut {
 		return Down
@@ -97,11 +102,12 @@ func (p *Planner) liveness(n *node) State {
 	return Pending
 }
 
-// freeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that the cluster also reports as not
-// ready do not count. With several clusters, all that are in use must be lost: otherwise the others take over.
+// freeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that Kubernetes also reports as not
+// ready do not count. With several clusters, every cluster in use must have lost a majority, because otherwise the healthy clusters
+// take over.
 func (p *Planner) freeze() {
 	lost, judged := 0, 0
-	majority := map[*cluster]int{} // lost nodes less the others
+	majority := map[*cluster]int{} // lost nodes minus live nodes
 	for _, n := range p.sorted {
 		state := p.liveness(n)
 		switch {
@@ -133,8 +139,8 @@ func (p *Planner) freeze() {
 	p.frozen = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, judged)
 }
 
-// onePolicyExplainsLoss reports whether the lost nodes are only known to be lost because pods of a single namespace do not answer. A
-// NetworkPolicy of that namespace has the same effect, and a tenant must not be able to make this host look faulty.
+// onePolicyExplainsLoss reports whether the only evidence for the lost nodes is that the pods of a single namespace do not respond. A
+// NetworkPolicy in that namespace has the same effect, and a tenant must not be able to make this host look faulty.
 func (p *Planner) onePolicyExplainsLoss() bool {
 	namespaces := map[string]bool{}
 	for _, n := range p.sorted {
@@ -160,12 +166,12 @@ func (s *NodeState) serves() bool {
 	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(span Span) bool { return span.State == Up })
 }
 
-// held reports whether a lost node keeps its peers because of a freeze. One that died earlier stays out.
+// held reports whether a lost node keeps its last good state because of a freeze. A node that died before the mass failure does not.
 func (p *Planner) held(n *node) bool {
 	return p.frozen != "" && n.good != nil && n.object.Ready && n.lostSince.After(p.frozenSince.Add(-lossWindow-p.in.Options.ProbeInterval))
 }
 
-// toShow returns the state for the Table.
+// toShow returns the state of a node that is published in the Table.
 func (p *Planner) toShow(n *node) *NodeState {
 	switch {
 	case p.held(n):

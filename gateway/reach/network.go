@@ -2,20 +2,21 @@ package reach
 
 import "net/netip"
 
-// This file holds the plain data that passes between this package and those that touch the network.
+// This file defines the data that this package exchanges with the packages that do network I/O. The "VIP process" is headgate's
+// privileged process, which manages virtual IP addresses (VIPs) and the kernel's routes.
 
-// Desired is what the kernel of this host should have. The daemon sends it to the VIP process, which stores it on disk.
+// Desired is the desired state of this host's kernel. The daemon sends it to the VIP process, which stores it on disk.
 type Desired struct {
 	// Routes has at most one entry for each destination.
 	Routes []Route `json:"routes,omitempty"`
-	// Watch are the addresses of nodes on connected networks whose neighbour state is wanted, with or without a route.
+	// Watch lists the node addresses on connected networks whose ARP or NDP state must be monitored, even if no route uses them.
 	Watch []netip.Addr `json:"watch,omitempty"`
-	// Unreachable are pods and nodes that have stopped answering. Connections to them that retransmit are aborted, so that the proxy
-	// tries another peer instead of waiting for its read time-out.
+	// Unreachable lists the pods and nodes that have stopped responding. Connections to them are aborted once they retransmit, so that
+	// the proxy tries another endpoint instead of waiting for its read timeout.
 	Unreachable []netip.Prefix `json:"unreachable,omitempty"`
 	// Abandoned are endpoints that the cluster has removed, and whose node is dead. All TCP connections to them are reset.
 	Abandoned []netip.AddrPort `json:"abandoned,omitempty"`
-	// LowerPriority says why other hosts should be preferred as owners of the VIPs. "": they should not.
+	// LowerPriority is the reason why other hosts should be preferred as owners of the VIPs, or "" if there is none.
 	LowerPriority string `json:"lowerPriority,omitempty"`
 }
 
@@ -25,7 +26,7 @@ type Route struct {
 	To netip.Prefix `json:"to"`
 	// Via is the address of the node: the next hop, or the far end of the tunnel.
 	Via netip.Addr `json:"via"`
-	// Interface is the link on which packets for Via leave, also with a tunnel.
+	// Interface is the link through which Via is reached. With a tunnel, it is the underlying link.
 	Interface string `json:"interface"`
 	// Source is an address of this host that is not a VIP.
 	Source netip.Addr `json:"source"`
@@ -40,12 +41,12 @@ type Tunnel struct {
 	MAC  string `json:"mac"`  // flannel's VtepMAC, such as "a6:5e:01:02:03:04"
 }
 
-// Observed is what the VIP process found in the kernel. It may lag behind the newest Desired. Its maps are never changed.
+// Observed is the kernel state that the VIP process has found. It may lag behind the newest Desired. Its maps are immutable.
 type Observed struct {
 	// Unavailable says why the VIP process does not answer; "" if it does. Routes is then read from the kernel, because routes
 	// outlive the process, and Neighbours is empty.
 	Unavailable string
-	// Routes has an entry for each desired route that has been dealt with, by its destination.
+	// Routes has an entry, by destination, for each desired route that the VIP process has tried to install.
 	Routes map[netip.Prefix]RouteState
 	// Neighbours has an entry for each watched address whose state is known.
 	Neighbours map[netip.Addr]Neighbour
@@ -54,7 +55,7 @@ type Observed struct {
 // RouteState is the outcome for one desired route.
 type RouteState struct {
 	Route Route `json:"route"`
-	// Error says why the route is not in the kernel. "": it is.
+	// Error says why the route could not be installed, or is "" if it is installed.
 	Error string `json:"error,omitempty"`
 }
 
@@ -67,7 +68,7 @@ func (o Observed) Installed(r Route) bool {
 // Neighbour says whether a node answers ARP or neighbor solicitations.
 type Neighbour string
 
-// The neighbour states. There is none before the first answer, for an address that is on no connected network, and while its link
+// The neighbour states. The state is unknown before the first reply, for an address outside the connected networks, and while the link
 // is down.
 const (
 	NeighbourUnknown Neighbour = ""
@@ -79,13 +80,13 @@ const (
 type Host struct {
 	// Networks are the connected networks in which the host has an address that is not a VIP.
 	Networks []Network `json:"networks,omitempty"`
-	// Routes are those of the main table that others made, without the default routes and those of Networks.
+	// Routes are the main table's routes that headgate did not add, except for default routes and the routes of connected networks.
 	Routes []ForeignRoute `json:"routes,omitempty"`
 	// Defaults are the default routes, the preferred one of each family first.
 	Defaults []ForeignRoute `json:"defaults,omitempty"`
-	// Addresses are those of the host, without VIPs and loopback and link-local addresses.
+	// Addresses are the host's addresses, except for VIPs, loopback and link-local addresses.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
-	// Resolvers are its name servers. No route to pods may cover one.
+	// Resolvers are the host's name servers. A route to pods must not cover any of them.
 	Resolvers []netip.Addr `json:"resolvers,omitempty"`
 }
 
@@ -99,7 +100,7 @@ type Network struct {
 	Down bool `json:"down,omitempty"`
 }
 
-// ForeignRoute is a route that headgate did not make. One with several next hops appears once for each.
+// ForeignRoute is a route that headgate did not add. A multipath route appears once for each next hop.
 type ForeignRoute struct {
 	To netip.Prefix `json:"to"`
 	// Via is zero for a route without a gateway.
@@ -128,9 +129,9 @@ const MaxProbeTargets = 3
 // Probe is the result for a key. A round succeeds if any target accepts or refuses the connection: both prove that packets travel
 // in both directions.
 type Probe struct {
-	// Up is decided by the first round alone, and afterwards by several rounds in a row.
+	// Up is set by the first round. After that, it changes only if several consecutive rounds agree.
 	Up bool `json:"up"`
-	// Attempts are those of the last round.
+	// Attempts are the connection attempts of the last round.
 	Attempts []Attempt `json:"attempts"`
 }
 

@@ -10,36 +10,37 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// node is all that the planner knows of a Node.
+// node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works. A
+// "block" is a pod CIDR. Arrays of size families are indexed by IP family.
 type node struct {
-	object     *snapshot.Node // with its qualified name
-	addresses  []netip.Addr   // all that it names
-	sites      [families]site
-	ignored    string // why it gets neither routes nor probes
+	object     *snapshot.Node // outside the home cluster, its name has a cluster prefix, as in "green/n1"
+	addresses  []netip.Addr   // all addresses in the Node object
+	sites      [families]site // its address and next hop
+	ignored    string         // why it gets neither routes nor probes
 	blocks     []netip.Prefix
-	blocksFrom string
-	problems   []Problem // of its addresses and blocks
+	blocksFrom string    // the source from which the blocks were read
+	problems   []Problem // problems with its addresses and blocks
 
 	cluster *cluster
-	// probeName stays when the node's qualified name changes.
+	// probeName identifies the node in probe keys. It stays the same if the node's cluster prefix changes.
 	probeName string
-	// unproven is set from the time when another cluster has the node's pod addresses, until one of its own pods has answered.
+	// unproven is set when another cluster has the same pod addresses. It is cleared when a probe reaches one of this node's pods.
 	unproven bool
 
-	// removals are the endpoints that the node has had recently, the oldest one first.
+	// removals are the endpoints that were recently removed from the node, oldest first.
 	removals []removal
 
 	uses  []use
-	stale bool // its destinations must be found again
-	paths [2 * families]path
-	ports [families]check // of its NodePorts
+	stale bool               // the destinations must be recomputed
+	paths [2 * families]path // see hostRoutedPath and managedPath
+	ports [families]check    // the probes of its NodePorts
 
-	silent    [families]bool // by neighbour state
-	heard     bool           // it has answered on the link before
+	silent    [families]bool // it does not respond to ARP or NDP
+	heard     bool           // it has responded to ARP or NDP before
 	dead      bool           // silent in all families
 	cut       bool           // this host's link to it is down
 	lostSince time.Time
-	// state is the current state, good the last one in which something was up, and shown the one in the Table.
+	// state is the current state. lastGood is the last state in which a pod or NodePort was up. published is the state in the Table.
 	state, good, shown *NodeState
 }
 
@@ -52,7 +53,8 @@ func newNode(probeName string) *node {
 	return n
 }
 
-// given is the path to the destinations that the host has an exact route to; open is that to all others.
+// hostRoutedPath holds the destinations for which the host already has an exact route. managedPath holds all other destinations, for
+// which headgate may add routes.
 func (n *node) given(f family) *path { return &n.paths[2*f] }
 func (n *node) open(f family) *path  { return &n.paths[2*f+1] }
 
@@ -67,17 +69,17 @@ const maxPerNode = 1024
 // destination is a block of a node, or the address of a pod outside its node's blocks.
 type destination struct {
 	to      netip.Prefix
-	hop     hop    // what the host does without a route of headgate's
-	refused string // why there must be no such route
-	stray   bool   // outside the blocks of its node
-	lender  *node  // the other node in whose block it lies
+	hop     hop    // the next hop that the host uses if headgate adds no route
+	refused string // why headgate must not add a route, or ""
+	stray   bool   // the address is in none of its node's blocks
+	lender  *node  // the other node whose block contains the address, if any
 	uses    []use
-	// blocker says why the route is missing although the path uses routes. waiting is set while it is being added.
+	// blocker says why a needed route could not be added. waiting is set while the route is being added.
 	blocker string
 	waiting bool
 }
 
-// place sorts the endpoints of a node into destinations, and these into paths.
+// place groups the endpoints of a node into destinations, and assigns each destination to one of the node's paths.
 func (p *Planner) place(n *node) {
 	n.stale = false
 	slices.SortFunc(n.uses, func(a, b use) int {
@@ -92,7 +94,7 @@ func (p *Planner) place(n *node) {
 			continue
 		}
 		d.waiting = !wasOpen[d.to]
-		// A route that carried traffic was removed: do not lose a second on the default route.
+		// Somebody has removed the host's route to these pods. Add headgate's route at once, instead of first probing the default route.
 		if hadRoute[d.to] && (d.waiting || d.hop.To.Bits() <= 0) && n.sites[f].route.direct() {
 			n.open(f).own = true
 		}
@@ -105,7 +107,7 @@ func (p *Planner) place(n *node) {
 	n.ports[ipv4].stale, n.ports[ipv6].stale = true, true
 }
 
-// previousDestinations returns those of the open paths, and those to which the host had a route other than the default one.
+// previousDestinations returns the destinations of the managed paths, and the destinations to which the host had a non-default route.
 func (n *node) previousDestinations() (open, routed map[netip.Prefix]bool) {
 	open = map[netip.Prefix]bool{}
 	routed = map[netip.Prefix]bool{}
@@ -142,7 +144,7 @@ func (p *Planner) destinations(n *node) []destination {
 		all = append(all, d)
 		return &all[len(all)-1]
 	}
-	if p.in.Options.Mode != model.ReachNodePort { // the route is there before the first pod is
+	if p.in.Options.Mode != model.ReachNodePort { // include empty blocks, so their routes exist before the first pod starts
 		for _, block := range n.blocks {
 			add(block)
 		}
@@ -156,7 +158,7 @@ func (p *Planner) destinations(n *node) []destination {
 	return all
 }
 
-// destinationOf returns zero for an endpoint that is not in the pod network.
+// destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
 func (p *Planner) destinationOf(n *node, u use) netip.Prefix {
 	a := u.address.Addr()
 	if !u.terms.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
@@ -188,7 +190,7 @@ func (n *node) runs(a netip.Addr) bool {
 	return false
 }
 
-// updateNode updates the state of a node.
+// updateNode recomputes a node's state from its neighbour state and probes.
 func (p *Planner) updateNode(n *node) {
 	p.readNeighbours(n)
 	next := NodeState{Dead: n.dead, Avoid: !n.object.Ready || n.object.Excluded, Pods: p.spans[:0]}
@@ -205,7 +207,7 @@ func (p *Planner) updateNode(n *node) {
 	next.Later = n.cluster.later && n.ignored == ""
 	next.Unproven = n.unproven && n.ignored == ""
 	for f, silent := range n.silent {
-		if silent { // for pods in the host network
+		if silent { // mark the node's own address as down too, for hostNetwork pods
 			next.Pods = append(next.Pods, Span{single(n.sites[f].neighbour), WayNone, Down})
 		}
 	}
@@ -220,7 +222,7 @@ func (p *Planner) updateNode(n *node) {
 	}
 }
 
-// updateNodePort probes the NodePorts of a node only while a backend needs them.
+// updateNodePort returns the state of a node's NodePorts. They are probed only while some backend needs them.
 func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
 	s := &n.sites[f]
 	c := &n.ports[f]
@@ -242,7 +244,7 @@ func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
 	}
 	state := p.evaluate(c)
 	if state == Up && !c.connected && !c.udpOnly {
-		return Down // a reset comes from the node itself: nothing forwards the port
+		return Down // the node only sends resets, so kube-proxy does not forward the port
 	}
 	return state
 }
@@ -262,12 +264,13 @@ func (p *Planner) needNodePort(n *node, f family, pods *NodeState) []use {
 	return uses
 }
 
-// usesIn returns the uses of one cluster. The same NodePort leads to another Service in each cluster.
+// usesIn returns the endpoints of one cluster. This matters because the same NodePort leads to a different Service in each cluster.
 func usesIn(c *cluster, uses []use) []use {
 	return slices.DeleteFunc(slices.Clone(uses), func(u use) bool { return u.terms.Cluster != c.qualifier })
 }
 
-// maxSpares, for each cluster, is enough to survive the loss of one or two.
+// maxSpares is the number of spare nodes per cluster. Their NodePorts are used if a pod's own node is unreachable. Three are enough to
+// survive the loss of two.
 const maxSpares = 3
 
 // findSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.

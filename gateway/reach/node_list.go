@@ -8,7 +8,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// listedNode is a Node of the newest snapshot, under its qualified name.
+// listedNode is a Node of the newest snapshot. Nodes of the home cluster (the cluster that defines the routes) keep their names. Other
+// nodes get their cluster's name as a prefix, as in "green/n1".
 type listedNode struct {
 	object    *snapshot.Node
 	cluster   *cluster
@@ -30,7 +31,7 @@ func nodesOf(clusters []*cluster) []listedNode {
 	return all
 }
 
-// listNodes updates the list of nodes, and keeps the state of those that remain.
+// listNodes syncs the planner's nodes with the snapshot, and keeps the state of the nodes that still exist.
 func (p *Planner) listNodes(clusters []*cluster) {
 	all := nodesOf(clusters)
 	p.followRenames(all)
@@ -49,7 +50,7 @@ func (p *Planner) listNodes(clusters []*cluster) {
 		n.cluster = listed.cluster
 		p.sorted[i] = n
 	}
-	if len(p.nodes) > 0 { // only the new ones so far
+	if len(p.nodes) > 0 { // p.nodes has only the new nodes at this point, so only they get endpoints added
 		for b := range p.backends.All() {
 			p.addUses(p.terms[b.ID()], b.Endpoints)
 		}
@@ -63,7 +64,8 @@ func (p *Planner) listNodes(clusters []*cluster) {
 	}
 }
 
-// machine identifies a node under any name. A cluster that was restored from another one's etcd has the same UIDs, but other addresses.
+// machine identifies a node regardless of its name. The UID alone is not enough, because a cluster that was restored from another
+// cluster's etcd has the same UIDs.
 type machine struct {
 	uid     string
 	address netip.Addr
@@ -76,12 +78,12 @@ func machineOf(o *snapshot.Node) machine {
 	return machine{uid: o.UID, address: o.InternalIPs[0]}
 }
 
-// followRenames keeps routes and probe results when another cluster becomes the home, which turns "green/n1" into "n1" and "n1" into
-// "blue/n1".
+// followRenames keeps routes and probe results when the home cluster changes. For example, if green replaces blue as the home cluster,
+// node "green/n1" becomes "n1", and "n1" becomes "blue/n1".
 func (p *Planner) followRenames(all []listedNode) {
 	names := make(map[machine]string, len(all))
 	for _, listed := range slices.Backward(all) {
-		if listed.object.UID != "" { // Nodes from manifests have none
+		if listed.object.UID != "" { // Nodes from manifest files have no UID
 			names[machineOf(listed.object)] = listed.object.Name
 		}
 	}
@@ -92,12 +94,12 @@ func (p *Planner) followRenames(all []listedNode) {
 	if !slices.ContainsFunc(p.sorted, renamed) {
 		return
 	}
-	p.takeBackends(sorted.List[*Backend]{}) // their endpoints have the old names
+	p.takeBackends(sorted.List[*Backend]{}) // drop all endpoints, because they refer to the old node names
 	p.nodes = map[string]*node{}
 	for _, n := range p.sorted {
 		if name, stays := names[machineOf(n.object)]; stays && p.nodes[name] == nil {
 			p.nodes[name] = n
-			n.shown = nil // so that the next table is a new one
+			n.shown = nil // forces a new Table
 		} else {
 			p.releaseRoutes(n)
 		}
