@@ -11,15 +11,15 @@ import (
 	"headgate/internal/units"
 )
 
-// BlockReader reads one block of an EdgePolicy, such as "cache".
+// BlockReader parses one block of an EdgePolicy. A block is a top-level field of the policy's spec, such as "cache".
 type BlockReader struct {
 	Name string
 	Spec reflect.Type
-	// Read takes the block as ParseJSON gives it.
+	// Read validates the block, and adds its filters to b. value is the block as ParseJSON returns it.
 	Read func(b *Block, written any)
 }
 
-// ReadsBlock makes the BlockReader for a block of the type Spec, which Decode describes. read is called only if the block fits that type.
+// ReadsBlock returns a BlockReader that decodes the block into a Spec (see Block.Decode). It calls read only if decoding succeeds.
 func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 	return BlockReader{Name: name, Spec: reflect.TypeFor[Spec](), Read: func(b *Block, written any) {
 		var spec Spec
@@ -31,11 +31,12 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 	}}
 }
 
-// Origin says which policy a filter, or an entry of one, comes from. Pushed values embed it.
+// Origin identifies the policy that a filter, or an entry of a filter, comes from. It is embedded in the values that are pushed
+// to the proxy. A "check" is a filter that decides whether a request is allowed.
 type Origin struct {
 	// Policy is "namespace/name".
 	Policy string `json:"policy" show:"plain" stored:"no"`
-	// Except is set for checks only. Lua passes the entry to r:exempt.
+	// Except lists the requests that are exempt from a check. In Lua, r:exempt evaluates it.
 	Except []Exception `json:"except,omitzero"`
 	// Owner is set for checks only. It decides when the check runs.
 	Owner Owner `json:"owner,omitzero" stored:"no"`
@@ -47,7 +48,7 @@ type Origin struct {
 // Owner says who has attached a policy to a route. The checks of the configuration run first, and those of the route last.
 type Owner uint8
 
-// lua/headgate/route/access.lua has the same numbers. The route is the zero value, which is not pushed.
+// The numbers must match lua/headgate/route/access.lua. OwnerRoute is the zero value, so it is omitted from the JSON.
 const (
 	OwnerRoute Owner = iota
 	OwnerConfiguration
@@ -55,7 +56,7 @@ const (
 	OwnerListenerSet
 )
 
-// String names the owner for people.
+// String returns the owner's name for use in messages.
 func (o Owner) String() string {
 	switch o {
 	case OwnerConfiguration:
@@ -79,7 +80,7 @@ type Exception struct {
 	From    *ExemptClients `json:"from,omitzero"`
 }
 
-// NoMethod is the method of no request.
+// NoMethod is a placeholder that matches no request's method.
 const NoMethod = ""
 
 // ExemptClients restricts an Exception to some client IPs.
@@ -91,23 +92,25 @@ type ExemptClients struct {
 	Methods []string `json:"methods,omitzero" show:"plain"`
 }
 
-// Block is a place in a block of a policy. Its methods name fields from that place on: ".ttl", "[0].jwt", or "" for the place itself.
+// Block is a position within the policy block that is being parsed, and collects the resulting filters and problems.
+// The field argument of its methods is a path relative to that position: ".ttl", "[0].jwt", or "" for the position itself.
 type Block struct {
 	Origin Origin
-	// Field is the place: "spec.cache".
+	// Field is the path of the position, such as "spec.cache".
 	Field string
 	// Policy is the object that is being read.
 	Policy *snapshot.Meta
 	*Outcome
 }
 
-// Outcome is what has been made of a block.
+// Outcome is the result of parsing a block. All positions within the block share it.
 type Outcome struct {
 	Filters  []Filter
 	Problems []problem.Problem
-	// Invalid is set by the first error. Unknown is set by one that may hide a misplaced or misspelled check.
+	// Invalid is set by any error. Unknown is set by an error that may hide a misplaced or misspelled access check,
+	// such as an unknown field.
 	Invalid, Unknown bool
-	// AdmitsStrangers is set by a check that an unknown client can pass as it is written, such as a deny-list.
+	// AdmitsStrangers is set by a check that an anonymous client can pass, such as a deny-list.
 	AdmitsStrangers bool
 }
 
@@ -116,7 +119,7 @@ func NewBlock(policy *snapshot.Meta, field string) *Block {
 	return &Block{Origin: Origin{Policy: policy.String()}, Field: field, Policy: policy, Outcome: &Outcome{}}
 }
 
-// At returns a place within the block.
+// At returns a nested position, for example At("[%d]", 0) for the first entry of a list.
 func (b *Block) At(format string, args ...any) *Block {
 	inner := *b
 	inner.Field += fmt.Sprintf(format, args...)
@@ -135,7 +138,7 @@ func (b *Block) Refuse(field, format string, args ...any) {
 	b.Invalid = true
 }
 
-// Warn reports a field that the policy is served in spite of.
+// Warn reports a questionable field. The policy stays valid.
 func (b *Block) Warn(field, message string) {
 	b.Problems = append(b.Problems, b.problem(field, problem.DoubtfulInput, message).AsWarning())
 }
@@ -144,7 +147,7 @@ func (b *Block) problem(field string, reason problem.Reason, message string) pro
 	return problem.New(problem.ObjectOf(snapshot.KindEdgePolicy, b.Policy), b.Field+field, reason, message)
 }
 
-// Setting names a field in the problems that Resolve finds.
+// Setting returns a reference to a field, so that a filter's Resolve can later report problems about it.
 func (b *Block) Setting(field string) claim.Setting {
 	return claim.Setting{Name: b.Field + field, Title: b.Field + field, Field: b.Field + field}
 }
@@ -154,12 +157,12 @@ func (b *Block) Ref(name string) claim.Ref {
 	return claim.Ref{Namespace: b.Policy.Namespace, Name: name}
 }
 
-// Duration reads a time such as "30s" or "7d" within low and high. "" gives 0.
+// Duration parses a duration such as "30s" or "7d", and checks that it is from low to high. It returns 0 for "" or after an error.
 func (b *Block) Duration(field, text string, low, high time.Duration) time.Duration {
 	return within(b.At("%s", field), text, low, high, units.ParseDuration, units.Duration)
 }
 
-// Size reads a number of bytes such as "32MiB" within low and high. "" gives 0.
+// Size parses a size such as "32MiB", and checks that it is from low to high bytes. It returns 0 for "" or after an error.
 func (b *Block) Size(field, text string, low, high int64) int64 {
 	return within(b.At("%s", field), text, low, high, units.ParseSize, units.Size)
 }
@@ -177,14 +180,14 @@ func within[T ~int64](b *Block, text string, low, high T, parse func(string) (T,
 	return 0
 }
 
-// AtMost checks the length of a list or a text.
+// AtMost makes the policy invalid if a list or string is longer than maxLength.
 func (b *Block) AtMost(field string, length, most int) {
 	if length > most {
 		b.Refuse(field, "its length is %d; write at most %d", length, most)
 	}
 }
 
-// Token checks the name of a header or a method.
+// Token makes the policy invalid unless text is a valid name for an HTTP header or method.
 func (b *Block) Token(field, text string) {
 	if !token.MatchString(text) {
 		b.Refuse(field, `%s is not a valid name; write letters, digits and "-"`, problem.Quote(text))

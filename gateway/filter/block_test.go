@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 )
 
+// sampleSpec is an entry of an invented policy block, "sample". It uses every struct tag that Block.Decode supports.
 type sampleSpec struct {
 	Secret string              `json:"secret" required:"true"`
 	Per    string              `json:"per" enum:"second,month" default:"second"`
@@ -23,6 +24,7 @@ type sampleSpec struct {
 	Config json.RawMessage `json:"config"`
 }
 
+// sampleKind declares the block. Its reader stores the decoded entries in got, and checks the ranges of the first entry.
 func sampleKind(got *[]sampleSpec) filter.Kind {
 	return filter.Kind{Policy: filter.ReadsBlock("sample", func(b *filter.Block, spec *[]sampleSpec) {
 		*got = *spec
@@ -42,8 +44,8 @@ func TestBlockIsDecodedWithItsDefaults(t *testing.T) {
 
 func TestBlockIsDecodedStrictly(t *testing.T) {
 	for _, c := range []struct {
-		text, want string
-		unknown    bool
+		text, want string // the block in YAML, and a part of the expected error
+		unknown    bool   // whether the error may hide a misplaced access check (Outcome.Unknown)
 	}{
 		{`[{secret: s, Claim: {}}]`, `spec.sample[0].Claim: the field is unknown; did you mean "claims"?`, true},
 		{`[{secret: s, inner: {"a\nb": 1}}]`, `spec.sample[0].inner."a\nb": the field is unknown; write one of enabled`, true},

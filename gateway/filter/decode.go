@@ -23,7 +23,8 @@ func ParseJSON(text []byte) (value any, err error) {
 
 // SpecField is a field that users write in a policy.
 type SpecField struct {
-	// Name is from the tag "json". The next four are from the tags of their names; "enum" has commas between its values.
+	// Name comes from the struct tag "json". Doc, Default, Enum and Required come from the tags "doc", "default",
+	// "enum" (comma-separated) and "required".
 	Name, Doc, Default string
 	Enum               []string
 	Required           bool
@@ -32,7 +33,7 @@ type SpecField struct {
 	index []int
 }
 
-// SpecFields lists the fields of a struct, with those of embedded ones.
+// SpecFields lists the fields of a struct, including the fields of embedded structs.
 func SpecFields(t reflect.Type) (fields []SpecField) {
 	for _, f := range Fields(t) {
 		tag := t.FieldByIndex(f.index).Tag
@@ -44,9 +45,11 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 	return fields
 }
 
-// Decode stores a value of ParseJSON in what into points to. It refuses each unknown field, wrong type and null, and reports whether the
-// block is still valid. It follows the tags of SpecField; a default is JSON unless the field is a string. A json.RawMessage, an
-// interface and a type with an UnmarshalJSON take any value.
+// Decode strictly decodes input, a result of ParseJSON, into the value that into points to. It reports every unknown field,
+// wrong type and null as a problem of the policy, and returns whether the block is still valid.
+//
+// It applies the struct tags that SpecField describes. A default is written as JSON, unless the field is a string.
+// A json.RawMessage, an interface, or a type with an UnmarshalJSON method accepts any value.
 func (b *Block) Decode(field string, written, into any) bool {
 	b.At("%s", field).decode(written, reflect.ValueOf(into).Elem())
 	return !b.Invalid
@@ -65,6 +68,7 @@ func (b *Block) decode(written any, into reflect.Value) {
 	case custom, kind == reflect.Interface:
 		if err := reencode(written, into); err != nil {
 			b.Refuse("", "%v", err)
+			// A rejected list or mapping may contain a misplaced access check, which b.Unknown records.
 			b.Unknown = b.Unknown || isList || isMapping
 		}
 	case kind == reflect.Struct && isMapping:
@@ -110,7 +114,7 @@ func (b *Block) decodeStruct(written map[string]any, into reflect.Value) {
 		case f.Default != "" && f.Type.Kind() == reflect.String:
 			into.FieldByIndex(f.index).SetString(f.Default)
 		case f.Default != "":
-			value, _ = ParseJSON([]byte(f.Default)) // a wrong tag is refused as an empty field
+			value, _ = ParseJSON([]byte(f.Default)) // an invalid default yields nil, which decode reports
 			b.At(".%s", f.Name).decode(value, into.FieldByIndex(f.index))
 		}
 	}
@@ -136,7 +140,7 @@ func (b *Block) RefuseUnknown(written map[string]any, names []string) {
 		}
 		b.Unknown = true
 		advice := "write one of " + strings.Join(names, ", ")
-		nearest := 3
+		nearest := 3 // suggest only names that are at most two edits away
 		for _, name := range names {
 			if d := spelling.Distance(strings.ToLower(key[:min(len(key), 64)]), strings.ToLower(name)); d < nearest {
 				advice = fmt.Sprintf("did you mean %q?", name)
@@ -147,7 +151,7 @@ func (b *Block) RefuseUnknown(written map[string]any, names []string) {
 	}
 }
 
-// keyInField quotes a key that could not be printed as it is.
+// keyInField formats a map key for use in a field path. It quotes keys that are long or contain special characters.
 func keyInField(key string) string {
 	if token.MatchString(key) && len(key) <= 64 {
 		return key
@@ -155,7 +159,8 @@ func keyInField(key string) string {
 	return problem.Quote(key)
 }
 
-// describeWritten does not repeat a text or a number, which may be a credential: people write `apiKey: KEY` for `apiKey: {secret: NAME}`.
+// describeWritten describes a value for an error message. It never quotes a string or number, which may be a credential:
+// users sometimes write `apiKey: KEY` instead of `apiKey: {secret: NAME}`.
 func describeWritten(written any) string {
 	switch written.(type) {
 	case []any:

@@ -7,40 +7,42 @@ import (
 	"headgate/gateway/redact"
 )
 
-// Describer says what a pushed value sets, for headgate diff and the dashboard.
+// Describer lists the settings of a filter, or of another value that is pushed to the proxy, for `headgate diff` and the dashboard.
 type Describer interface {
-	// Describe is called on a value that was redacted and read back: hidden texts are digests, and fields that are not pushed are zero.
+	// Describe is called on a copy that was encoded, redacted and decoded again. In that copy, sensitive strings are replaced
+	// by digests, and fields that are not pushed to the proxy are zero.
 	Describe() Settings
 }
 
-// Setting is named after the annotation, the field of a Kubernetes object or the configuration key that sets it. Annotations of
-// an Ingress stand without their prefix.
+// Setting is one line of a description. It is named after the annotation (without its prefix), the Kubernetes field,
+// or the configuration key that controls it.
 type Setting struct {
-	// Value may hold digests of secrets: people get redact.WithoutDigests of it.
+	// Value may contain digests of secrets. Pass it through redact.WithoutDigests before showing it.
 	Name, Value string
-	// Default marks the value that holds where nobody sets one.
+	// Default is true if Value is the setting's default.
 	Default bool
-	// Secret marks a Value that is only to be compared, not shown: the hash of a key.
+	// Secret marks a Value that may be compared but not shown, such as the hash of a key.
 	Secret bool
 }
 
-// Settings collects a description.
+// Settings is the description of one value. Its methods return the extended list, so that calls can be chained.
 type Settings []Setting
 
-// Add appends a setting; unset is its value where nobody sets one.
+// Add appends a setting.
 func (s Settings) Add(name, value, unset string) Settings {
 	return append(s, Setting{Name: name, Value: value, Default: value == unset})
 }
 
-// Derived appends what nobody sets, and what is worth reporting only when it changes.
+// Derived appends a value that headgate computes. It is marked as a default, so it is only reported when it changes.
 func (s Settings) Derived(name, value string) Settings {
 	return append(s, Setting{Name: name, Value: value, Default: true})
 }
 
-// HashPrefix begins what stands in the place of a key.
+// HashPrefix starts the digest that replaces a secret key.
 const HashPrefix = "sha256:"
 
-// Secret appends a setting whose value stays hidden. Unless it begins with HashPrefix, it is not even compared.
+// Secret appends a setting whose value is never shown. A value without HashPrefix is replaced by a fixed mark,
+// so its changes are not detected either.
 func (s Settings) Secret(name, hash string) Settings {
 	if hash != "" && !strings.HasPrefix(hash, HashPrefix) {
 		hash = redact.Mark
@@ -48,7 +50,7 @@ func (s Settings) Secret(name, hash string) Settings {
 	return append(s, Setting{Name: name, Value: hash, Default: true, Secret: true})
 }
 
-// Either gives one of two words for a boolean.
+// Either returns yes if value is true, and no otherwise.
 func Either(value bool, yes, no string) string { //nolint:revive // flag-parameter: a value
 	if value {
 		return yes
@@ -56,15 +58,15 @@ func Either(value bool, yes, no string) string { //nolint:revive // flag-paramet
 	return no
 }
 
-// OnOff writes a boolean as nginx does.
+// OnOff formats a boolean as nginx does.
 func OnOff(value bool) string { return Either(value, "on", "off") }
 
-// Number writes a number, or unset for 0.
+// Number formats n, or returns defaultValue if n is 0.
 func Number[T ~int | ~int64 | ~uint16](n T, unset string) string {
 	return Either(n == 0, unset, strconv.FormatInt(int64(n), 10))
 }
 
-// Milliseconds writes a time as annotations take it.
+// Milliseconds formats a duration in the syntax of annotations: 2000 becomes "2s", and 1500 becomes "1500ms".
 func Milliseconds(ms int64) string {
 	if ms%1000 == 0 {
 		return strconv.FormatInt(ms/1000, 10) + "s"

@@ -10,21 +10,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Env is where a filter is resolved: one path of one object, and the route that it becomes. For the Resolve of a policy's filter, Claim
-// stands for the policy, and Path and Route are nil.
+// Env is the context in which a filter is resolved, which means that the Secrets, Services and other objects that it names
+// are looked up. Claim is the parsed Ingress or route object, Path is one of its paths, and Route is the proxy route being built
+// for that path. In the Resolve of a policy's filter, Claim represents the policy, and Path and Route are nil.
 type Env struct {
 	World
 	Claim *claim.Claim
 	Path  *claim.Path
-	// Route has its backend's settings and the filters so far. A filter may change its Profile, at the cost of a reload.
+	// Route has the backend's settings and the filters that were resolved so far. A filter may change the route's Profile
+	// (its buffer, protocol and TLS settings), but a new profile requires a reload of nginx.
 	Route *model.Route
-	// OnStandby is set if the Service of the path is missing, and that of its error pages answers instead.
+	// OnStandby is set if the path's Service is missing, and the Service for its error pages responds instead.
 	OnStandby bool
 	Options
 	Memo Memo
 }
 
-// Options are what the administrator's configuration and the host allow.
+// Options describe what the administrator's configuration allows and what this host supports.
 type Options struct {
 	AllowedResponseHeaders []string
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
@@ -34,61 +36,64 @@ type Options struct {
 	NoCountries string
 }
 
-// FirewallOptions say what this host has of ModSecurity, and how it is used.
+// FirewallOptions describe which parts of ModSecurity are installed on this host, and how it is used.
 type FirewallOptions struct {
 	HasModule    bool `json:"HasModule"`
 	HasCoreRules bool `json:"HasCoreRules"`
-	// Required closes paths that ask for what the host lacks.
+	// Required makes paths fail closed if they enable a part of ModSecurity that is not installed.
 	Required bool `json:"Required"`
 	Block    bool `json:"Block"`
 }
 
-// World is the only way to other objects. gateway/compose implements it and records each read, so that the daemon watches the object
-// and a change of it resolves the filter again. A Setting is the field that names the object. Errors have been reported about it.
+// World gives a filter access to other objects. gateway/compose implements it and records every lookup, so that the daemon
+// watches the object and resolves the filter again when the object changes. A claim.Setting argument identifies the field that
+// references the object. Unless noted otherwise, a returned error has already been reported as a problem of that field.
 type World interface {
-	// Secret returns a Secret of type Opaque in the namespace of the claim. content says what belongs in it: "the users".
+	// Secret returns an Opaque Secret from the namespace of the object being resolved.
+	// content describes the expected contents for error messages, such as "the users".
 	Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error)
-	// ConfigMap returns one of at most claim.MaxConfigMapBytes.
+	// ConfigMap returns a ConfigMap of at most claim.MaxConfigMapBytes.
 	ConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
-	// LargeConfigMap returns one of up to 64 KiB, whose content goes to Share.
+	// LargeConfigMap returns a ConfigMap of up to 64 KiB. Its content should be pushed with Share.
 	LargeConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
-	// OptionalConfigMap is for settings that keep nobody out. It returns nil if there is no name, and with a warning while the
-	// administrator has not allowed the ConfigMap.
+	// OptionalConfigMap is for settings that do not restrict access. It returns nil if the reference is empty.
+	// It also returns nil, with a warning, if the administrator has not allowed the use of the ConfigMap.
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// Backend returns the upstream of a port of a Service.
 	Backend(claim.Callee) (model.UpstreamID, error)
-	// FirstPort returns the upstream of the first TCP port of a Service, or "" with a warning. protected is set if the Service, or one
-	// that it names as an ExternalName, is behind this path or a protected one.
+	// FirstPort returns the upstream of a Service's first TCP port, or "" with a warning. protected is set if the Service,
+	// or the target of its ExternalName, is the backend of this path or of a path with access control.
 	FirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
 	// Remote finds the upstream behind a URL. The caller completes the problems and reports them.
 	Remote(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
-	// Server is Remote for a server that is contacted as any client would do it, so over TLS even if it is this gateway. A problem that is
-	// no warning means that it cannot be. The caller reports them.
+	// Server is like Remote, but connects as an ordinary client would: it uses TLS even if the server is this gateway.
+	// Any problem other than a warning means that the server cannot be used. The caller reports the problems.
 	Server(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
 	// OwnListener returns an upstream that leads to the HTTPS listener of this edge host, for an https URL on one of the gateway's ports
 	// whose host does not exist in DNS. It returns "" for any other URL.
 	OwnListener(*claim.URL) model.UpstreamID
-	// Provider returns what the daemon has fetched of an identity provider, or nil.
+	// Provider returns the data that the daemon has fetched from an identity provider, or nil.
 	Provider(id string) *snapshot.Provider
 
-	// Plugin returns one that is installed on this host, or nil.
+	// Plugin returns the named plugin, or nil if it is not installed on this host.
 	Plugin(name string) *snapshot.Plugin
 
-	// Share has a value pushed under a name of one of Kind.Shared. value is called only if no route has shared it yet.
+	// Share pushes a value to the proxy once for all routes. The name must begin with a prefix from Kind.Shared.
+	// value is only called if no other route has shared that name yet.
 	Share(name string, value func() any)
-	// ShareClients has a list of addresses pushed, and returns its name, or "" for nil.
+	// ShareClients pushes a list of client IPs to the proxy and returns its name. It returns "" for nil.
 	ShareClients(*model.Clients) string
-	// Tune lays settings over those of Env.Route.
+	// Tune overrides proxy settings of Env.Route, such as its timeouts.
 	Tune(*claim.Proxying)
 	Report(problem.Problem)
 }
 
-// Warn reports a setting that the paths are served in spite of.
+// Warn reports a questionable setting. The paths are still served.
 func (e *Env) Warn(s claim.Setting, reason problem.Reason, message string) {
 	e.Report(e.Claim.Warning(s.Field, reason, message))
 }
 
-// Refuse reports a setting that closes the paths, and returns the error for Resolve.
+// Refuse reports an unusable setting that makes the paths fail closed. It returns the error that Resolve should return.
 func (e *Env) Refuse(s claim.Setting, reason problem.Reason, why string) error {
 	return e.RefuseMissing(s, reason, problem.Ref{}, why)
 }
@@ -112,7 +117,7 @@ func (e *Env) RefuseConfigMap(key snapshot.Key, s claim.Setting, why string) err
 	return errors.New(closed)
 }
 
-// Memo remembers what filters have made of objects, which many paths share.
+// Memo caches the results of parsing objects, such as a Secret with passwords, because many paths may use the same object.
 type Memo map[memoKey]memoized
 
 type memoKey struct{ object, how any }
@@ -122,8 +127,8 @@ type memoized struct {
 	err   error
 }
 
-// Once calls parse unless it was called for this version of the object, and for the same how: a comparable value with all else that
-// the result depends on. parse must not use the Env.
+// Once returns the result of parse, and caches it for this version of the object. variant is the rest of the cache key:
+// a comparable value with everything else that the result depends on. parse must not use the Env.
 func Once[T any](e *Env, object snapshot.Object, how any, parse func() (T, error)) (T, error) {
 	key := memoKey{object, how}
 	if _, known := e.Memo[key]; !known {
@@ -133,7 +138,8 @@ func Once[T any](e *Env, object snapshot.Object, how any, parse func() (T, error
 	return e.Memo[key].value.(T), e.Memo[key].err
 }
 
-// Forget ends a build. It keeps only what was made of Secrets that are still in use, because those may be large.
+// Forget prunes the cache after the configuration has been built. It keeps only the successful results for Secrets that are
+// still in use, because Secrets may be large and slow to parse.
 func (m Memo) Forget(inUse func(*snapshot.Secret) bool) {
 	maps.DeleteFunc(m, func(key memoKey, result memoized) bool {
 		secret, is := key.object.(*snapshot.Secret)

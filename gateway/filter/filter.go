@@ -9,26 +9,29 @@ import (
 	"headgate/gateway/model"
 )
 
-// Filter is a struct that is pushed to the proxy as Encode writes it. It is never changed, so routes may share it.
+// Filter is a struct with the settings of one filter. It is pushed to the proxy in the JSON form that Encode writes.
+// It is immutable, so routes may share it.
 //
-// People see the names of its fields, its numbers and its booleans. They see a text only if its field has the tag "show":
+// Output for users always shows a filter's field names, numbers and booleans. Strings are redacted, unless the field's
+// struct tag "show" has one of these values:
 //
-//	plain    all of it
-//	url      all but credentials and the values of the query
-//	value    what is compared with a header, or made of headers, if it cannot be a token
-//	headers  of a list of [name, value], the values that cannot be tokens
-//	edits    the same of a list of [action, name, value]
-//	hash     the SHA-256 of a key that is too long to be guessed
-//	nothing  not even the names and numbers within it
+//	plain    show the whole string
+//	url      show a URL without its credentials and query values
+//	value    show a header value, unless it could be a secret token
+//	headers  in a list of [name, value], show the values that cannot be secret tokens
+//	edits    the same for a list of [action, name, value]
+//	hash     show the SHA-256 of a key that is too long to be guessed
+//	nothing  hide even the names and numbers inside the field
 type Filter interface {
 	model.Filter
 	Describer
 }
 
-// Resolver is a Filter that depends on other objects, or on its route. Fields with the tag `json:"-"` hold what it asks for.
+// Resolver is a Filter that depends on other objects, or on its route. It keeps its references to those objects
+// in fields with the tag `json:"-"`.
 type Resolver interface {
-	// Resolve returns the filter for one route, or nil to leave it out. An error closes the route, and its text says why. The filter of a
-	// policy is resolved once for all routes.
+	// Resolve returns the completed filter for one route, or nil to omit it. An error makes the route fail closed,
+	// and its text is the reason. A policy's filter is resolved only once for all routes.
 	Resolve(*Env) (Filter, error)
 }
 
@@ -38,9 +41,10 @@ type Fitter interface {
 	Fit(*Env) (Filter, error)
 }
 
-// Merger is a Filter of Gateway API or of a policy that depends on those before it. Any other replaces the one of its kind.
+// Merger is a Gateway API or policy Filter that is combined with the route's earlier filters.
+// A Filter that is not a Merger replaces an earlier filter of the same kind.
 type Merger interface {
-	// Behind returns the only filter of its kind for a route that has the given ones, and then this one.
+	// Behind merges this filter with the earlier filters. The result becomes the route's only filter of this kind.
 	Behind(before []model.Filter) Filter
 }
 
@@ -49,21 +53,22 @@ type BodyReader interface {
 	ReadsBody() bool
 }
 
-// Hasher is a Filter of a policy that may check passwords. That takes a thread, which the profiles of Gateway API otherwise lack.
+// Hasher is a policy Filter that may verify passwords. Hashing needs a thread, which Gateway API routes otherwise do not have.
 type Hasher interface {
 	HashesPasswords() bool
 }
 
-// Access says whether a kind of filter keeps clients out.
+// Access says whether a kind of filter is a "check", which can deny a client access (docs/design/0025-protection.md).
 type Access uint8
 
-// The zero value is the safe one.
+// The zero value is the strictest, so that a forgotten field fails closed.
 const (
-	// Restricts makes the filter a check (docs/design/0025-protection.md), and each of its annotations that is not lenient a guard.
+	// Restricts marks a check. If one of its annotations is invalid and not Lenient, the paths fail closed.
 	Restricts Access = iota
-	// MayRestrict is a check whose annotations are no guards. Kind.Ingress adds to Claim.Guards where their values call for it.
+	// MayRestrict marks a check whose annotations restrict access only with certain values. For such values,
+	// Kind.Ingress must add to Claim.Guards itself.
 	MayRestrict
-	// Open refuses nobody.
+	// Open marks a filter that is not a check.
 	Open
 )
 
@@ -72,20 +77,22 @@ type Kind struct {
 	// Zero is the zero value of the type.
 	Zero   Filter
 	Access Access
-	// AdmitsAll marks a check that asks nobody who they are, such as a limit. It is no substitute for another check.
+	// AdmitsAll marks a check that does not identify clients, such as a rate limit. It cannot substitute for another check.
 	AdmitsAll bool
 
-	// Module runs the filter. It is named from lua/headgate/filter, and is "" for a filter that is never pushed: its Fit returns nil.
+	// Module is the Lua module that runs the filter, relative to lua/headgate/filter. It is "" for a filter that is never pushed,
+	// because its Fit returns nil.
 	Module string
-	// Skippable is set if a request to an authentication server behind this gateway may do without the filter of its route.
+	// Skippable allows the proxy to skip this filter when it calls an authentication server that is itself behind this gateway.
 	Skippable bool
 	// Ignored are the pushed fields of a check that do not change who is admitted.
 	Ignored []string
 
-	// Annotations are parsed before Ingress is called, which adds the filter if they ask for it. Both may be nil.
+	// Annotations declares the filter's Ingress annotations. After they are parsed, Ingress is called to add the filter
+	// if they enable it. Both may be nil.
 	Annotations []annotations.Annotation
 	Ingress     func(*Ingress)
-	// Proofs cover the annotations that ingress-nginx has, too.
+	// Proofs document the compatibility of these annotations with ingress-nginx.
 	Proofs []Proof
 	// GatewayAPI is the zero value if Gateway API has no such filter.
 	GatewayAPI RuleReader
@@ -94,11 +101,11 @@ type Kind struct {
 
 	// Shared describes what the filter gives to Env.Share.
 	Shared []Shared
-	// ReadsKey reports whether the filter may need an entry of a Secret. The daemon keeps no others. May be nil.
+	// ReadsKey reports whether the filter may need an entry of a Secret. The daemon discards entries that no filter needs. May be nil.
 	ReadsKey func(key string, value []byte) bool
 }
 
-// Name is that of the filter in what is pushed.
+// Name returns the filter's key in the pushed JSON.
 func (k *Kind) Name() string { return k.Zero.Kind() }
 
 // Shared is a type of value that is pushed once for all routes that name it. Its fields have the tags of a Filter.
@@ -114,7 +121,7 @@ type Shared struct {
 // with spaces between them. The first Proof that matches counts.
 type Proof struct{ Names, Test, Difference string }
 
-// Differences that several annotations have.
+// Common values of Proof.Difference.
 const (
 	OwnNamespace = "The Secret must be in the namespace of the Ingress."
 	EmptyCloses  = "An empty value closes the paths."
@@ -126,8 +133,8 @@ func Add(to *claim.Filters, f Filter) {
 	to.List, to.Bytes = append(to.List, f), to.Bytes+Size(f)
 }
 
-// Size is an upper bound of what a filter adds to a route. Whoever names a ConfigMap adds claim.MaxConfigMapBytes to
-// claim.Filters.Bytes, and whoever names a URL adds URLBytes.
+// Size returns an upper bound for the bytes that a filter adds to a route. A filter that references a ConfigMap must also add
+// claim.MaxConfigMapBytes to claim.Filters.Bytes, and a filter with a URL must add URLBytes.
 func Size(f Filter) int {
 	const resolvedBytes = 352 // names of an upstream, a profile, a namespace and a shared value
 	size := len(`"":,`) + len(f.Kind()) + len(Encode(f))

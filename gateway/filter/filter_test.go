@@ -38,6 +38,7 @@ func TestSecretIsNotPrinted(t *testing.T) {
 
 func TestOnce(t *testing.T) {
 	env, secret, calls := &Env{Memo: Memo{}}, &snapshot.Secret{}, 0
+	// The parse function returns the number of its call, so a repeated number shows a cache hit.
 	read := func(object snapshot.Object, how string, want int) {
 		t.Helper()
 		if got, _ := Once(env, object, how, func() (int, error) { calls++; return calls, nil }); got != want {

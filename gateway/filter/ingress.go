@@ -6,33 +6,34 @@ import (
 	"headgate/gateway/model"
 )
 
-// Ingress is an Ingress whose annotations have been parsed, and its claim so far.
+// Ingress is passed to each kind of filter while an Ingress object is translated. It holds the parsed annotations (Values),
+// and the Claim that is being built, which describes the hosts and paths that the Ingress wants to serve.
 type Ingress struct {
 	*claim.Claim
 	Values *annotations.Values
 	// Written returns an annotation as its author wrote it, valid or not. The name has no prefix.
 	Written func(name string) (value string, set bool)
-	// Filters and Settings are shared by the paths.
+	// Filters and Settings apply to all paths of the Ingress.
 	Filters  *claim.Filters
 	Settings *claim.Settings
 	*IngressOptions
 }
 
-// IngressOptions are what the administrator's configuration says about all Ingresses.
+// IngressOptions are the administrator's settings for all Ingresses.
 type IngressOptions struct {
-	// FirewallBlocks makes ModSecurity refuse what it finds, on the Ingresses that enable it.
+	// FirewallBlocks makes ModSecurity block the attacks that it detects, on the Ingresses that enable it.
 	FirewallBlocks bool
-	// GlobalAuth holds the defaults of auth-url and its companions. It is nil if there are none, and empty if they are invalid.
+	// GlobalAuth holds the defaults for auth-url and related annotations. It is nil if there are none, and empty if they are invalid.
 	GlobalAuth *annotations.Values
-	// NoAuthLocations are the beginnings of paths that need no authentication.
+	// NoAuthLocations are path prefixes that need no authentication.
 	NoAuthLocations []string
-	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
+	// LimitRateStatus and LimitInFlightStatus are the HTTP statuses for requests that exceed a limit; 0 means 503.
 	LimitRateStatus, LimitInFlightStatus int
-	// LimitForGroup has the hosts of the group count limit-rps and limit-rpm together.
+	// LimitForGroup makes limit-rps and limit-rpm apply to all edge hosts together, instead of to each host.
 	LimitForGroup bool
 }
 
-// Read has each kind add its filter.
+// Read lets each kind add its filter, if the annotations enable it. Filters that restrict access are also listed in Filters.Checks.
 func (in *Ingress) Read(kinds []Kind) {
 	for i := range kinds {
 		kind := &kinds[i]
@@ -46,8 +47,8 @@ func (in *Ingress) Read(kinds []Kind) {
 	}
 }
 
-// Add gives all paths a filter.
+// Add adds a filter to all paths of the Ingress.
 func (in *Ingress) Add(f Filter) { Add(in.Filters, f) }
 
-// Setting names an annotation in the problems that Resolve finds.
+// Setting returns a reference to an annotation, so that a filter's Resolve can later report problems about it.
 func (in *Ingress) Setting(name string) claim.Setting { return in.Object.Setting(name) }

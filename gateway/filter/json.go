@@ -10,12 +10,14 @@ import (
 	"sync"
 )
 
-// Encode writes a Filter or a shared value, or a part of one, as JSON. It follows the tag "json" with the options omitzero and string.
-// Unlike encoding/json it leaves out fields without that tag, writes [] for a nil slice, because null is true in Lua, and passes
-// bytes that are not UTF-8 through, because a path is data and the proxy compares bytes.
+// Encode returns the JSON that is pushed to the proxy for a Filter, a shared value, or a part of either.
+// It supports the struct tag "json" with the options omitzero and string. It differs from encoding/json in three ways:
+//   - Fields without the tag are omitted.
+//   - A nil slice becomes [], because a decoded null is truthy in Lua.
+//   - Invalid UTF-8 is passed through, because the proxy compares paths byte by byte.
 func Encode(value any) []byte { return Append(nil, value) }
 
-// Append is Encode at the end of a buffer.
+// Append appends the result of Encode to buf.
 func Append(buf []byte, value any) []byte { return appendValue(buf, reflect.ValueOf(value)) }
 
 func appendValue(buf []byte, v reflect.Value) []byte {
@@ -47,6 +49,7 @@ func appendValue(buf []byte, v reflect.Value) []byte {
 
 func appendStruct(buf []byte, v reflect.Value) []byte {
 	buf = append(buf, '{')
+	// A large entry is pushed separately (see StoreIfLarge). Write only its name and the fields that belong to the reference.
 	stored := storedName(v)
 	if stored != "" {
 		buf = AppendText(append(buf, `"stored":`...), stored)
@@ -71,7 +74,7 @@ func appendStruct(buf []byte, v reflect.Value) []byte {
 	return append(buf, '}')
 }
 
-// Field is a field of a struct that is pushed.
+// Field describes a struct field that Encode writes.
 type Field struct {
 	// Name and Show are from the tags "json" and "show".
 	Name, Show string
@@ -79,12 +82,12 @@ type Field struct {
 
 	index            []int
 	omitZero, quoted bool
-	inReference      bool // see Origin.Stored
+	inReference      bool // has the tag stored:"no", so it is also written in a reference to a large entry
 }
 
-var fieldsOfTypes sync.Map //nolint:gochecknoglobals // a cache of what never changes, needed for every filter of every route
+var fieldsOfTypes sync.Map //nolint:gochecknoglobals // caches immutable results on a hot path
 
-// Fields lists the pushed fields of a struct, with those of embedded ones.
+// Fields lists the fields of a struct that Encode writes, including the fields of embedded structs.
 func Fields(t reflect.Type) []Field {
 	if known, found := fieldsOfTypes.Load(t); found {
 		return known.([]Field)
@@ -102,7 +105,7 @@ func Fields(t reflect.Type) []Field {
 	return fields
 }
 
-// AppendText writes a string (RFC 8259 section 7).
+// AppendText appends s as a JSON string (RFC 8259 section 7).
 func AppendText(buf []byte, s string) []byte {
 	const hexDigits = "0123456789abcdef"
 	buf = append(buf, '"')
@@ -120,7 +123,7 @@ func AppendText(buf []byte, s string) []byte {
 	return append(append(buf, s[written:]...), '"')
 }
 
-// Hash names a content: the first 128 bits of its SHA-256 as 32 hex digits.
+// Hash returns an identifier for content: the first 128 bits of its SHA-256, as 32 hex digits.
 func Hash(content []byte) string {
 	sum := sha256.Sum256(content)
 	return hex.EncodeToString(sum[:16])

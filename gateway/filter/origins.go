@@ -6,9 +6,11 @@ import (
 	"strings"
 )
 
-// Origins lists the policies that a filter comes from, outermost first. It is empty for a filter of annotations or of Gateway API.
+// Origins lists the EdgePolicies that have contributed to a filter, from the most general (such as a Gateway's) to the most specific.
+// It is empty for a filter that comes from annotations or from a Gateway API rule.
 func Origins(f any) []Origin { return appendOrigins(nil, reflect.ValueOf(f)) }
 
+// appendOrigins searches v recursively for structs that embed Origin. Consecutive entries of the same policy are listed once.
 func appendOrigins(found []Origin, v reflect.Value) []Origin {
 	switch kind := v.Kind(); {
 	case kind == reflect.Pointer:
@@ -31,9 +33,10 @@ func appendOrigins(found []Origin, v reflect.Value) []Origin {
 	return found
 }
 
+// origin is promoted to every struct that embeds Origin, which lets appendOrigins recognize such structs.
 func (o Origin) origin() Origin { return o }
 
-// Exceptions describes Except, such as "/healthz; GET,HEAD shop.example.com/docs; from 10.0.0.0/8".
+// Exceptions describes the requests that are exempt from the policy, such as "/healthz; GET,HEAD shop.example.com/docs; from 10.0.0.0/8".
 func (o Origin) Exceptions() string {
 	all := make([]string, len(o.Except))
 	for i, e := range o.Except {
@@ -49,7 +52,8 @@ func (o Origin) Exceptions() string {
 	return strings.Join(all, "; ")
 }
 
-// ExemptLists returns the names of the lists of networks in Except. A name changes with any network, while Exceptions shows only a few.
+// ExemptLists returns the names of the IP lists in Except. Use them to detect changes: a list's name changes with any of its
+// networks, while Exceptions shows only the first few.
 func (o Origin) ExemptLists() (names []string) {
 	for _, e := range o.Except {
 		if e.From != nil {

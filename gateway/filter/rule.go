@@ -12,21 +12,22 @@ import (
 	"headgate/gateway/model"
 )
 
-// Rule reads one filter of a rule of an HTTPRoute or GRPCRoute into Filters. Its methods name fields from that filter on: ".maxAge".
+// Rule is the context for parsing one filter of an HTTPRoute or GRPCRoute rule. The result is collected in Filters.
+// The field argument of its methods is a path relative to that filter, such as ".maxAge".
 type Rule struct {
 	Route RouteContext
-	// Field is that of the filter: "spec.rules[0].filters[1]".
+	// Field is the path of the filter, such as "spec.rules[0].filters[1]".
 	Field   string
 	Match   claim.Match
 	Filters claim.Filters
 }
 
-// RouteContext is the route that a Rule belongs to. Fields are named in full.
+// RouteContext is the route object that a Rule belongs to. Its methods take full field paths.
 type RouteContext interface {
-	// Unsupported makes the rule of the field invalid.
+	// Unsupported reports a field, and makes the rule that contains it invalid.
 	Unsupported(field, message string)
 	Warn(field, message string)
-	// Callee resolves a backend. If Backend.Invalid is set, that has been reported.
+	// Callee resolves a backend that a filter calls, such as a mirror. If Backend.Invalid is set, the problem is already reported.
 	Callee(field string, ref gatewayv1.BackendObjectReference) claim.Callee
 }
 
@@ -37,7 +38,8 @@ type RuleReader struct {
 	Read func(*Rule, *gatewayv1.HTTPRouteFilter)
 }
 
-// Reads makes the RuleReader of a type. Gateway API has its settings, a *T, in the field of the same name.
+// Reads returns the RuleReader for a filter type. It relies on HTTPRouteFilter having a field of type *T with the same name
+// as the filter type, such as RequestRedirect.
 func Reads[T any](name gatewayv1.HTTPRouteFilterType, read func(*Rule, *T)) RuleReader {
 	field, _ := reflect.TypeFor[gatewayv1.HTTPRouteFilter]().FieldByName(string(name))
 	written, _, _ := strings.Cut(field.Tag.Get("json"), ",")
@@ -56,7 +58,8 @@ func Reads[T any](name gatewayv1.HTTPRouteFilterType, read func(*Rule, *T)) Rule
 // Add gives the rule a filter.
 func (r *Rule) Add(f Filter) { Add(&r.Filters, f) }
 
-// Refuse reports a field. The requests get 500: a filter is never skipped, because it may keep clients out.
+// Refuse reports an invalid field. The rule's requests then get 500. An invalid filter is never just skipped,
+// because it may restrict access.
 func (r *Rule) Refuse(field, format string, args ...any) {
 	if r.Filters.Invalid == "" {
 		r.Filters.Invalid = fmt.Sprintf(format, args...)
@@ -64,10 +67,10 @@ func (r *Rule) Refuse(field, format string, args ...any) {
 	}
 }
 
-// Warn reports a field that the rule is served in spite of.
+// Warn reports a questionable field. The rule is still served.
 func (r *Rule) Warn(field, message string) { r.Route.Warn(r.Field+field, message) }
 
-// AtMost checks the length of a list or a text, as an API server would.
+// AtMost makes the rule invalid if a list or string is longer than maxLength. An API server would enforce the same limit.
 func (r *Rule) AtMost(field string, length, most int) {
 	if length > most {
 		r.Refuse(field, "its length is %d; write at most %d", length, most)
@@ -81,19 +84,19 @@ func (r *Rule) Callee(ref gatewayv1.BackendObjectReference) claim.Callee {
 	return to
 }
 
-// MaxRuleList is the limit of the CRDs for lists of names and origins.
+// MaxRuleList is the maximum length that the Gateway API CRDs allow for lists of names and origins.
 const MaxRuleList = 64
 
 var token = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
 
-// Token checks the name of a header or a method.
+// Token makes the rule invalid unless text is a valid name for an HTTP header or method.
 func (r *Rule) Token(field, text string) {
 	if !token.MatchString(text) {
 		r.Refuse(field, `%s is not a valid name; write letters, digits and "-"`, model.QuoteWord(text))
 	}
 }
 
-// Tokens reads a list of such names.
+// Tokens validates a list of header or method names, and converts it to strings.
 func Tokens[T ~string](r *Rule, field string, list []T) []string {
 	r.AtMost(field, len(list), MaxRuleList)
 	var names []string
@@ -104,7 +107,7 @@ func Tokens[T ~string](r *Rule, field string, list []T) []string {
 	return names
 }
 
-// Or returns the value of an optional field, or what its absence means.
+// Or returns the value of an optional field, or defaultValue if the field is nil.
 func Or[T any](field *T, unset T) T {
 	if field == nil {
 		return unset

@@ -2,18 +2,19 @@ package filter
 
 import "reflect"
 
-// A check of a policy is a struct with a field List, whose entries embed Origin. Usually each route of the policy is pushed with a copy of
-// those entries. A large check is pushed once instead, and the routes get references to it, which lua/headgate/route/stored_checks.lua
-// resolves. Filters notice nothing of this, neither in Go nor in Lua.
+// A policy's check (a filter that allows or denies requests) is a struct with a field List, whose entries embed Origin.
+// Usually, each route that uses the policy is pushed to the proxy with its own copy of those entries. A large check is pushed only
+// once, and the routes get references to it, which lua/headgate/route/stored_checks.lua resolves.
+// This is transparent to the filters, both in Go and in Lua.
 
-// maxCopiedBytes is the size up to which a check is copied into each route. Release 0.3 closes a route that has references, so
-// ordinary checks stay below it and keep working during a downgrade.
+// maxCopiedBytes is the size up to which a check is copied into each route. In release 0.3, a route with references fails closed.
+// Ordinary checks are smaller than this limit, and so keep working during a downgrade.
 const maxCopiedBytes = 2048
 
 // StoredPrefix begins the names under which the large checks of a kind are pushed.
 func StoredPrefix(kind string) string { return "check-" + kind + "-" }
 
-// StoreIfLarge shares the resolved check of one policy if it is large. It returns the check for the routes of the policy.
+// StoreIfLarge pushes a policy's resolved check separately if it is large. It returns the filter that the policy's routes should use.
 func StoreIfLarge(w World, check Filter) Filter {
 	if !IsPolicyCheck(check) {
 		return check
@@ -76,7 +77,7 @@ func withOrigins(f Filter, edit func(*Origin)) Filter {
 	edited := reflect.New(reflect.TypeOf(f)).Elem()
 	edited.Set(reflect.ValueOf(f))
 	list := entriesOf(edited)
-	list.Set(reflect.AppendSlice(reflect.Zero(list.Type()), list))
+	list.Set(reflect.AppendSlice(reflect.Zero(list.Type()), list)) // copy the slice, so that the original stays unchanged
 	for i := range list.Len() {
 		edit(list.Index(i).Addr().Interface().(policyEntry).editOrigin())
 	}

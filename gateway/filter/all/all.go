@@ -1,4 +1,4 @@
-// Package all is the only list of the kinds of filters. lua/headgate/filter/order.lua is generated from it.
+// Package all registers every kind of filter, in the order in which the filters run. lua/headgate/filter/order.lua is generated from it.
 package all
 
 //go:generate go test . -run TestLuaHasTheSameList -update
@@ -42,45 +42,43 @@ import (
 
 var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // never changed, and needed for every object
 	return []filter.Kind{
-		// First, so that it sees only the headers of the peer.
+		// This comes first, so that it sees only the response headers that the backend has sent.
 		responserewrite.Kind(),
 
 		// Checks of the connection.
 		clientcertificate.Kind(),
 		newtrace.Kind(),
 
-		// Answers that need no backend.
+		// Responses that need no backend.
 		cors.Kind(),
 		snippet.Kind(),
 		redirect.Kind(),
 
-		// Limits by address.
+		// Limits by client IP.
 		ratelimit.Kind(),
 
-		// The clients that a policy admits.
+		// The client IPs and countries that a policy allows.
 		clients.Kind(),
 
-		// Maintenance.
 		maintenance.Kind(),
 
 		// Authentication by annotations and by Gateway API.
 		basicauth.Kind(),
 		forwardauth.Kind(),
 
-		// Authentication by policies, and rules on its claims.
+		// Authentication by policies, and authorization by the client's identity claims.
 		authenticate.Kind(),
 		allow.Kind(),
 
-		// Limits of policies: by identity here, and by address in an earlier hook.
+		// Limits from policies. Limits by identity run here, and limits by client IP in an earlier hook.
 		limits.Kind(),
 
-		// Claims for the backend.
+		// Passes identity claims to the backend.
 		forward.Kind(),
 
-		// Plugins.
 		plugins.Kind(),
 
-		// A fixed answer, behind all checks.
+		// A fixed response, which is only sent after all access checks have passed.
 		respond.Kind(),
 
 		// The choice of a backend, and copies of the request.
@@ -105,7 +103,7 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		headers.RequestKind(),
 		headers.ResponseKind(),
 
-		// Last: it adds to the pool and the cookies that others have set.
+		// This comes last, because it builds on the connection pool and the cookies that other filters have set.
 		delivery.Kind(),
 	}
 })
@@ -118,6 +116,7 @@ func Annotations() []annotations.Annotation {
 	list := annotations.OfRouting()
 	for _, kind := range Kinds() {
 		for _, a := range kind.Annotations {
+			// If an annotation that restricts access is invalid, its paths must fail closed.
 			a.Guards = kind.Access == filter.Restricts && !a.Lenient
 			list = append(list, a)
 		}
@@ -133,7 +132,8 @@ func NewReader(prefix string) *annotations.Reader {
 
 // ReadsKey reports whether some filter may need an entry of a Secret.
 func ReadsKey(key string, value []byte) bool {
-	// Backwards, because the test of plugins is the cheapest and holds for most entries. A Secret may have ten thousand.
+	// Search backwards for speed: a Secret may have 10,000 entries, and the plugins filter, which is late in the list,
+	// has the cheapest test and accepts most entries.
 	kinds := Kinds()
 	for i := len(kinds) - 1; i >= 0; i-- {
 		if reads := kinds[i].ReadsKey; reads != nil && reads(key, value) {

@@ -18,6 +18,7 @@ var update = flag.Bool("update", false, "rewrite order.lua")
 
 const luaFolder = "../../../lua/headgate/filter/"
 
+// TestLuaHasTheSameList checks that order.lua matches Kinds, and that each Lua module exists. With -update, it regenerates the file.
 func TestLuaHasTheSameList(t *testing.T) {
 	want := `-- Code generated from gateway/filter/all by go generate. DO NOT EDIT.
 --- The filters, in the order in which each of their hooks is called. docs/internals/pdk.md
@@ -49,6 +50,7 @@ return {
 	}
 }
 
+// Each filter must have a unique name, a Lua folder that is named like its Go package, and the standard tests.
 func TestEachKindIsOneFolder(t *testing.T) {
 	seen := map[string]bool{}
 	for _, k := range Kinds() {
@@ -64,7 +66,7 @@ func TestEachKindIsOneFolder(t *testing.T) {
 	}
 }
 
-// Kind.Access alone decides which annotations of filters close their paths when they are invalid.
+// An annotation with Guards makes its paths fail closed if its value is invalid. For filters, Guards is derived from Kind.Access.
 func TestGuards(t *testing.T) {
 	guards := map[string]bool{}
 	for _, a := range Annotations() {
@@ -80,7 +82,8 @@ func TestGuards(t *testing.T) {
 	}
 }
 
-// A check that is no Merger would replace those of the policies above it.
+// A request must pass the access checks of all of its policies. If a check did not implement Merger,
+// a route's policy would replace the same check of its Gateway's policy.
 func TestChecksOfPoliciesAddUp(t *testing.T) {
 	for _, k := range Kinds() {
 		if _, merges := k.Zero.(filter.Merger); k.Policy.Name != "" && k.Access != filter.Open && !merges {
@@ -89,7 +92,7 @@ func TestChecksOfPoliciesAddUp(t *testing.T) {
 		if k.Policy.Name == "" || k.Access == filter.Open {
 			continue
 		}
-		// The proxy splits this list by the owners of its entries, and would drop any other field.
+		// The proxy splits the list by who has attached each policy (Gateway, route, …), and would drop any other field.
 		if !filter.IsPolicyCheck(k.Zero) || string(filter.Encode(k.Zero)) != `{"list":[]}` {
 			t.Errorf("the block %s is a check, so its filter must push only a field List whose entries embed filter.Origin", k.Policy.Name)
 		}

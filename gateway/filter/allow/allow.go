@@ -31,18 +31,18 @@ func (Spec) Doc() string {
 	return "Rules of which a request must match one, in all of its fields. Other requests get 403."
 }
 
-// Filter has an entry for each policy, the outermost first. A request must pass all.
+// Filter has one entry for each of the route's policies, from the most general to the most specific. A request must pass all entries.
 type Filter struct {
 	List []Entry `json:"list"`
 }
 
-// Entry is the block of one policy. One of its rules suffices.
+// Entry is the allow block of one policy. A request passes if it matches any of the rules.
 type Entry struct {
 	filter.Origin
 	Rules []Rule `json:"rules"`
 }
 
-// Rule has at least one field.
+// Rule matches a request that satisfies all of its fields. At least one field is set.
 type Rule struct {
 	Claims  claims.Conditions `json:"claims,omitzero" show:"plain"`
 	Methods []string          `json:"methods,omitzero" show:"plain"`
@@ -79,12 +79,13 @@ func readRule(b *filter.Block, spec Spec) Rule {
 
 func (Filter) Kind() string { return "allow" }
 
-// Behind implements filter.Merger.
+// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
+// Resolve returns a copy of the filter in which the lists of client IPs and countries are resolved.
 func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	f.List = slices.Clone(f.List)
 	for i := range f.List {

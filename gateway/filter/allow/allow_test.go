@@ -8,11 +8,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for an allow block in the policy shop/p.
 func TestPushed(t *testing.T) {
 	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`),
 		`{"list":[{"policy":"shop/p","rules":[{"methods":["GET"],"clients":{"countries":"DE"}},{"claims":[["groups","a","b"],["scope","orders:write"]]}]}]}`)
 }
 
+// Each case is an invalid rule in YAML, with a part of the expected error.
 func TestMistakes(t *testing.T) {
 	for written, want := range map[string]string{
 		`{}`:                             "spec.allow[0]: the rule would admit every request",

@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// maxMethods allows for 100,000 consumers, of which a Secret of Kubernetes holds about 12,000.
+// maxMethods is high enough for 100,000 API key consumers. Each apiKey method has one Secret, which holds about 12,000 of them.
 const maxMethods = 16
 
 // Kind describes the filter.
@@ -31,19 +31,20 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter has an entry for each policy, the outermost first. A request must pass all.
+// Filter has one entry for each of the route's policies, from the most general to the most specific. A request must pass all entries.
 type Filter struct {
 	List []Entry `json:"list"`
 }
 
-// Entry is the block of one policy. One of its methods suffices.
+// Entry is the authenticate block of one policy. A request passes if any of its methods succeeds.
 type Entry struct {
 	filter.Origin
 	Methods []Method `json:"methods"`
-	// Heirs are the policies below this one that read its claims, because they have none of their own.
+	// Heirs lists the more specific policies that use this entry's identity claims, because they have no authenticate block.
 	Heirs []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
+// read parses the block. Each element of its list must set exactly one method.
 func read(b *filter.Block, specs *[]Spec) {
 	b.AtMost("", len(*specs), maxMethods)
 	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}
@@ -67,13 +68,13 @@ func read(b *filter.Block, specs *[]Spec) {
 
 func (Filter) Kind() string { return "authenticate" }
 
-// Behind implements filter.Merger.
+// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
-// Resolve goes on after an error, so that all Secrets are watched, and all problems are reported at once.
+// Resolve continues after an error, so that all Secrets are watched, and all problems are reported at once.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	var first error
 	f.List = slices.Clone(f.List)
@@ -89,8 +90,9 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return f, first
 }
 
-// Fit implements filter.Fitter. A policy that is named twice lends its claims in both places, but borrows only in the first: a route must
-// not choose the claims for a policy of its Gateway.
+// Fit implements filter.Fitter. It lets each policy without an authenticate block inherit the identity claims of the nearest
+// earlier policy that has one. A policy that is referenced twice provides its claims at both positions, but inherits only at
+// the first. Otherwise a route could choose which claims a policy of its Gateway sees.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	f.List = slices.Clone(f.List)
 	var above *Entry
@@ -108,7 +110,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
-// SessionCheck joins what oidc.Conf.SessionCheck says of each login. The mode is "" if there is no login, and "Mixed" if they differ.
+// SessionCheck combines the results of oidc.Conf.SessionCheck for all OIDC methods. The mode is "" if there is no such method,
+// and "Mixed" if their modes differ.
 func (f Filter) SessionCheck() (mode, message string) {
 	var messages []string
 	for _, e := range f.List {

@@ -12,6 +12,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// world returns a fake cluster with the Secrets that the tests reference, in the namespace "shop".
 func world() *blocktest.World {
 	return &blocktest.World{Secrets: map[string]map[string]string{
 		"keys":  {"ann": "0123456789abcdef\n"},
@@ -25,6 +26,7 @@ func world() *blocktest.World {
 	}}
 }
 
+// TestPushed checks the JSON that the proxy receives for each method. SHARED and USERS stand for generated hashes.
 func TestPushed(t *testing.T) {
 	const users = `"users":"users-USERS","namespace":"shop"`
 	for written, want := range map[string]string{
@@ -49,6 +51,7 @@ func TestPushed(t *testing.T) {
 	}
 }
 
+// Each case is an invalid method in YAML, with a part of the expected error.
 func TestMistakes(t *testing.T) {
 	for written, want := range map[string]string{
 		`{}`: "spec.authenticate[0]: the entry has no method; write one of ",
@@ -73,6 +76,7 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
+// One method with an unusable Secret or server makes the whole block fail closed, even if it stands between two valid methods.
 func TestWhatIsMissingCloses(t *testing.T) {
 	for written, want := range map[string]string{
 		`apiKey: {secret: missing}`:                      "there is no Secret shop/missing",
@@ -89,6 +93,8 @@ func TestWhatIsMissingCloses(t *testing.T) {
 	}
 }
 
+// A route references the policies a to g, some of them twice, and only b and d authenticate. Every other policy inherits
+// its claims from whichever of b and d precedes its first mention. So a inherits nothing.
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	of := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
 	both, env := of("d").Behind([]model.Filter{of("b")}).(Filter), world().Env()

@@ -12,7 +12,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// pushedProvider returns the only provider that was shared, and its name.
+// pushedProvider returns the identity provider that the filter has pushed to the proxy as a shared value, and that value's name.
 func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string) {
 	t.Helper()
 	for name, value := range w.Shared {
@@ -24,6 +24,7 @@ func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string
 	return provider.Provider{}, ""
 }
 
+// With keys from a Secret, nothing is fetched, and entries that are not keys are ignored. "Zm9v" is "foo" in base64.
 func TestJWTWithKeysOfASecret(t *testing.T) {
 	w := &blocktest.World{Secrets: map[string]map[string]string{"keys": {"a.hmac": strings.Repeat("foo", 11), "README": "text"}}}
 	got := w.Pushed(t, Kind(), `- jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:Token"}`)
@@ -37,12 +38,14 @@ func TestJWTWithKeysOfASecret(t *testing.T) {
 
 func TestJWTWithAProvider(t *testing.T) {
 	const policy = `- jwt: {issuer: "http://id.auth.svc:8080/realm", audiences: [shop]}`
+	// Before the daemon has fetched the provider's keys, the provider is pending, which is not a problem.
 	w := &blocktest.World{}
 	w.Pushed(t, Kind(), policy)
 	if p, _ := pushedProvider(t, w); !p.Pending || len(w.Problems) > 0 || p.Fetch.Servers["http://id.auth.svc:8080"].Upstream != "id.auth.svc:8080" {
 		t.Errorf("before the first fetch: %+v, %+v, %s", p, p.Fetch, blocktest.Texts(w.Problems))
 	}
 
+	// The daemon has fetched keys earlier, but the latest fetch has failed. The fake World forbids connections to refused.test.
 	w = &blocktest.World{Fetched: &snapshot.Provider{
 		Endpoints: snapshot.ProviderEndpoints{Keys: "http://keys.auth.svc/a?b"}, Keys: []jwk.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
 		Origins: []string{"https://refused.test:443"}, Err: "it is down",
@@ -59,6 +62,7 @@ func TestJWTWithAProvider(t *testing.T) {
 	}
 }
 
+// Each case has invalid fields of a jwt method in YAML, with a part of the expected error.
 func TestJWTMistakes(t *testing.T) {
 	for written, want := range map[string]string{
 		`issuer: "https://id.test"`:                                        "audiences",

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/filter/authenticate/oidc"
 )
 
-// Spec is an entry of the block as users write it. It has one of the fields.
+// Spec is one element of the authenticate block, as users write it. Exactly one field must be set.
 type Spec struct {
 	JWT *jwt.Spec `json:"jwt" doc:"Admits requests with a signed JSON Web Token. Its claims are those of the request, and it is passed on to the backend."`
 
@@ -30,7 +30,7 @@ func (Spec) Doc() string {
 	return "The ways in which a client may prove who it is. They are tried in order, and one suffices. Other requests get 401."
 }
 
-// Method is what is pushed of a Spec. A field is named after its folder in lua/headgate/filter/authenticate.
+// Method is the form of a Spec that is pushed to the proxy. Each JSON name is also a folder in lua/headgate/filter/authenticate.
 type Method struct {
 	JWT *jwt.Conf `json:"jwt,omitzero"`
 
@@ -45,7 +45,7 @@ type Method struct {
 	OIDC *oidc.Conf `json:"oidc,omitzero"`
 }
 
-// ways pairs the fields of a Spec with those of a Method.
+// ways returns an adapter for each authentication method, which connects its field in s to its field in m.
 func ways(s *Spec, m *Method) []way {
 	return []way{
 		wayOf("jwt", s.JWT, &m.JWT, jwt.Read),
@@ -57,7 +57,8 @@ func ways(s *Spec, m *Method) []way {
 	}
 }
 
-// way is one field of a Method. Its functions do nothing if the entry has another method; read reports whether it has this one.
+// way lets callers handle all authentication methods uniformly, although their types differ. Its functions do nothing
+// if the element uses another method. read reports whether the element uses this method.
 type way struct {
 	name     string
 	read     func(*filter.Block) bool
@@ -65,7 +66,7 @@ type way struct {
 	describe func() filter.Settings
 }
 
-// conf is a pointer to the pushed settings of a method.
+// conf is the constraint for a pointer to a method's settings, such as *jwt.Conf.
 type conf[C any] interface {
 	*C
 	filter.Describer

@@ -11,8 +11,9 @@ import (
 	"headgate/gateway/problem"
 )
 
-// warnIfPublic reports a login that admits everyone on the Internet, because anyone can get an account at its provider and no allow
-// block reads its claims. That depends on the route: the allow block may be in another policy.
+// warnIfPublic warns about an OIDC login that admits everyone on the Internet: anyone can get an account at its provider,
+// and no allow block restricts the users. This is checked for each route, because the allow block may be in another
+// of the route's policies that inherits this entry's identity claims.
 func (e Entry) warnIfPublic(env *filter.Env) {
 	public := slices.IndexFunc(e.Methods, func(m Method) bool { return m.OIDC != nil && catalog.IsPublic(m.OIDC.Issuer) })
 	if public < 0 {

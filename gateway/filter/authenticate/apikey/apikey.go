@@ -1,5 +1,5 @@
-// Package apikey implements the EdgePolicy authentication method "apiKey", and the consumers in its Secret. The proxy gets only the
-// SHA-256 of their keys. It does no I/O.
+// Package apikey implements the EdgePolicy authentication method "apiKey". A Secret lists the consumers (named clients)
+// and their API keys. The proxy receives only the SHA-256 digests of the keys. The package does no I/O.
 package apikey
 
 import (
@@ -20,20 +20,21 @@ type Spec struct {
 	Claims map[string]string `json:"claims" doc:"Further claims that all consumers of the Secret have, such as plan: free."`
 }
 
-// Conf is what is pushed.
+// Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
 	From string `json:"from" show:"plain"`
 	// Issuer is the Secret as "namespace/name".
 	Issuer string      `json:"issuer" show:"plain"`
 	Claims [][2]string `json:"claims,omitzero" show:"plain"`
-	// Pages are the names of shared Consumers. The first byte of a digest, modulo their number, chooses one.
+	// The consumers are split into pages, which are pushed separately. Pages holds their names. A key is on the page
+	// whose index is the first byte of its digest, modulo the number of pages.
 	Pages []string `json:"pages"`
 
 	Secret  claim.Ref     `json:"-"`
 	Setting claim.Setting `json:"-"`
 }
 
-// Read checks the method.
+// Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	c := &Conf{From: spec.From, Secret: b.Ref(spec.Secret), Setting: b.Setting(".secret")}
 	b.Token(".from", spec.From)
@@ -53,7 +54,8 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	return c
 }
 
-// Resolve looks up the consumers. There is no last good version of them: it could admit a key that was revoked.
+// Resolve reads the consumers from the Secret. If the Secret is unusable, it fails closed instead of using the last good
+// version, which could admit a revoked key.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	secret, err := env.Secret(c.Secret, c.Setting, "a key for each consumer")
 	if err != nil {
