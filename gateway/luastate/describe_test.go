@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestDescriptionOfClients: a list reads as its author wrote it, whichever of the two annotations that was.
+// An IP list is encoded as address ranges. Its description must still look like the allow-list or deny-list that the user wrote.
 func TestDescriptionOfClients(t *testing.T) {
 	networks := func(texts ...string) []netip.Prefix {
 		list := []netip.Prefix{}
@@ -38,12 +38,12 @@ func TestDescriptionOfClients(t *testing.T) {
 		o := clientsObject(model.NewClients(c.allow, c.deny))
 		settings := Describe(o.Pointer, o.Body, References{})[0].Settings
 		if got := settings[0].Name + " " + settings[0].Value; len(settings) != 1 || !strings.Contains(got, c.want) {
-			t.Errorf("%v but %v: %q, want %q", c.allow, c.deny, got, c.want)
+			t.Errorf("allow %v, deny %v: got %q, want %q", c.allow, c.deny, got, c.want)
 		}
 	}
 }
 
-// TestDescriptionOfNothing: what cannot be read has no words, and breaks nothing.
+// Describe must return nil for a body that is not a JSON object, and must never reveal a private key.
 func TestDescriptionOfNothing(t *testing.T) {
 	for _, pointer := range []string{"host/a", "upstream/a", "cert/a", "sni/a", "setting/global", "setting/clients-a", "later/a"} {
 		for _, body := range []string{"", "null", `"[redacted]"`, "[1]"} {
@@ -51,10 +51,11 @@ func TestDescriptionOfNothing(t *testing.T) {
 				t.Errorf("%s %s: %v", pointer, body, parts)
 			}
 		}
+		// Fields with wrong types or out-of-range values must not cause a panic.
 		Describe(pointer, []byte(`{"routes":[7],"exact":{"/":1,"/a":9},"regex":[[1]],"peers":[1],"ipv4":[3,1],"ipv6":["zz","00"],"cookie":1,"key":"plain"}`), References{})
 	}
 	key := Describe("cert/a", []byte(`{"key":"very secret"}`), References{})
 	if text := fmt.Sprint(key); strings.Contains(text, "very") {
-		t.Errorf("a key that is not redacted is told: %s", text)
+		t.Errorf("the description reveals a private key: %s", text)
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// The sizes of the slab: powers of two to half a page, then whole pages.
+// An entry of an nginx shared dict needs a 68-byte header plus its key and value. nginx rounds that up to a power of two,
+// or to whole 4,096-byte pages above 2,048 bytes. Most cases lie just below or above such a boundary.
 func TestEntryBytes(t *testing.T) {
 	for _, tc := range []struct {
 		key, value int
@@ -17,7 +18,7 @@ func TestEntryBytes(t *testing.T) {
 	}
 }
 
-// lua/spec/control/checksum_spec.lua has the same dict and sum.
+// Go and Lua must compute the same checksum. lua/spec/control/checksum_spec.lua expects the same value for the same dict.
 func TestChecksum(t *testing.T) {
 	hash := strings.Repeat("a", hashBytes)
 	if got := Checksum(map[string]string{"host/a": hash, "host/b": hash}, map[string]int{hash: 1}); got != 797527392 {

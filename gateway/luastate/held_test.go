@@ -11,6 +11,7 @@ import (
 	"headgate/internal/sorted"
 )
 
+// The test encodes a small model, and counts its contents from the encoded objects alone. The routes come from the Ingresses d/a and d/b.
 func TestSum(t *testing.T) {
 	draining := peerOf("10.0.0.2:80", 1)
 	draining.Draining = true
@@ -38,6 +39,7 @@ func TestSum(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
 	}
+	// If a host's JSON is missing, Summarize returns an error, but still counts everything else.
 	delete(bodies, pointers["host/a.test"])
 	got, err = Sum(pointers, read)
 	if err == nil || got.Hosts != 2 || !slices.Equal(got.Ingresses, []Owner{{"d", "a"}}) {

@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/seed"
 )
 
+// newTestRoute returns a route of the Ingress "a" in the namespace "d", which leads to the upstream d/a/80.
 func route(kind model.PathType, path string) *model.Route {
 	return &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},
@@ -31,6 +32,7 @@ func peerOf(s string, weight uint16) model.Peer {
 	return model.Peer{Address: netip.MustParseAddrPort(s), Weight: weight}
 }
 
+// This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings.
 func TestBodies(t *testing.T) {
 	const source = `"source":["Ingress","d","a","a","80"]`
 	tuned := route(model.PathExact, "/x")
@@ -79,10 +81,11 @@ func TestBodies(t *testing.T) {
 				t.Errorf("-want +got\n%s", diff)
 			}
 			if !json.Valid([]byte(got)) {
-				t.Errorf("no JSON: %s", got)
+				t.Errorf("invalid JSON: %s", got)
 			}
 		})
 	}
+	// Each key is the JSON that is expected for the upstream.
 	upstreams := map[string]*model.Upstream{
 		`{"peers":["10.0.0.1:80","[2001:db8::1]:80"]}`: {Algorithm: model.RoundRobin, Peers: []model.Peer{peerOf("10.0.0.1:80", 1), peerOf("[2001:db8::1]:80", 1)}},
 		`{"peers":["10.0.0.1:80"],"weights":[5]}`:      {Peers: []model.Peer{peerOf("[::ffff:10.0.0.1]:80", 5)}},
@@ -112,7 +115,7 @@ func TestBodies(t *testing.T) {
 			{Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Down: true},
 			{Address: netip.MustParseAddrPort("10.0.0.2:80"), Weight: 1, Down: true, Draining: true},
 		}},
-		// A duration below the unit is not the default that zero means.
+		// A duration below the field's unit is rounded up to 1, because 0 would mean the default.
 		`{"clientIP":1,"slowStartMs":1,"peers":[]}`: {ClientIP: time.Millisecond, SlowStart: time.Microsecond},
 	}
 	for want, u := range upstreams {
@@ -182,8 +185,7 @@ func TestReferring(t *testing.T) {
 	}
 }
 
-// TestIncrementalEqualsFromScratch: whatever changed from one model to the next, and in whatever
-// order the lists stand, a remembering encoder gives what a new one gives.
+// After any sequence of edits, an encoder with a cache must give the same result as a new encoder.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := NewEncoder()
@@ -271,8 +273,8 @@ func BenchmarkEncode(b *testing.B) {
 	})
 }
 
-// TestPropertyRememberedEqualsFresh proves that what an Encoder remembers changes nothing, whatever came, went, changed or was
-// moved in between, also in lists that are not sorted.
+// The encoder's cache must never affect the result. Each round adds, changes and deletes random hosts, upstreams and certificates,
+// and sometimes shuffles their lists.
 func TestPropertyRememberedEqualsFresh(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := NewEncoder()
@@ -301,11 +303,11 @@ func TestPropertyRememberedEqualsFresh(t *testing.T) {
 				m.Settings.DefaultProfile.Buffering = true
 			}
 			got := e.Encode(m)
-			if want := NewEncoder().Encode(m); !reflect.DeepEqual(got, want) { // cmp takes seconds for that many
+			if want := NewEncoder().Encode(m); !reflect.DeepEqual(got, want) { // cmp.Diff would take seconds here
 				t.Fatalf("remembered (-fresh +remembered):\n%s", cmp.Diff(want.Objects(), got.Objects()))
 			}
 			if again := e.Encode(m); !slices.Equal(again.runs, got.runs) {
-				t.Fatal("the same model gives another list")
+				t.Fatal("encoding the same model again did not reuse the chunks")
 			}
 		}
 	})
@@ -338,8 +340,8 @@ func TestEncoderLeavesEarlierModelsAlone(t *testing.T) {
 	}
 }
 
-// TestOlderLuaKeepsRoutesClosed: a worker whose Lua knows nothing of lists of clients, as there are during an upgrade, must let
-// nobody in. It reads "unavailable", and would read any other field beside it.
+// During an upgrade, old nginx workers may not know IP allow-lists, and must fail closed. So at its top level, a restricted route must
+// be marked "unavailable" and have no backend. The real route is nested under "guarded", which old workers ignore.
 func TestOlderLuaKeepsRoutesClosed(t *testing.T) {
 	clients := model.NewClients([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil)
 	route := &model.Route{

@@ -62,6 +62,7 @@ func TestRecordErrors(t *testing.T) {
 			t.Errorf("%d bytes: %v, rest %d", n, err, len(rest))
 		}
 	}
+	// These inputs have an unknown operation, a value one byte above the limit, and a lower-case operation.
 	for _, bad := range []string{"Z", "B\x00\x00\x00\x10\x00\x01", "b\x00\x00\x00\x00\x00\x00"} {
 		if _, _, err := ParseRecord([]byte(bad)); !errors.Is(err, ErrBadRecord) {
 			t.Errorf("%q: %v", bad, err)
@@ -90,7 +91,7 @@ func FuzzParseRecord(f *testing.F) {
 			return
 		}
 		if err := r.Check(); err != nil {
-			t.Errorf("parsed what cannot be encoded: %v", err)
+			t.Errorf("ParseRecord returned an invalid record: %v", err)
 		}
 		if got := append(AppendRecord(nil, r), rest...); !bytes.Equal(got, b) {
 			t.Errorf("%q became %q", b, got)

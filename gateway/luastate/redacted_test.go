@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/redact"
 )
 
-// Whatever a later version adds to a body is hidden until harmless.go marks it.
+// Redaction must hide every string that no rule explicitly allows, including fields that a later version adds.
+// Each case is a key and its JSON. "hunter2" stands for a secret that must disappear, and "shown" must stay visible.
 func TestUnmarkedTextIsHidden(t *testing.T) {
 	for _, c := range [][2]string{
 		{"host/a", `{"name":"shown","new":"hunter2"}`},
@@ -38,7 +39,7 @@ func TestUnmarkedTextIsHidden(t *testing.T) {
 		if bytes.Equal(once, RedactedBody(pointer, other)) {
 			t.Errorf("a comparison misses the change of a secret in %s", body)
 		}
-		// No hash may confirm a guess.
+		// The output for users must not depend on the secret at all, because even a hash would let someone confirm a guess.
 		concealed := func(body []byte) string {
 			return string(Concealed(NewState(newObject(strings.Replace(pointer, "0123", Hash(body), 1), body)), redact.Blank))
 		}

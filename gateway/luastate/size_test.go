@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestRouteSizesAreEnough: a host whose routes fit by their sizes fits, whatever its paths are made of.
+// RouteSizes must not underestimate a host's JSON, apart from the fixed reserve for the hostname and the prefix lengths.
+// The test uses a worst case: the longest hostname, and paths of many lengths that are full of quotes, which JSON escapes.
 func TestRouteSizesAreEnough(t *testing.T) {
 	for name, kind := range map[string]model.PathType{"prefix": model.PathPrefix, "exact": model.PathExact, "regex": model.PathRegex} {
 		h := &model.Host{Name: model.HostName(strings.Repeat("h", 253)), Regex: kind == model.PathRegex}
@@ -22,7 +23,7 @@ func TestRouteSizesAreEnough(t *testing.T) {
 			sum += paths[i] + rests[i]
 		}
 		if body := int64(len(hostBody(h, newProfileNames(model.Profile{})))); body > sum+MaxValueBytes-HostRoom {
-			t.Errorf("%s: a body of %d bytes, and sizes of %d", name, body, sum)
+			t.Errorf("%s: the JSON has %d bytes, but the estimate is only %d", name, body, sum)
 		}
 	}
 }

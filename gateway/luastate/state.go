@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Object is one pointer and the body that it points to.
+// Object is one entry of the configuration that the daemon pushes to nginx: a key (the pointer) and its JSON value (the body).
 type Object struct {
 	// Pointer is "host/<name>", "sni/<name>", "upstream/<id>", "cert/<id>" or "setting/<name>".
 	Pointer string
@@ -13,32 +13,32 @@ type Object struct {
 	Hash string
 	// Body is JSON; nil with Keep. It may hold a private key: never log it.
 	Body []byte
-	// Keep says that whatever the proxy holds under Pointer stays; where it holds nothing, nothing is pushed.
+	// Keep tells the proxy to keep its current value for Pointer, if it has one. Nothing is pushed.
 	Keep bool
 }
 
-// TooLarge reports that no record can hold the object.
+// TooLarge reports whether the object exceeds the size limits of the push protocol.
 func (o *Object) TooLarge() bool { return len(o.Body) > MaxValueBytes || len(o.Pointer) > MaxKeyBytes }
 
-// Kept reports that the object is not pushed, so that the proxy keeps what it has under the pointer.
+// Kept reports whether the object is not pushed, so that the proxy keeps its current value.
 func (o *Object) Kept() bool { return o.Keep || o.TooLarge() }
 
-// State is everything that is pushed, sorted by pointer; a pointer occurs once. The zero value is empty. Neither a State nor
-// its Objects are ever changed. The next State shares the runs of objects that stay, so that one changed object among 25,000
-// costs 4 KB, and no look at the others.
+// State is the immutable set of all objects, sorted by their unique pointers. The zero value is empty.
+// It is stored in chunks, and consecutive States share their unchanged chunks. So changing one of 25,000 objects allocates only 4 KB,
+// and does not touch the other objects.
 type State struct {
 	runs      []*run
 	kept      []*Object
 	dictBytes int64
 }
 
-// runLength is the number of objects in each run but the last.
+// chunkLength is the number of objects in every chunk except the last.
 const runLength = 256
 
 type run struct {
 	objects []*Object
-	buckets [runLength]uint16 // of their hashes
-	// occupied has a bit for each value in buckets, so that a search for a hash can skip most runs.
+	buckets [runLength]uint16 // buckets[i] is bucketOf(objects[i].Hash)
+	// occupied has a bit for each value in buckets, so that a search for a hash can skip most chunks.
 	occupied [1 << bucketBits / 8]byte
 }
 
@@ -50,13 +50,13 @@ func (r *run) markOccupied() {
 
 func (r *run) isOccupied(bucket uint16) bool { return r.occupied[bucket/8]&(1<<(bucket%8)) != 0 }
 
-// bucketBits makes one object in 4,000 share its bucket with another given one.
+// bucketBits gives 4,096 buckets, so two given objects rarely share a bucket.
 const bucketBits = 12
 
-// bucketOf makes a number of the last three digits of a hash.
+// bucketOf parses the last three hex digits of a hash.
 func bucketOf(hash string) (bucket uint16) {
 	for _, digit := range []byte(hash[max(0, len(hash)-3):]) {
-		bucket = bucket<<4 + uint16(digit&15+digit>>6*9)
+		bucket = bucket<<4 + uint16(digit&15+digit>>6*9) // maps '0'-'9' to 0-9, and 'a'-'f' to 10-15
 	}
 	return bucket % (1 << bucketBits)
 }
@@ -82,7 +82,7 @@ func NewState(objects ...*Object) State {
 // Objects returns all objects, in a new list.
 func (s State) Objects() []*Object { return s.without(State{}) }
 
-// without lists the objects of the runs that another state does not share.
+// unsharedObjects lists the objects in the chunks that s does not share with other.
 func (s State) without(other State) []*Object {
 	var lists [][]*Object
 	for i, r := range s.runs {
@@ -99,7 +99,7 @@ func (s State) Empty() bool { return len(s.runs) == 0 }
 // Kept returns the objects that are Kept. The list must not be changed.
 func (s State) Kept() []*Object { return s.kept }
 
-// DictBytes is what the objects take in a shared dict. A body that several pointers share is counted for each.
+// DictBytes returns the memory that the objects need in nginx's shared dict. A body that several pointers share counts each time.
 func (s State) DictBytes() int64 { return s.dictBytes }
 
 // Find returns the object of a pointer, or nil.
@@ -122,7 +122,7 @@ func (s State) search(pointer string) (r, at int, found bool) {
 	return r, at, found
 }
 
-// EachChange calls change for each pointer that has another Object in next. One of the two is nil where its state lacks the pointer.
+// EachChange calls change for each pointer whose Object differs in next. old is nil for an addition, and next is nil for a deletion.
 func (s State) EachChange(next State, change func(old, next *Object)) {
 	before := s.without(next)
 	after := next.without(s)
@@ -145,7 +145,7 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 	}
 }
 
-// RemoveNamed removes from a set of hashes those that an object has, unless it is Kept.
+// RemoveUsedHashes deletes from the set every hash that a pushed object of this state has, leaving only unused hashes.
 func (s State) RemoveNamed(hashes map[string]struct{}) {
 	var maybe [1 << bucketBits]bool
 	var wanted []uint16
@@ -170,7 +170,8 @@ func (s State) RemoveNamed(hashes map[string]struct{}) {
 // replacement is a new version of an object. One of the two may be nil.
 type replacement struct{ old, next *Object }
 
-// replace returns the state with new versions of its objects. It fails if pointers come or go, or an object is Kept.
+// replace returns a copy of the state with the replacements applied. ok is false if a replacement adds or removes a pointer,
+// or involves a Kept object. The caller must then build a new State.
 func (s State) replace(list []replacement) (next State, ok bool) {
 	if len(list) == 0 {
 		return s, true

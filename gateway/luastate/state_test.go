@@ -11,7 +11,8 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// A state of several runs answers as its plain list would, and a changed upstream makes one new run.
+// A State stores its objects in chunks, and shares unchanged chunks with its predecessor. Each turn changes one upstream,
+// which may allocate only one new chunk. Every fifth turn deletes an upstream instead, which may rebuild all chunks.
 func TestStatesShareTheRunsThatStay(t *testing.T) {
 	random := seed.Rand(t)
 	m := &model.Model{}
@@ -34,13 +35,15 @@ func TestStatesShareTheRunsThatStay(t *testing.T) {
 			t.Fatalf("turn %d: the state differs from a fresh one, or the last one has changed", turn)
 		}
 		if made := slices.DeleteFunc(slices.Clone(next.runs), func(r *run) bool { return slices.Contains(last.runs, r) }); len(made) > wantRuns {
-			t.Errorf("turn %d: %d new runs, want at most %d", turn, len(made), wantRuns)
+			t.Errorf("turn %d: %d new chunks, want at most %d", turn, len(made), wantRuns)
 		}
+		// EachChange must report exactly the edited upstream.
 		var changed []replacement
 		last.EachChange(next, func(old, next *Object) { changed = append(changed, replacement{old, next}) })
 		if want := []replacement{{last.Find(pointer), next.Find(pointer)}}; !slices.Equal(changed, want) {
 			t.Errorf("turn %d: the changes are %v, want %v", turn, changed, want)
 		}
+		// RemoveUsedHashes must leave exactly the old hashes that the new state no longer uses.
 		got := map[string]struct{}{}
 		for _, o := range before {
 			got[o.Hash] = struct{}{}
@@ -50,7 +53,7 @@ func TestStatesShareTheRunsThatStay(t *testing.T) {
 			delete(want, o.Hash)
 		}
 		if next.RemoveNamed(got); !maps.Equal(got, want) {
-			t.Errorf("turn %d: no object names %v, want %v", turn, got, want)
+			t.Errorf("turn %d: the unused hashes are %v, want %v", turn, got, want)
 		}
 		last = next
 	}

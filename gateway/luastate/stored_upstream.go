@@ -11,16 +11,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// StoredUpstream is an upstream of the state log. A daemon that has not read its cluster yet has no model, but can still remove
-// peers from these.
+// StoredUpstream is an upstream (a Service port) from the state that the daemon saves on disk. After a restart, the daemon has no model
+// until it has read the cluster. This type lets it remove endpoints (peers) from the saved upstreams in the meantime.
 type StoredUpstream struct {
-	// Upstream has only the ID, Outside, the shares of the clusters, and the peers.
+	// Upstream is incomplete. Only ID, Outside, Clusters, Peers and Pods are set.
 	*model.Upstream
 	object *Object
 	fields fields
 }
 
-// ReadUpstreams reads all upstreams of a state log. pointers lead to the hashes of the bodies.
+// ReadUpstreams decodes all upstreams of a saved state. pointers maps keys to hashes, and loadBody returns the JSON for a hash.
 func ReadUpstreams(pointers map[string]string, body func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
 	var upstreams []StoredUpstream
 	for pointer, hash := range pointers {
@@ -64,7 +64,7 @@ func (u StoredUpstream) readPeers() {
 	}
 }
 
-// WithPeers returns the stored object with only some of its peers, and all its other settings.
+// WithPeers encodes the upstream again with a subset of its peers. All other stored settings are preserved.
 func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
 	if len(peers) == len(u.Peers) {
 		return u.object

@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Removing peers from a stored upstream must give what a build without them would have pushed.
+// The daemon can remove endpoints (peers) from an upstream that it has saved as JSON. The result must equal the JSON of
+// an upstream that never had those endpoints.
 func TestStoredUpstreamWithFewerPeers(t *testing.T) {
 	address := netip.MustParseAddrPort
 	whole := model.Upstream{

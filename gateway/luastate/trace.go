@@ -5,7 +5,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeTrace writes the fields of a route "traceOn", "traceOff", "traceTrust": true, and "traceName".
+// encodeTrace writes a route's OpenTelemetry settings into the JSON for nginx. It omits false and empty values.
 func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 	if t == nil {
 		return
@@ -22,6 +22,7 @@ func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 	j.nonEmpty(fieldTraceName, t.Name)
 }
 
+// describeTrace turns the fields that encodeTrace wrote into human-readable settings, named after their annotations.
 func describeTrace(f fields) filter.Settings {
 	var enabled, trust string
 	switch {
@@ -34,7 +35,7 @@ func describeTrace(f fields) filter.Settings {
 		trust = "true"
 	}
 	w := filter.Settings{}.Add("enable-opentelemetry", enabled, "")
-	if trust != "" { // the filter of package newtrace says "false" under the same name
+	if trust != "" { // the value "false" is described by the newtrace filter, under the same name
 		w = w.Add("opentelemetry-trust-incoming-span", trust, "")
 	}
 	return w.Add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")

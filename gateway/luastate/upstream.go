@@ -7,14 +7,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// encodeUpstream leaves out what is the default, everything but the peers:
+// encodeUpstream encodes an upstream (a Service port) and its endpoints (peers) for nginx. It omits all fields that have
+// their default value, except "peers":
 //
 //	{"algorithm", "hash": [[kind, name]], "subset": n, "sameEndpoints": true, "cookie": {…}, "clientIP": seconds, "limits": {…},
 //	 "ejection": {…}, "budget": {…}, "slowStartMs": ms, "peers": ["10.0.0.1:80"], "weights": [w] (left out when
 //	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true, "reconnectMs": ms,
 //	 "pods": ["10.244.1.2:80"], "clusters": {…}}
 //
-// Peers are flat strings, which decode five times faster than objects. "down" names some of the others.
+// Peers are flat strings, which decode five times faster than objects. "down" is a subset of "peers" and "draining".
 func encodeUpstream(u *model.Upstream) []byte {
 	var j jsonWriter
 	j.object(func() {
@@ -152,7 +153,7 @@ func encodePeers(j *jsonWriter, peers []model.Peer) {
 	}
 }
 
-// encodePods writes one entry for each ready peer, and then one for each draining peer. It is "" for a peer that is not in u.Pods.
+// encodePods writes the pod address behind each peer, first for the ready and then for the draining peers. An unknown pod is "".
 func encodePods(j *jsonWriter, u *model.Upstream) {
 	if len(u.Pods) == 0 {
 		return
@@ -191,7 +192,7 @@ func (j *jsonWriter) milliseconds(name string, d time.Duration) {
 	}
 }
 
-// peer writes an address as nginx reads it: an IPv4 address in IPv6 clothes is an IPv4 address.
+// formatPeer formats an address for nginx. It writes an IPv4-mapped IPv6 address as plain IPv4.
 func peer(a netip.AddrPort) string {
 	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()).String()
 }

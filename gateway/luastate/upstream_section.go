@@ -8,12 +8,13 @@ import (
 	"headgate/internal/sorted"
 )
 
-// upstreamSection remembers the objects of the upstreams. It looks only at those that have changed.
+// upstreamSection caches the encoded JSON objects of all upstreams, so that only changed upstreams are encoded again.
 type upstreamSection struct {
 	upstreams sorted.List[*model.Upstream]
-	objects   []*Object // sorted by pointer
+	objects   []*Object // sorted by key
 }
 
+// encode updates the cache to a new list of upstreams, and records the differences in c.
 func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstream]) {
 	for old, next := range s.upstreams.Changes(upstreams) {
 		pointer := "upstream/" + string(cmp.Or(next, old).ID)

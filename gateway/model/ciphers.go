@@ -7,19 +7,18 @@ import (
 	"strings"
 )
 
-// ErrCiphers is what every error of ParseCiphers wraps.
+// ErrCiphers is wrapped by every error of ParseCiphers.
 var ErrCiphers = errors.New("not an OpenSSL cipher list")
 
-// maxCiphersBytes is far above any list that makes sense, and far below the 4 KiB that nginx reads of one word.
+// maxCiphersBytes is longer than any sensible list, and well below nginx's limit of 4 KiB for one configuration token.
 const maxCiphersBytes = 2048
 
-// cipherWord is one word of a cipher list (openssl-ciphers(1), CIPHER LIST FORMAT): a suite or a set of them, joined
-// by "+", with what is done to it in front; or a command. It holds nothing that is syntax to nginx.
+// cipherWord matches one element of a cipher list (see CIPHER LIST FORMAT in openssl-ciphers(1)). That is either names joined by "+"
+// with an optional "!", "+" or "-" in front, or a command such as @STRENGTH. It allows no character that is special in nginx.conf.
 var cipherWord = regexp.MustCompile(`^(?:[!+-]?[A-Za-z0-9](?:[A-Za-z0-9_.-]*(?:\+[A-Za-z0-9][A-Za-z0-9_.-]*)*)|@STRENGTH|@SECLEVEL=[0-5])$`)
 
-// ParseCiphers reads an OpenSSL cipher list: words between colons, such as "HIGH:!aNULL" or
-// "ECDHE+AESGCM:!MD5". It gives the list as it was. Whether OpenSSL knows a word, only nginx can tell.
-// Every error wraps ErrCiphers and says what to write instead.
+// ParseCiphers validates the syntax of an OpenSSL cipher list, such as "HIGH:!aNULL", and returns the list unchanged.
+// It cannot tell whether nginx's OpenSSL knows the ciphers. Every error wraps ErrCiphers and suggests a fix.
 func ParseCiphers(s string) (string, error) {
 	if s == "" {
 		return "", fmt.Errorf("%w: it is empty; write DEFAULT or leave it out", ErrCiphers)

@@ -23,7 +23,7 @@ type Class struct {
 // Classes are sorted by name. No two of them share an address.
 type Classes []Class
 
-// Named returns the zero Class if there is none of that name.
+// Named returns the class with that name, or the zero Class if there is none.
 func (all Classes) Named(name ClassName) Class {
 	for _, c := range all {
 		if c.Name == name {

@@ -9,18 +9,18 @@ import (
 	"go4.org/netipx"
 )
 
-// ClientsID is a hash of what Clients hold: 32 hex digits, the first 128 bits of a SHA-256. Routes that are open to the same
-// addresses share them, whoever wrote the lists.
+// IPAllowListID identifies an allow-list by its content. It is the first 128 bits of a SHA-256, as 32 hex digits.
+// So all routes that allow the same addresses share one list.
 type ClientsID string
 
-// ClientsPrefix begins the name under which a list is pushed.
+// ClientsPrefix is the prefix of the name under which nginx stores an allow-list.
 const ClientsPrefix = "clients-"
 
-// Name is what routes and filters call the list in pushed objects.
+// Name returns the name by which routes and filters reference the list in the JSON for nginx.
 func (id ClientsID) Name() string { return ClientsPrefix + string(id) }
 
-// Clients are the client addresses that a route is open to; all others get 403. The zero value lets nobody in. An IPv4
-// address that is written as IPv6 (::ffff:10.0.0.1) is the IPv4 address.
+// IPAllowList holds the client IPs that may use a route; all other clients get 403. A nil list allows everyone, and the zero value
+// allows no one. An IPv4-mapped address such as ::ffff:10.0.0.1 counts as its IPv4 address.
 type Clients struct {
 	ID ClientsID `json:"ID"`
 	// IPv4 and IPv6 are sorted; no two ranges overlap or touch.
@@ -28,14 +28,14 @@ type Clients struct {
 	IPv6 []AddressRange `json:"IPv6"`
 }
 
-// AddressRange holds both of its ends.
+// AddressRange is an inclusive range of IP addresses.
 type AddressRange struct {
 	First netip.Addr `json:"First"`
 	Last  netip.Addr `json:"Last"`
 }
 
-// NewClients lets in the addresses of allow but those of deny. A nil allow means every address; an empty one none.
-// It gives nil when nobody is kept out.
+// NewIPAllowList allows the addresses that are in allow and not in deny. A nil allow means every address, and an empty allow means none.
+// It returns nil if every address is allowed.
 func NewClients(allow, deny []netip.Prefix) *Clients {
 	var allowed netipx.IPSetBuilder
 	if allow == nil {
@@ -50,7 +50,7 @@ func NewClients(allow, deny []netip.Prefix) *Clients {
 	return clientsFromSet(buildSet(&allowed))
 }
 
-// Within gives the addresses that both let in; nil lets everybody in.
+// Intersect returns the addresses that both lists allow. Either list may be nil.
 func (c *Clients) Within(o *Clients) *Clients {
 	switch {
 	case c == nil || c == o:
@@ -63,7 +63,7 @@ func (c *Clients) Within(o *Clients) *Clients {
 	return clientsFromSet(buildSet(both))
 }
 
-// Holds reports whether an address is let in. One that is not valid is not.
+// Contains reports whether the list allows an address. A non-nil list never allows an invalid address.
 func (c *Clients) Holds(a netip.Addr) bool {
 	if c == nil {
 		return true
@@ -76,16 +76,17 @@ func (c *Clients) Holds(a netip.Addr) bool {
 	return slices.ContainsFunc(ranges, func(r AddressRange) bool { return r.IPRange().Contains(a) })
 }
 
+// withID computes the list's ID. It returns nil instead if the list allows every address.
 func (c *Clients) named() *Clients {
 	if slices.Equal(c.IPv4, []AddressRange{wholeIPv4()}) && slices.Equal(c.IPv6, []AddressRange{wholeIPv6()}) {
 		return nil
 	}
 	hash := sha256.New()
 	for _, r := range slices.Concat(c.IPv4, c.IPv6) {
-		hash.Write(r.First.AsSlice()) // 4 or 16 bytes, so that families cannot be mistaken for one another
+		hash.Write(r.First.AsSlice()) // 4 or 16 bytes
 		hash.Write(r.Last.AsSlice())
 	}
-	// The number of ranges of IPv4 keeps four of them apart from one of IPv6.
+	// Also hash the number of IPv4 ranges. Otherwise four IPv4 ranges could have the same bytes as one IPv6 range.
 	hash.Write([]byte{byte(len(c.IPv4) >> 16), byte(len(c.IPv4) >> 8), byte(len(c.IPv4))})
 	c.ID = ClientsID(hex.EncodeToString(hash.Sum(nil)[:16]))
 	return c
@@ -97,7 +98,7 @@ func wholeIPv4() AddressRange {
 
 func wholeIPv6() AddressRange { return RangeOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0)) }
 
-// mappedBits is the length of ::ffff:0:0/96, whose addresses are those of IPv4.
+// mappedBits is the prefix length of ::ffff:0:0/96, the range of IPv4-mapped addresses.
 const mappedBits = 96
 
 // unmapPrefix converts an IPv4-mapped prefix to plain IPv4. For example, ::ffff:10.0.0.0/104 becomes 10.0.0.0/8.

@@ -5,15 +5,17 @@ import (
 	"strings"
 )
 
-// Closing names requests of a route that get 503, because another rule asks for a check that the route lacks.
+// Closing describes requests that a route must reject with 503, because another rule requires an access check that the route lacks.
+// For example, a public route "/" must not serve "/admin" without the login of the rule for "/admin".
 type Closing struct {
-	// Host and Port limit it to one host name, which may be a wildcard, and to one port. The zero values mean all.
+	// Host and Port limit the closing to one hostname, which may be a wildcard, and to one port. Zero values match everything.
 	Host HostName `json:",omitempty"`
 	Port uint16   `json:",omitempty"`
-	// Match is that of the rule, and Except are those of the rules that go before it. A regex is run as one of an Ingress.
+	// Match is the match of the protecting rule. Except has the matches of the rules that take precedence over that rule.
+	// Regexes are evaluated like the regex paths of an Ingress.
 	Match  Match
 	Except []Match `json:",omitempty"`
-	// For is the object that asks for the check.
+	// For is the object that requires the check.
 	For Source
 }
 

@@ -2,10 +2,10 @@ package model
 
 import "slices"
 
-// ClusterPeers is one cluster of an upstream together with its best peers.
+// ClusterPeers is one Kubernetes cluster of an upstream, together with its healthiest peers (endpoints).
 type ClusterPeers struct {
 	ClusterShare
-	// Peers are the cluster's healthy peers. Without any, they are its draining peers, and without those, the peers that are down.
+	// Peers are the cluster's healthy peers. If it has none, they are its draining peers, and as a last resort the peers that are down.
 	Peers []Peer
 	// Part is the cluster's fraction of the new traffic, from 0 to 1.
 	Part float64
@@ -52,7 +52,8 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 	return clusters
 }
 
-// servingClusters returns the clusters in use that have the best peers. Among those, clusters with a weight go before standbys.
+// servingClusters returns the clusters that get new traffic, which are the clusters with the healthiest peers.
+// A standby is used only if no weighted cluster is equally healthy.
 func servingClusters(clusters []ClusterPeers) []*ClusterPeers {
 	var serving []*ClusterPeers
 	for i := range clusters {
@@ -78,7 +79,7 @@ func (u *Upstream) ClusterOf(p Peer) string {
 	return u.Clusters.Shares[p.Cluster].Name
 }
 
-// PeersInUse returns the peers without those of the clusters that get no new traffic now. The caller must not change the result.
+// PeersInUse returns the peers of the clusters that currently get new traffic. The caller must not change the result.
 func (u *Upstream) PeersInUse() []Peer {
 	if u.Clusters == nil {
 		return u.Peers

@@ -6,10 +6,11 @@ import (
 	"strings"
 )
 
-// PathBeginning matches every path that begins with the text. Only a Match that is Vague has it.
+// PathBeginning is a plain string prefix, so "/a" also matches "/ab". It is used only in the placeholder for an invalid rule
+// (Match.Vague).
 const PathBeginning PathType = "beginning"
 
-// Conditions are what a request must fulfil beside its path. Only routes of a Gateway's listener have them.
+// Conditions are the method, headers and query that a request must have to match a route. Only Gateway API routes have conditions.
 type Conditions struct {
 	Method string `json:",omitempty"` // "" means any
 	// Headers have names in lower case.
@@ -28,22 +29,22 @@ type ValueMatch struct {
 // ValueType says how ValueMatch.Value is compared.
 type ValueType string
 
-// The value types. A ValueRegex is run as WholeRegex writes it.
+// The value types. A ValueRegex must match the whole value; see WholeRegex.
 const (
 	ValueExact   ValueType = "="
 	ValueRegex   ValueType = "~"
 	ValuePresent ValueType = ""
 )
 
-// WholeRegex is what the proxy runs for a pattern of Gateway API, which is case-sensitive and must match the whole text.
+// WholeRegex converts a Gateway API pattern into the regex that the proxy runs, which is case-sensitive and must match the whole text.
 func WholeRegex(pattern string) string {
-	if s := shapeOf(pattern); s.plain && !s.alternatives { // without a group around it, LiteralStart finds its beginning
+	if s := shapeOf(pattern); s.plain && !s.alternatives { // omit the group, so that LiteralStart can find the literal prefix
 		return inCase + strings.TrimPrefix(pattern, "^") + `\z`
 	}
 	return inCase + "(?:" + pattern + `)\z`
 }
 
-// Equal reports whether both ask for the same. Either may be nil.
+// Equal reports whether the conditions are the same. Either may be nil.
 func (c *Conditions) Equal(o *Conditions) bool {
 	return c == o || c != nil && o != nil && c.Method == o.Method && slices.Equal(c.Headers, o.Headers) && slices.Equal(c.Query, o.Query)
 }
@@ -79,14 +80,14 @@ func (m Match) Equal(o Match) bool {
 	return m.Path == o.Path && m.Vague == o.Vague && m.When.Equal(o.When)
 }
 
-// Variant marks one of several routes that share the requests of one match by weight. They follow one another in Host.Routes.
-// The zero value is a route that has its match to itself.
+// Variant marks a route as one of several that split the traffic of one rule by weight. Such routes are adjacent in Host.Routes.
+// The zero value means that the rule has only this route.
 type Variant struct {
 	Number uint16 // from 1
-	Weight uint32 // 0 gets only clients whose session leads to it
+	Weight uint32 // with weight 0, only existing sticky sessions reach the route
 }
 
-// Follows reports whether the route shares the match of the one before it.
+// Follows reports whether the route belongs to the same rule as the previous route.
 func (v Variant) Follows() bool { return v.Number > 1 }
 
 // String gives "prefix /shop" or "prefix /shop with method GET".
@@ -98,7 +99,7 @@ func (m Match) String() string {
 	return text
 }
 
-// Variants returns the first route together with those that follow it.
+// Variants returns the leading routes that belong to the same rule as routes[0].
 func Variants(routes []*Route) []*Route {
 	n := 1
 	for n < len(routes) && routes[n].Variant.Follows() {
@@ -107,7 +108,7 @@ func Variants(routes []*Route) []*Route {
 	return routes[:n]
 }
 
-// RuleField names the rule as its object does: "spec.rules[0]", or "" if it is not known.
+// RuleField returns the field path of the route's rule, such as "spec.rules[0]", or "" if it is not known.
 func (r *Route) RuleField() string {
 	if r.Rule == 0 {
 		return ""

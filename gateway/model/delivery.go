@@ -7,56 +7,57 @@ import (
 	"time"
 )
 
-// Delivery says how to supervise the tries of a request: their TLS, deadlines and repetition, and the peer of a session. It
-// needs Profile.Supervised. All of it is pushed, so no change of it costs a reload.
+// Delivery holds the settings for sending a request to a backend: TLS, timeouts, retries and sticky sessions. Lua code enforces them,
+// so changing them never reloads nginx. The route must have Profile.Supervised set.
 type Delivery struct {
-	// TLS is set if the profile speaks TLS.
+	// TLS is set if the route uses TLS to the backend.
 	TLS *BackendTLS `json:",omitempty"`
-	// Request bounds all tries together and Try each of them, up to the last byte of the answer; 0 sets no bound.
+	// Request is the timeout for all attempts together, and Try is the timeout for each attempt. Both run until the last byte of
+	// the response. 0 means no timeout.
 	Request, Try time.Duration `json:",omitzero"`
 	// Retries and Session may be nil.
 	Retries *Retries `json:",omitempty"`
 	Session *Session `json:",omitempty"`
 }
 
-// MaxRetries bounds Retries.Attempts: each is an internal redirect, and nginx allows a request ten.
+// MaxRetries limits Retries.Attempts. Each retry is an internal redirect, and nginx allows ten of those per request.
 const MaxRetries = 8
 
-// Retries repeats a request after an error of the connection, a time-out, or an answer with one of Codes. No budget applies.
+// Retries repeats a request after a connection error, a timeout, or a response with one of Codes. The retry budget does not apply.
 type Retries struct {
 	Attempts int      // after the first try
 	Codes    []uint16 // 400–599, sorted
 	Backoff  time.Duration
 }
 
-// Session binds a client to one peer of one of the backends of a rule, by a signed token.
+// Session configures sticky sessions. A signed token binds a client to one endpoint of one of the rule's backends.
 type Session struct {
-	// Name is that of the cookie, or with Header that of the header.
+	// Name is the name of the cookie that carries the token, or of the header if Header is set.
 	Name   string
 	Header bool
-	// Lifetime counts from the first request; 0 has no end. Permanent tells the client so in the cookie.
+	// Lifetime counts from the first request; 0 means unlimited. If Permanent is set, the cookie itself also carries that lifetime.
 	Lifetime  time.Duration
 	Permanent bool
-	// Key (hex digits) signs tokens. All hosts have the same.
+	// Key signs the tokens. It consists of hex digits, and is the same on all gateway hosts.
 	Key Secret
 }
 
 // BackendTLSID is a hash of the content of a BackendTLS.
 type BackendTLSID string
 
-// BackendTLS is how the proxy speaks TLS to the peers of a backend. Unlike an Identity it does not stand in nginx.conf. Two of them
-// never share a connection.
+// BackendTLS configures TLS from the proxy to a backend. Unlike an Identity, it is not written into nginx.conf.
+// Requests with different BackendTLS settings never share a connection.
 type BackendTLS struct {
 	ID BackendTLSID
 	// ServerName is sent as SNI; "" sends none.
 	ServerName HostName
-	// Unverified accepts any peer. Otherwise its certificate must come from CA (PEM), or with SystemCA from an authority that the host
-	// trusts, and have one of DNSNames or URIs as a subject alternative name. A name with "*." stands for all names below it.
+	// Unverified accepts any certificate. Otherwise the issuer must be in CA (PEM), or in the host's trust store if SystemCA is set.
+	// The certificate must also have one of DNSNames or URIs as a subject alternative name. "*.example.com" matches all subdomains.
 	Unverified     bool
 	CA             []byte
 	SystemCA       bool
 	DNSNames, URIs []string
-	// Certificate and Key (PEM) are shown to the peer; empty shows none.
+	// Certificate and Key (PEM) are the proxy's client certificate. If they are empty, the proxy presents none.
 	Certificate []byte
 	Key         Secret
 }

@@ -9,12 +9,12 @@ import (
 	"unicode/utf8"
 )
 
-// ErrFastCGI is what every error of ParseFastCGIParam and ParseFastCGIIndex wraps.
+// ErrFastCGI is wrapped by every error of ParseFastCGIParam and ParseFastCGIIndex.
 var ErrFastCGI = errors.New("not a FastCGI parameter")
 
 const (
 	maxFastCGINameBytes  = 128
-	maxFastCGIValueBytes = 2000 // nginx reads 4 KiB of a word, in which each byte may be escaped
+	maxFastCGIValueBytes = 2000 // nginx limits a token to 4 KiB, and escaping may double the length
 )
 
 var (
@@ -22,7 +22,7 @@ var (
 	fastCGIIndex = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
 )
 
-// FastCGIVariables lists the variables of nginx that a parameter may hold: what nginx's own fastcgi.conf uses.
+// FastCGIVariables lists the nginx variables that a parameter may contain. The list is based on nginx's own fastcgi.conf.
 func FastCGIVariables() []string {
 	return []string{
 		"args", "content_length", "content_type", "document_root", "document_uri", "fastcgi_path_info",
@@ -32,8 +32,8 @@ func FastCGIVariables() []string {
 	}
 }
 
-// ParseFastCGIParam reads a parameter of FastCGI: its name is of A-Z, 0-9 and "_", its value is text without control characters in
-// which FastCGIVariables may stand. Every error wraps ErrFastCGI and says what to write instead.
+// ParseFastCGIParam validates a FastCGI parameter. The name may contain A-Z, 0-9 and "_". The value may contain FastCGIVariables,
+// but no control characters. Every error wraps ErrFastCGI and suggests a fix.
 func ParseFastCGIParam(name, value string) (FastCGIParam, error) {
 	if len(name) > maxFastCGINameBytes || !fastCGIName.MatchString(name) {
 		return FastCGIParam{}, fmt.Errorf("%w: the name %.40q; write A-Z, 0-9 and \"_\", such as SCRIPT_FILENAME", ErrFastCGI, name)

@@ -10,8 +10,8 @@ import (
 //
 // A filter may have two more methods, which count as false where they are missing:
 //
-//	Optional() bool    the route may be served without it while it waits for its profile
-//	AnswersAll() bool  the route needs no backend
+//	Optional() bool    the route may be served without the filter until nginx has been reloaded for it
+//	AnswersAll() bool  the filter responds to every request, so the route needs no backend
 type Filter interface {
 	// Kind is the name by which the proxy knows the filter.
 	Kind() string
@@ -40,7 +40,7 @@ func answersAll(f Filter) bool {
 	return says && a.AnswersAll()
 }
 
-// Shared is a value that filters name, such as a list of users. It is pushed once for all of them, and may hold secrets.
+// Shared is a value that filters reference by name, such as a list of users. It is sent to nginx only once, and may hold secrets.
 type Shared struct {
 	// Name ends in a hash of the content.
 	Name  string

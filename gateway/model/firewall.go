@@ -6,18 +6,19 @@ import (
 	"strings"
 )
 
-// Firewall is how ModSecurity inspects the requests of a profile. The zero value inspects nothing.
+// Firewall configures the ModSecurity web application firewall for an nginx location. The zero value disables it.
 type Firewall struct {
 	Enabled   bool `json:"Enabled"`
 	CoreRules bool `json:"CoreRules"` // the OWASP Core Rule Set
-	Block     bool `json:"Block"`     // refuse what the rules find, instead of only logging it
-	// TransactionID passed ParseTransactionID; "" leaves the ID to ModSecurity.
+	Block     bool `json:"Block"`     // reject a request that matches a rule, instead of only logging it
+	// TransactionID was validated by ParseTransactionID. If it is "", ModSecurity generates the ID.
 	TransactionID Template `json:"TransactionID"`
 }
 
 var transactionID = regexp.MustCompile(`^([A-Za-z0-9_.:-]|\$\{(request_id|req_id|http_x_request_id|host|remote_addr)\}){1,64}$`)
 
-// ParseTransactionID reads a template that is safe to write into nginx.conf: ModSecurity needs the ID before any filter runs.
+// ParseTransactionID validates the template for ModSecurity's transaction ID, which must contain a request ID. The syntax is strict
+// because the template is written into nginx.conf: ModSecurity needs the ID before any Lua filter runs.
 func ParseTransactionID(text string) (Template, error) {
 	t, err := ParseTemplate(text)
 	if err != nil || !transactionID.MatchString(string(t)) || !strings.Contains(string(t), "_id}") {

@@ -13,13 +13,15 @@ import (
 // as "${name}" with the name that it has in headgate's nginx.conf, and no other "$" occurs. ParseFormat is the only way to make one.
 type Format string
 
-// RouteVariable begins the names of the variables that describe the matched route. They are only filled while a Format uses one.
+// RouteVariable is the prefix of the nginx variables that describe the matched route. The proxy sets them only if a Format uses one.
 const RouteVariable = "headgate_route_"
 
 const maxFormatBytes = 16 << 10
 
+// formatFamily matches variables whose suffix is a free name, such as $http_user_agent or $cookie_id.
 var formatFamily = regexp.MustCompile(`^(arg|cookie|http|sent_http|sent_trailer|upstream_cookie|upstream_http|upstream_trailer)_\w{1,128}$`)
 
+// nativeVariables are the allowed variables that need no renaming.
 const nativeVariables = `args body_bytes_sent bytes_sent connection connection_requests connection_time content_length content_type
 	document_uri gzip_ratio headgate_reason host hostname http2 https is_args
 	msec nginx_version pid pipe proxy_add_x_forwarded_for proxy_protocol_addr
@@ -44,7 +46,7 @@ func renamedVariables() map[string]string {
 	}
 }
 
-// FormatVariables lists the variables of a Format besides families such as $http_NAME, sorted.
+// FormatVariables returns the sorted names of the variables that a Format may use, apart from families such as $http_NAME.
 func FormatVariables() []string {
 	names := strings.Fields(nativeVariables)
 	for name := range renamedVariables() {
@@ -86,7 +88,7 @@ func CredentialVariables() []string {
 	return []string{"http_authorization", "http_proxy_authorization", "http_cookie", "sent_http_set_cookie", "upstream_http_set_cookie"}
 }
 
-// ParseLogFormat is ParseFormat without CredentialVariables.
+// ParseLogFormat is like ParseFormat, but rejects CredentialVariables.
 func ParseLogFormat(text string) (Format, error) {
 	f, err := ParseFormat(text)
 	for _, name := range CredentialVariables() {
