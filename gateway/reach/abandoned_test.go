@@ -8,6 +8,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Connections to an endpoint must be reset only if the cluster has removed it and its node has been dead for some time. Each case
+// applies its steps to a simulated cluster with the nodes n1 to n3, and then compares the addresses to reset. Node n3 is 10.50.0.13,
+// and its pod is 10.244.3.2.
 func TestWhichConnectionsAreReset(t *testing.T) {
 	dies := func(w *world) { w.dead = []string{"n3"} }
 	recovers := func(w *world) { w.dead = nil }
@@ -18,7 +21,7 @@ func TestWhichConnectionsAreReset(t *testing.T) {
 	allDie := func(w *world) { w.dead = []string{"n1", "n2", "n3"} }
 	later := func(w *world) { w.wait(15 * time.Second) }
 	behindRouter := func(w *world) {
-		w.Host = hostOn(60)
+		w.Host = hostOn(60) // 10.60.0.0/24, which is not the nodes' subnet
 		w.routerKnowsPods = true
 	}
 	const podAndNodePort = "[10.50.0.13:30000 10.244.3.2:80]"

@@ -14,9 +14,15 @@ import (
 	"headgate/internal/sorted"
 )
 
+// These tests simulate two clusters. Blue is the "home" cluster, which defines the routes. Its nodes n1 to n3 are 10.50.0.11 to .13,
+// and node i has the pod 10.244.i.2. Green's nodes are 10.50.0.21 to .23.
+//
+// w.expect(routes, peers) runs the planner until it is stable, and then compares; expectNow only compares. The prefixes "10.244." and
+// "10.50.0." are left out, so "1.0/24>21" is a route to 10.244.1.0/24 via 10.50.0.21. allRoutes and allPods are blue's.
 const greenNodePorts = "21:31000 22:31000 23:31000"
 
-// withGreen serves blue alone, and then adds a cluster with the same node names and the pod network 10.network.0.0/16.
+// withGreen starts with blue alone, and then adds green with the same node names and the pod network 10.<network>.0.0/16. So 244
+// overlaps blue, and 245 does not. It returns green's backend.
 func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.Backend) {
 	t.Helper()
 	w := newWorld(t)
@@ -41,6 +47,7 @@ func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.
 	return w, green
 }
 
+// addCompanion gives green's backend a companion: a NodePort Service that headgate creates for unreachable pods.
 func (w *world) addCompanion() *reach.Backend {
 	green := new(*w.others[0])
 	green.Companion = true
@@ -105,7 +112,7 @@ func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
 
 	w.dead = []string{"green/n1", "green/n2", "green/n3"}
 	w.expect(allRoutes, allPods)
-	w.expectPeersOf(green, greenNodePorts) // even the last resort is not one of blue's pods
+	w.expectPeersOf(green, greenNodePorts) // even with all its nodes dead, green never falls back to addresses of blue's pods
 }
 
 func TestAnAddressInAnotherClustersBlockIsNotUsed(t *testing.T) {
@@ -152,6 +159,8 @@ func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 	w.expect("1.0/24>21 2.0/24>22 3.0/24>23", allPods)
 }
 
+// If most nodes die at once, the planner suspects its own host and keeps using them (it "freezes"). It must not do so if green can
+// take over.
 func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 	for share, frozen := range map[snapshot.Share]bool{{}: true, {Weight: 1}: false, {Standby: true}: false} {
 		t.Run(fmt.Sprint(share), func(t *testing.T) {
@@ -166,6 +175,7 @@ func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 	}
 }
 
+// Blue uses an external server whose address lies in the pod CIDR of green's first node. That CIDR must lose its route.
 func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 	const otherRoutes = allRoutes + " 10.245.2.0/24>22 10.245.3.0/24>23"
 	server := netip.MustParseAddrPort("10.245.1.9:80")

@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/reach"
 )
 
-// TestRefuseTheGateway: no request comes back to the gateway, on whatever host, and what else runs on those hosts can be reached.
+// An upstream must not lead back to the gateway on any host. Other ports of the gateway hosts (Edge) stay allowed.
 func TestRefuseTheGateway(t *testing.T) {
 	list := reach.New(reach.Config{
 		VIPs: addrs("192.0.2.10", "2001:db8::10"), Edge: addrs("192.0.2.1", "192.0.2.2", "2001:db8::1"), GatewayPorts: []uint16{80, 443},
@@ -43,6 +43,8 @@ func TestRefuse(t *testing.T) {
 		Own:        addrs("192.0.2.10", "192.0.2.11", "::ffff:192.0.2.12", "2001:db8::10"),
 		APIServers: addrs("198.51.100.1"),
 	})
+	// 64:ff9b::/96 is the NAT64 prefix, so 64:ff9b::7f00:1 means 127.0.0.1. Allow cannot lift the rules for loopback, multicast and
+	// unspecified addresses.
 	for address, want := range map[string]reach.Reason{
 		"10.0.0.1":                 reach.Allowed,
 		"2001:db8::1":              reach.Allowed,
@@ -105,7 +107,7 @@ func TestAllowLoopback(t *testing.T) {
 	}
 }
 
-// FuzzRefuse proves that no spelling of a refused IPv4 address gets through.
+// FuzzRefuse checks that the IPv4-mapped and NAT64 forms of an IPv4 address get the same result as the address itself.
 func FuzzRefuse(f *testing.F) {
 	for _, a := range []string{"127.0.0.1", "169.254.169.254", "10.0.0.1", "192.0.2.11", "255.255.255.255"} {
 		b := netip.MustParseAddr(a).As4()

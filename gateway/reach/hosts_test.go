@@ -7,6 +7,11 @@ import (
 	"headgate/gateway/reach"
 )
 
+// The tests in this file cover unusual host networks. The simulated nodes n1 to n3 are 10.50.0.11 to .13, and node i has the pod
+// 10.244.i.2. w.expect(routes, peers) runs the planner until it is stable, and compares the added routes and the chosen endpoints. The
+// prefixes "10.244." and "10.50.0." are left out, so "2.0/24>12" is a route to 10.244.2.0/24 via 10.50.0.12.
+//
+// A hostNetwork pod has its node's addresses. The planner must fall back to IPv4 when IPv6 stops working.
 func TestADualStackPodInTheHostNetwork(t *testing.T) {
 	for name, change := range map[string]func(*world){
 		"this host has no IPv6":     func(w *world) { w.Host.Networks = w.Host.Networks[:1] },
@@ -23,7 +28,8 @@ func TestADualStackPodInTheHostNetwork(t *testing.T) {
 	}
 }
 
-// An address can lie in a connected network without being on the link: ports are isolated, or two networks have the same numbers.
+// A node's address can be in a connected network and still not respond to ARP, because switch ports are isolated or two networks use
+// the same range. Its pods must stay in use as long as they respond through the router.
 func TestANodeThatOnlySeemsToBeOnTheLink(t *testing.T) {
 	w := newWorld(t)
 	w.routerKnowsPods, w.mute = true, w.cluster.Nodes[0].InternalIPs
@@ -47,6 +53,7 @@ func TestThisHostIsANodeWithOneRouteToAllPods(t *testing.T) {
 	}
 }
 
+// When the host's route to the whole pod network is deleted, the planner must add its own routes without probing first.
 func TestOneRouteToAllPodsIsReplacedAtOnce(t *testing.T) {
 	w := newWorld(t)
 	w.Host.Routes = []reach.ForeignRoute{{To: cidr("10.244.0.0/16"), Via: ip("10.50.0.11")}}

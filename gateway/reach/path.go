@@ -10,31 +10,34 @@ import (
 )
 
 const (
-	// trialIntervals is how many probe intervals pass before a route that did not help is tried again. It doubles, at most maxDoublings times.
+	// If adding routes did not help, the next attempt comes after trialIntervals probe intervals. The delay doubles with each attempt, at
+	// most maxDoublings times.
 	trialIntervals, maxDoublings = 3, 5
-	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap it is back sooner.
+	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap, the route is
+	// restored within this time.
 	repairTime = 3 * time.Second
-	// maxRoutes bounds the routes to single pods. The VIP process refuses a Desired with twice as many entries.
+	// maxRoutes limits the routes to single pods. The VIP process, which installs the routes, rejects a list twice this long.
 	maxRoutes = 1 << 16
 )
 
-// path leads to some destinations of one node in one family. It first uses the host's own routes, and switches to routes of
-// headgate's when probes fail.
+// path is the state machine that decides how this host reaches a group of pod addresses (destinations) on one node, in one IP family.
+// It first probes through the host's existing routes. If that fails, it adds headgate's "own" routes, either via the node or through
+// flannel's VXLAN. If these do not help either, it may remove them and try again later.
 type path struct {
 	family       family
-	given        bool // see node.given
+	given        bool // the host already has exact routes to the destinations, so headgate adds none
 	destinations []destination
 
-	own    bool // it uses routes of headgate's
+	own    bool
 	routes []Route
-	// hostWorked and ownWorked are set once probes have succeeded without and with these routes.
+	// hostWorked is set once a probe has succeeded through the host's routes, and ownWorked once one has through headgate's routes.
 	hostWorked, ownWorked bool
-	trials                int // of routes that did not help
+	trials                int // how often headgate's routes did not help
 	nextTrial             time.Time
-	brokenSince           time.Time
+	brokenSince           time.Time // since when a route has been missing from the kernel
 
-	way   Way
-	via   Route // the next hop that the check is about
+	way   Way   // the current method, such as WayDefault or WayVXLAN
+	via   Route // the next hop that the probes test
 	check check
 	state State
 }
@@ -42,7 +45,7 @@ type path struct {
 // direct reports whether r leads to a node on a connected network.
 func (r Route) direct() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
 
-// hostRoute is the route that the host would take by itself.
+// hostRoute returns the route that the host uses if headgate adds none.
 func (pa *path) hostRoute() *hop {
 	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.uses) > 0 })
 	return &pa.destinations[max(at, 0)].hop
@@ -66,7 +69,7 @@ func (p *Planner) follow(n *node, pa *path) {
 		p.stop(&pa.check)
 		pa.state = Pending
 		return
-	case n.cut: // probes would only show that, and the routes are needed as soon as the link is back
+	case n.cut: // probes would only fail; keep the routes for when the link is back
 		p.stop(&pa.check)
 		return
 	}
@@ -79,13 +82,14 @@ func (p *Planner) follow(n *node, pa *path) {
 		return
 	}
 	switch state := p.probe(n, pa); {
-	case silent: // the probes go on, because it may never have been on the link
+	case silent: // no ARP reply, but keep probing, because the node may not be on this link at all
 		pa.state = Down
 	case state == Up:
 		pa.state = Up
 		pa.ownWorked = pa.ownWorked || pa.routed()
 		pa.hostWorked = pa.hostWorked || !pa.own
-	case state == Down && pa.state == Pending && p.round == 0: // what to do depends on the new results of the other nodes
+	// Decide in the next round, when the new probe results of the other nodes are known.
+	case state == Down && pa.state == Pending && p.round == 0:
 		p.unsettled = true
 	case state == Down:
 		p.fail(n, pa)
@@ -94,7 +98,8 @@ func (p *Planner) follow(n *node, pa *path) {
 	}
 }
 
-// rejects reports whether the node itself rejects connections to its pods. On a route of the host, a router may have done so.
+// rejects reports whether the node itself rejects connections to its pods. This is only certain with headgate's own routes, because
+// otherwise a router may have sent the rejection.
 func (pa *path) rejects() bool { return pa.routed() && pa.check.rejected }
 
 func (pa *path) routed() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
@@ -107,7 +112,8 @@ func (p *Planner) canRoute(n *node, pa *path) bool {
 // needsRoutes reports whether it is clear without a probe that the host's own routes do not work.
 func (p *Planner) needsRoutes(n *node, pa *path) bool {
 	for i := range pa.destinations {
-		if p.leftovers[pa.destinations[i].to] != nil { // of the previous daemon, or of this node before it was added again
+		// a route is still installed from before a restart, or from before the Node was recreated
+		if p.leftovers[pa.destinations[i].to] != nil {
 			return true
 		}
 	}
@@ -119,6 +125,7 @@ func (p *Planner) needsRoutes(n *node, pa *path) bool {
 		if !d.hop.usable() || n.unproven { // the host's own route may still lead to the cluster that had these addresses
 			return true
 		}
+		// d.lender is another node, whose pod CIDR contains this pod's address.
 		if d.lender != nil && (d.lender.open(pa.family).own || slices.Contains(d.lender.addresses, d.hop.Via)) {
 			return true // packets would go to the wrong node
 		}
@@ -175,7 +182,8 @@ func (p *Planner) route(n *node, pa *path) {
 	p.setRoutes(pa, routes)
 }
 
-// obstacle says why a destination gets no route. An EndpointSlice must not be able to take an address away from the pod that has it.
+// obstacle returns the reason why a destination gets no route, or "". Among other things, it keeps an EndpointSlice from hijacking the
+// address of another pod.
 func (p *Planner) obstacle(pa *path, d *destination) string {
 	if d.refused != "" {
 		return d.refused
@@ -192,7 +200,7 @@ func (p *Planner) obstacle(pa *path, d *destination) string {
 	return ""
 }
 
-// progress says whether the VIP process has installed a route.
+// progress returns the error from installing a route, and whether the installation is still pending.
 func (p *Planner) progress(r Route) (failure string, waiting bool) {
 	switch o := p.in.Observed.Routes[r.To]; {
 	case o.Route == r:
@@ -205,6 +213,7 @@ func (p *Planner) progress(r Route) (failure string, waiting bool) {
 
 const noVIPProcess = "the VIP process, which adds routes, does not answer (systemctl restart headgate-vip)"
 
+// repairing records that a route of the path is missing, and reports whether repairTime is still running.
 func (p *Planner) repairing(pa *path) bool {
 	if pa.brokenSince.IsZero() {
 		pa.brokenSince = p.in.Now
@@ -221,7 +230,8 @@ func (p *Planner) probe(n *node, pa *path) State {
 	}
 	if c.stale {
 		var uses []use
-		// Before headgate's route was tried, pods in the node's blocks decide: any other address may be a server elsewhere.
+		// Until headgate's route has been tried, probe only addresses in the node's pod CIDRs. Any other address may be a server elsewhere,
+		// whose response would prove nothing.
 		inBlock := func(d destination) bool {
 			return !d.stray && slices.ContainsFunc(d.uses, func(u use) bool { return !u.draining })
 		}
@@ -235,25 +245,27 @@ func (p *Planner) probe(n *node, pa *path) State {
 		p.setCandidates(c, ProbeKey{n.probeName, pa.family == ipv6, method}, uses)
 	}
 	state := p.evaluate(c)
+	// On the default route, resets alone are no proof of success, because a firewall may send them.
 	if state == Up && !c.connected && pa.way == WayDefault && !pa.hostWorked && (!c.udpOnly || p.canRoute(n, pa) && p.routeIsLikely(n, pa)) {
 		return Down
 	}
 	return state
 }
 
-// fail switches to the other method, if there is one.
+// fail marks a path as down, and switches between the host's routes and headgate's routes if that may help.
 func (p *Planner) fail(n *node, pa *path) {
 	first := pa.state != Down
 	pa.state = Down
 	switch {
-	case pa.check.searching() && !p.routeIsLikely(n, pa):
+	case pa.check.searching() && !p.routeIsLikely(n, pa): // try the other pods first
 	case !pa.own && p.canRoute(n, pa) && !p.before(pa.nextTrial):
 		pa.own, p.unsettled = true, true
 		if first {
 			pa.state = Pending
 		}
 	case pa.routed() && !pa.ownWorked && (pa.way == WayVXLAN && !pa.rejects() || pa.hostWorked || p.evidence[n.hostRouteKey(pa)] == Up):
-		// The routes did not help, and would hide it when the host's own route works again. They never carried a request.
+		// The routes did not help, and would mask a recovery of the host's own route. They never carried a request, so remove them without
+		// draining.
 		routes := pa.routes
 		p.setRoutes(pa, nil)
 		for _, r := range routes {
@@ -268,13 +280,13 @@ func (p *Planner) fail(n *node, pa *path) {
 	}
 }
 
-// routeIsLikely reports the usual case, in which one failed round is enough: the node is on the link, and nothing suggests that the
-// default route leads to pods.
+// routeIsLikely reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
+// usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
 func (p *Planner) routeIsLikely(n *node, pa *path) bool {
 	return pa.way == WayDefault && n.sites[pa.family].route.direct() && !pa.hostWorked && p.evidence[n.hostRouteKey(pa)] != Up
 }
 
-// hostRouteKey names a route of the host as a way to the pods of one cluster.
+// hostRouteKey identifies one of the host's routes, as used for the pods of one cluster.
 type hostRouteKey struct {
 	to      netip.Prefix
 	cluster string
@@ -284,8 +296,8 @@ func (n *node) hostRouteKey(pa *path) hostRouteKey {
 	return hostRouteKey{pa.hostRoute().To, n.cluster.name}
 }
 
-// gatherEvidence says for each route of the host whether it leads to pods: Up if it does for some node, Down if only routes of
-// headgate's do. Nodes without pods to probe use that result.
+// gatherEvidence records for each of the host's routes whether it leads to pods: Up if it works for some node, and Down if only
+// headgate's routes work. The result is applied to nodes that have no pods to probe.
 func (p *Planner) gatherEvidence() map[hostRouteKey]State {
 	evidence := map[hostRouteKey]State{}
 	for _, n := range p.sorted {

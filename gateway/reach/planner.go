@@ -12,7 +12,7 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Options are the configuration keys under reach.
+// Options are the settings in the `reach` section of the configuration file.
 type Options struct {
 	Mode          model.ReachMode
 	Routes, VXLAN bool
@@ -27,7 +27,7 @@ type Options struct {
 	VIPs []netip.Addr
 }
 
-// Input is what a plan is made from. The planner keeps it: nothing in it may be changed afterwards.
+// Input is everything that a plan depends on. The planner retains it, so the caller must not modify its contents afterwards.
 type Input struct {
 	Options  Options
 	Deny     *List
@@ -38,16 +38,16 @@ type Input struct {
 	Host      Host
 	Observed  Observed
 	Probes    map[ProbeKey]Probe
-	// Applied is true if the proxy has the peers of the last plan. No route counts as drained while it has not.
+	// Applied is true if the proxy already uses the endpoints of the last plan. Until then, no old route counts as drained.
 	Applied bool
 	Now     time.Time
 }
 
-// Plan is what follows from an Input. Nothing in it is changed later.
+// Plan is the planner's result: which pods are reachable, which routes to install, and which addresses to probe. It is immutable.
 type Plan struct {
-	// Table keeps its pointer while it stays equal.
+	// Table says which pods and nodes are reachable. An unchanged Table keeps its pointer.
 	Table *Table
-	// Desired is nil until the VIP process has said which routes there are: they may be carrying traffic.
+	// Desired is the kernel state to install. It is nil until the existing routes are known, because they may be carrying traffic.
 	Desired *Desired
 	Targets map[ProbeKey][]netip.AddrPort
 	// Recheck are probes that should run at once.
@@ -55,59 +55,60 @@ type Plan struct {
 	Problems []Problem
 	// Waiting is set while the result of a probe, or a route to pods, is outstanding.
 	Waiting bool
-	// Next is when to plan again although nothing has changed; zero: never.
+	// Next is when to plan again even if the input does not change. Zero means never.
 	Next time.Time
 }
 
-// Problem is what is wrong with a node.
+// Problem describes a fault of a node.
 type Problem struct {
 	Node    *snapshot.Node
 	Field   string
-	Refused bool // by the deny-list; otherwise the node does not answer
+	Refused bool // true if the deny-list refuses the node, false if the node does not respond
 	Message string
 }
 
-// Planner decides how the pods of each node are reached. It is not safe for concurrent use.
+// Planner decides how this host reaches the pods of each node: by an existing route, by a route that headgate adds, or through a
+// NodePort. It is not safe for concurrent use.
 type Planner struct {
 	in   Input
 	last Plan
 
 	backends sorted.List[*Backend]
-	terms    map[string]*Terms // by ID
+	terms    map[string]*Terms // by backend ID
 	nodes    map[string]*node
 	sorted   []*node
 
-	hops   prefixMap[hop]
-	blocks prefixMap[*node]
+	hops   prefixMap[hop]   // the host's routing table without headgate's routes
+	blocks prefixMap[*node] // the owner of each pod CIDR
 	guard  *guard
 	routed []netip.Prefix // see Table.Routed
 
 	podNetworks map[string]PodNetwork // see Table.PodNetworks
 
-	home        *cluster
-	homeServers []netip.Addr // sorted; see updateHomeServers
+	home        *cluster     // the cluster that defines the routes
+	homeServers []netip.Addr // the home cluster's backends that are not pods, sorted
 	// otherNodes is true for the node addresses of clusters other than the home. It remembers a deleted node while a route leads to it.
 	otherNodes map[netip.Addr]bool
 
-	adopted   bool
-	holders   map[netip.Prefix]*path
-	leftovers map[netip.Prefix]*leftover
+	adopted   bool                       // the routes from before the daemon's start are known
+	holders   map[netip.Prefix]*path     // the path that owns each route
+	leftovers map[netip.Prefix]*leftover // routes that are draining before their removal
 	desired   Desired
-	abandoned map[netip.AddrPort]time.Time // until when each is in Desired.Abandoned
+	abandoned map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
 
-	evidence    map[hostRouteKey]State // see gatherEvidence
-	spares      []string
+	evidence    map[hostRouteKey]State // whether each of the host's routes leads to pods
+	spares      []string               // nodes whose NodePorts serve as a fallback
 	sparePorts  [families][]use
-	frozen      string // why
+	frozen      string // if most nodes were lost at once, the reason for keeping their last good state
 	frozenSince time.Time
 
-	// Of the plan that is being made.
+	// The following fields are the working state of one call of Plan.
 	routesChanged, targetsChanged bool
 	unsettled                     bool // a step for one node may have changed something for another
 	round                         int
 	recheck                       []ProbeKey
 	next                          time.Time
-	spans                         []Span // buffers
+	spans                         []Span // reused buffer
 	routeBuffer                   []Route
 }
 
@@ -122,7 +123,7 @@ func NewPlanner() *Planner {
 // maxRounds bounds how often the nodes are updated for one plan. Four rounds are the usual maximum.
 const maxRounds = 8
 
-// Plan takes the next step. It looks at every node, but only at the endpoints of those where something has changed.
+// Plan computes the next plan. It visits every node, but examines endpoints only on nodes where something has changed.
 func (p *Planner) Plan(in Input) Plan {
 	before := p.in
 	p.in = in
@@ -156,6 +157,7 @@ func (in *Input) movedSince(old *Input) bool {
 		!reflect.DeepEqual(in.Host, old.Host) || !reflect.DeepEqual(in.Options, old.Options)
 }
 
+// settle updates all nodes repeatedly until nothing changes, because one node's result can affect the others.
 func (p *Planner) settle() {
 	for p.round = range maxRounds {
 		p.unsettled = false
@@ -170,7 +172,7 @@ func (p *Planner) settle() {
 	}
 }
 
-// before reports whether t is still to come, and asks for a plan at that time.
+// before reports whether t is in the future. If so, it also schedules a new plan for t.
 func (p *Planner) before(t time.Time) bool {
 	if !p.in.Now.Before(t) {
 		return false
@@ -259,7 +261,8 @@ func (n *node) waiting() bool {
 func (p *Planner) problems() []Problem {
 	var problems []Problem
 	for _, n := range p.sorted {
-		if n.cluster.qualifier != "" { // problems become Events in the home; the report still shows this node
+		// Problems become Events in the home cluster, so skip the nodes of other clusters. They still appear in the report.
+		if n.cluster.qualifier != "" {
 			continue
 		}
 		problems = append(problems, n.problems...)

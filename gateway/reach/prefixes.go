@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// family indexes what exists once for IPv4 and once for IPv6.
+// family is an IP family. It serves as the index of arrays that have one element for IPv4 and one for IPv6.
 type family int
 
 const (
 	ipv4 family = iota
 	ipv6
-	families
+	families // the number of families
 )
 
 func familyOf(a netip.Addr) family {
@@ -23,19 +23,21 @@ func familyOf(a netip.Addr) family {
 
 func (f family) String() string { return [...]string{"IPv4", "IPv6"}[f] }
 
+// single returns the /32 or /128 prefix of an address.
 func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 func covers(outer, inner netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
 
-// prefixMap finds the longest match with one map access for each prefix length in use; a cluster has two or three.
+// prefixMap is a map with longest-prefix matching. A lookup takes one map access for each prefix length in use, and a cluster usually
+// has only two or three lengths.
 type prefixMap[T any] struct {
 	values  map[netip.Prefix]T
 	lengths [families][]int // ascending
 }
 
-// add keeps the first value of a prefix.
+// add stores a value, unless the prefix already has one.
 func (m *prefixMap[T]) add(p netip.Prefix, value T) {
 	if _, taken := m.values[p]; taken {
 		return

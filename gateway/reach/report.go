@@ -11,12 +11,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Report says how pods are reached. Its JSON is what `headgate reach -o json` prints; fields are only ever added.
+// Report describes how this host reaches the pods of each node and Service. A Way is a method of reaching them, such as a route or a
+// NodePort. `headgate reach -o json` prints this type, so fields may be added but never removed.
 type Report struct {
 	Mode model.ReachMode `json:"mode"`
-	// Frozen says why no peers are removed at present.
+	// Frozen is set if most nodes were lost at once. The fault is then probably this host's, so their endpoints stay in use.
 	Frozen string `json:"frozen,omitempty"`
-	// Notes name what is missing, such as the right to read Nodes.
+	// Notes describe missing prerequisites, such as the permission to read Nodes.
 	Notes []string     `json:"notes,omitempty"`
 	Nodes []NodeReport `json:"nodes"`
 	// Leftovers are routes that are removed once they are drained.
@@ -24,7 +25,7 @@ type Report struct {
 	Services  []ServiceReport `json:"services"`
 }
 
-// NodeReport is one node in one family. There are two if only some of its blocks have routes that others made.
+// NodeReport describes one node in one IP family. A node has two reports if the host already has routes to only some of its pod CIDRs.
 type NodeReport struct {
 	Node      string     `json:"node"`
 	Family    string     `json:"family,omitempty"`
@@ -33,11 +34,11 @@ type NodeReport struct {
 	Way       Way        `json:"way"`
 	State     State      `json:"state"`
 	Why       string     `json:"why"`
-	// Pods are its blocks, and the addresses of its pods outside them.
+	// Pods lists the node's pod CIDRs, and any pod addresses outside of them. BlocksFrom is the source of the CIDRs.
 	Pods       []netip.Prefix `json:"pods,omitempty"`
 	BlocksFrom string         `json:"blocksFrom,omitempty"`
 	Routes     []RouteState   `json:"routes,omitempty"`
-	// Probes and NodePortProbes are the last rounds.
+	// Probes and NodePortProbes are the connection attempts of the last probe round.
 	Probes         []Attempt `json:"probes,omitempty"`
 	NodePortProbes []Attempt `json:"nodePortProbes,omitempty"`
 }
@@ -45,21 +46,21 @@ type NodeReport struct {
 // ServiceReport is one upstream.
 type ServiceReport struct {
 	Upstream model.UpstreamID `json:"upstream"`
-	// Cluster is empty for the home. With several clusters, an upstream has one report for each.
+	// Cluster is empty for the home cluster, which defines the routes. With several clusters, an upstream has one report for each.
 	Cluster string          `json:"cluster,omitempty"`
 	Mode    model.ReachMode `json:"mode"`
 	Peers   []Peer          `json:"peers"`
-	// Unreached are live nodes whose pods cannot be reached by any method. Unreachable is set if that holds for all peers.
+	// Unreached lists the live nodes whose pods cannot be reached by any method. Unreachable is set if no endpoint can be reached.
 	Unreached   []string `json:"unreached,omitempty"`
 	Unreachable bool     `json:"unreachable,omitempty"`
 	// Verdicts are the results of probing this Service, one for each source address that this host can probe from.
 	Verdicts []ServiceVerdict `json:"verdicts,omitempty"`
 }
 
-// Summary counts what a Report lists.
+// Summary holds the totals of a Report.
 type Summary struct {
 	Frozen string `json:"frozen,omitempty"`
-	// Ways counts nodes, once for each family. Those that are down count as WayNone.
+	// Ways counts the nodes by method, once for each IP family. Nodes that are down count as WayNone.
 	Ways          map[Way]int `json:"ways,omitempty"`
 	DeadNodes     int         `json:"deadNodes"`
 	Routes        int         `json:"routes"`
@@ -90,7 +91,7 @@ func (p *Planner) Summary() Summary {
 	return s
 }
 
-// EachWay visits the nodes of a Report without the cost of describing them.
+// EachWay calls visit for the probed nodes of a Report. It is cheaper than Report, because it builds no descriptions.
 func (p *Planner) EachWay(visit func(node, family string, way Way, state State)) {
 	for _, n := range p.sorted {
 		for i := range n.paths {
@@ -108,7 +109,7 @@ func (n *node) lists(pa *path) bool {
 	return len(pa.destinations) > 0 || !pa.given && len(n.given(f).destinations) == 0 && n.ports[f].active()
 }
 
-// outcome returns the method that requests use.
+// outcome returns the method that requests really use, and its state. This is the NodePort if the path to the pods is down.
 func (n *node) outcome(pa *path) (Way, State) {
 	state := Down
 	for i := range pa.destinations {
@@ -157,6 +158,7 @@ func (p *Planner) Report() Report {
 
 const silentNode = "the node does not answer ARP or neighbor solicitations"
 
+// describeIdle reports on a node that has neither routes nor probes.
 func describeIdle(n *node) NodeReport {
 	r := NodeReport{Node: n.object.Name, Way: WayDirect, State: Pending, Why: cmp.Or(n.ignored, "nothing on it needs a route or a probe")}
 	if n.cluster.overlaps != "" && n.ignored == "" {
@@ -306,7 +308,7 @@ func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
 	}
 }
 
-// Only keeps what concerns one node, or one Service: "namespace/name", with or without "/port".
+// Only filters the report by a node name, or by a Service given as "namespace/name" or "namespace/name/port".
 func (r Report) Only(name string) Report {
 	nodes := map[string]bool{name: true}
 	services := []ServiceReport{}

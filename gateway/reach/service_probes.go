@@ -5,24 +5,26 @@ import (
 	"slices"
 )
 
-// This file decides how a single Service is probed: which of its peers, and from which source address. service_verdict.go judges the
-// results. A verdict is only reported. It changes no peer, no route and nothing about the host.
+// Services are probed individually to detect a NetworkPolicy that blocks the gateway. This file chooses the endpoints to probe and the
+// source address, and service_verdict.go evaluates the results. The results are only reported; they never change routing.
 
 // ControlPort is probed when a pod does not answer on the port of its Service. It is the port of the discard protocol, on which pods
 // normally do not listen. A NetworkPolicy drops that probe as well, whereas a pod with a full accept queue answers it with a reset.
 const ControlPort = 9
 
-// ServicePath is one way in which traffic gets to a Service. A Service behind an Ingress and a load balancer has two.
+// ServicePath is a Service together with the way in which traffic enters it. A Service that is both behind an Ingress and of type
+// LoadBalancer has two paths, whose source addresses may differ.
 type ServicePath struct {
 	Backend *Backend
-	// Shared is the service address or VIP whose connections the kernel forwards. It is zero if a process of this host connects.
+	// Shared is the virtual IP address (VIP) whose connections the kernel forwards to the Service. It is zero if a local process, such as
+	// nginx, opens the connections.
 	Shared netip.Addr
 }
 
-// ServiceProbes is everything that the prober of Services needs. Nothing in it is changed later.
+// ServiceProbes is the input of the Service prober. It is immutable.
 type ServiceProbes struct {
-	// Paths lists what to probe, and may be nil. It walks all Services, so the prober calls it once for a batch of probes, however
-	// many sync runs there were since the previous batch.
+	// Paths lists the Services to probe, and may be nil. It is a function because it walks all Services: the prober calls it once per
+	// batch of probes, instead of after every change.
 	Paths func() []ServicePath
 	Table *Table
 	Host  Host
@@ -51,8 +53,8 @@ func (t *Table) Sample(b *Backend) []Peer {
 	return sample[:min(len(sample), MaxProbeTargets)]
 }
 
-// worthProbing reports whether packets are known to get to the node of a peer, so that silence says something about the Service. That
-// also holds if no pod on the node answers, as long as the node lives and headgate's own route leads to it.
+// worthProbing reports whether packets are known to reach a peer's node, so that a timeout can be blamed on the Service. This is also
+// true if no pod on the node responds, as long as the node is alive and headgate's own route leads to it.
 func worthProbing(p Peer) bool {
 	if p.Draining || p.Way == WayDirect {
 		return false
@@ -66,7 +68,7 @@ func sameKind(a, b Peer) bool {
 
 // SNAT describes how the kernel chooses the source address of the connections that it forwards. vip/nat has the matching rules.
 type SNAT struct {
-	// Always and Never are the values vip and host of vip.snat.
+	// Always means that the source is always the VIP (vip.snat: vip). Never means that it is the host's address (vip.snat: host).
 	Always, Never bool
 	// BGP is set if addresses outside the host's subnets are announced to routers.
 	BGP bool
@@ -75,12 +77,13 @@ type SNAT struct {
 // Source is the address that a probe is sent from.
 type Source struct {
 	Address netip.Addr
-	// Interface is set for a shared address. Only the host that has the address on this interface gets the replies.
+	// Interface is set if Address is a VIP. Only the host that currently holds the VIP on this interface gets the replies.
 	Interface string
 }
 
-// Source returns the address that pods see on a path. own is the address that the host itself uses for those pods. The result is false
-// for a shared address outside the host's subnets: a router decides which host gets the replies, so no host can rely on a probe.
+// Source returns the source address that pods see. vip is ServicePath.Shared, and hostAddress is the address from which the host
+// itself connects to these pods. The second result is false if probing is impossible: for a source VIP outside the host's subnets, a
+// router decides which host gets the replies.
 func (s SNAT) Source(host Host, shared, own netip.Addr) (Source, bool) {
 	if !shared.IsValid() || s.Never {
 		return Source{Address: own}, true
@@ -97,5 +100,5 @@ func (s SNAT) Source(host Host, shared, own netip.Addr) (Source, bool) {
 	return Source{Address: own}, true
 }
 
-// ProbesByTCP reports whether a backend can be judged. A policy for a UDP Service need not admit TCP, so a probe would prove nothing.
+// ProbesByTCP reports whether TCP probes are meaningful for a backend. A NetworkPolicy for a UDP Service need not allow TCP.
 func (b *Backend) ProbesByTCP() bool { return !b.UDP && len(b.Endpoints) > 0 }

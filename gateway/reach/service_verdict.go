@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// ServiceState is what the probes of a Service have shown.
+// ServiceState is the result of probing a Service's pods. If the Service's port times out, an unused "control" port is probed too: a
+// pod with a full accept queue still sends a reset from there, but a NetworkPolicy drops that probe as well.
 type ServiceState string
 
 // The states of a Service. Only ServiceBlocked and ServiceSilent are reported as problems.
@@ -18,13 +19,13 @@ const (
 	ServiceRefusing ServiceState = "refusing" // a pod sends a reset, for example while it starts
 	ServiceFull     ServiceState = "full"     // a pod answers on ControlPort, but not on the port of the Service
 	ServiceBlocked  ServiceState = "blocked"  // the pods answer on neither port, or their node rejects the connections
-	ServiceSilent   ServiceState = "silent"   // nothing answers, and the probes cannot tell a blocked pod from a full one
+	ServiceSilent   ServiceState = "silent"   // no response, and the probes cannot tell ServiceBlocked from ServiceFull
 )
 
-// ServiceVerdict is the result for one ServicePath.
+// ServiceVerdict is the probe result for one Service and source address.
 type ServiceVerdict struct {
 	Upstream model.UpstreamID `json:"-"`
-	// Shared is that of the ServicePath, and Source the address that the probes came from.
+	// Shared is the VIP through which traffic enters the Service, or zero. Source is the address that the probes came from.
 	Shared netip.Addr   `json:"shared,omitzero"`
 	Source netip.Addr   `json:"source"`
 	State  ServiceState `json:"state"`
@@ -35,11 +36,11 @@ type ServiceVerdict struct {
 // Failing reports whether the verdict is a problem of the Service.
 func (v ServiceVerdict) Failing() bool { return v.State == ServiceBlocked || v.State == ServiceSilent }
 
-// ServiceRound is the result of probing a sample once.
+// ServiceRound is the result of probing a sample of a Service's endpoints once.
 type ServiceRound struct {
 	Source Source
 	Sample []Peer
-	// Outcomes are those on the port of the Service. Controls are those on ControlPort, and empty if that port was not probed.
+	// Outcomes are the results for the Service's port. Controls are the results for ControlPort, and are empty if it was not probed.
 	Outcomes, Controls []Outcome
 }
 
@@ -60,11 +61,11 @@ type ServiceJudge struct {
 	Verdict ServiceVerdict
 
 	failures int  // rounds in a row without any answer
-	rejected bool // one of them was rejected; a node sends few ICMP errors, so the others may have timed out
+	rejected bool // one of these rounds got an ICMP rejection; ICMP is rate-limited, so the others may have timed out
 	// controlClosed is set if the control port was silent while the Service answered. A policy then admits only some ports, and silence
 	// on the control port proves nothing.
 	controlClosed bool
-	untilControl  int
+	untilControl  int // rounds until the control port is probed again
 }
 
 // Suspicious reports whether the last round failed, so that the next one should follow soon.
@@ -73,7 +74,7 @@ func (j *ServiceJudge) Suspicious() bool { return j.failures > 0 }
 // WantsControl reports whether the next round should probe the control port even if the Service answers.
 func (j *ServiceJudge) WantsControl() bool { return j.untilControl == 0 }
 
-// Count takes in a round.
+// Count updates the verdict with the result of a round.
 func (j *ServiceJudge) Count(path ServicePath, r ServiceRound) {
 	if j.Verdict.Source != r.Source.Address {
 		*j = ServiceJudge{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, Shared: path.Shared, Source: r.Source.Address}}
@@ -108,7 +109,7 @@ func (j *ServiceJudge) pass(state ServiceState, r ServiceRound) {
 }
 
 func (j *ServiceJudge) fail(path ServicePath, r ServiceRound) {
-	j.untilControl = 0 // the rule that ends the failure may admit other ports than the old one
+	j.untilControl = 0 // the fixed NetworkPolicy may allow other ports, so recheck the control port
 	j.failures++
 	if j.failures < confirmRounds {
 		return

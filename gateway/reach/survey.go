@@ -11,17 +11,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// hop is an entry of the host's routing table that is not headgate's.
+// This file works out the network topology: the address and next hop of each node, and its pod CIDRs ("blocks").
+//
+// hop is an entry of the host's routing table that headgate did not add.
 type hop struct {
 	ForeignRoute
-	connected, down bool
+	connected, down bool // it is a connected network; its link is down
 }
 
 func (h hop) usable() bool { return h.To.IsValid() && !h.Discards }
 
 func hopsOf(h Host) prefixMap[hop] {
 	var hops prefixMap[hop]
-	for _, down := range []bool{false, true} { // of two links to one network, the working one counts
+	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
 		for _, n := range h.Networks {
 			if n.Down == down {
 				hops.add(n.Prefix, hop{ForeignRoute{To: n.Prefix, Interface: n.Interface, Source: n.Source}, true, down})
@@ -36,11 +38,12 @@ func hopsOf(h Host) prefixMap[hop] {
 	return hops
 }
 
-// site is the location of a node in one family, relative to this host.
+// site describes how this host reaches a node itself, in one IP family.
 type site struct {
 	address netip.Addr // for NodePorts; zero if the node has none
-	hop     hop        // to address
-	// route lacks only its destination. It is zero if there can be none, and noRoute says why.
+	hop     hop        // the host's route to address
+	// route is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRoute then
+	// says why.
 	route   Route
 	noRoute string
 	// neighbour is the node's address on a connected network, or zero.
@@ -60,7 +63,7 @@ func (p *Planner) survey() {
 	p.dropNodesInHomeBlocks()
 	p.noteOtherNodes()
 	for _, c := range clusters {
-		c.objects = nil // or the nodes would keep an old snapshot in memory
+		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
 	p.guard = p.newGuard()
 	p.assignBlocks()
@@ -107,14 +110,14 @@ func (p *Planner) surveyCluster(c *cluster) {
 		before := n.sites
 		p.locate(n, cilium[name].InternalIPs)
 		for f := range families {
-			if n.sites[f].route != before[f].route { // such as with another reach.vxlanPort: the new route is tried at once
+			if n.sites[f].route != before[f].route { // try a changed route at once, for example after a change of reach.vxlanPort
 				n.open(f).nextTrial = time.Time{}
 			}
 		}
 	}
 }
 
-// locate picks the addresses of a node. One without a usable address is left alone: its endpoints are used as they are.
+// locate picks the addresses of a node. A node without a usable address is ignored: its endpoints are used without routes or probes.
 func (p *Planner) locate(n *node, ofCNI []netip.Addr) {
 	o := n.object
 	switch {
@@ -186,7 +189,8 @@ func (p *Planner) siteOf(o *snapshot.Node, f family, addresses []netip.Addr) sit
 	return s
 }
 
-// tunnelTo joins only flannel: Calico drops packets of unknown tunnel ends, and Cilium takes the VNI for an identity.
+// tunnelTo returns a VXLAN route to a node behind a router, or the reason why there is none. Only flannel is supported: Calico drops
+// packets from unknown tunnel endpoints, and Cilium interprets the VNI as a security identity.
 func (p *Planner) tunnelTo(o *snapshot.Node, f family, allowed []netip.Addr) (Route, string) {
 	const remote = "the node is behind a router"
 	if o.Flannel == nil || o.Flannel.Backend != "vxlan" {
@@ -204,7 +208,8 @@ func (p *Planner) tunnelTo(o *snapshot.Node, f family, allowed []netip.Addr) (Ro
 	return Route{Via: end.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{end.VNI, p.in.Options.VXLANPort, mac}}, ""
 }
 
-// connectedPodNetworks are the connected networks that hold a block of this host, if it is a node. With some CNIs they span all blocks.
+// connectedPodNetworks matters if this host is itself a node. It returns the connected networks that contain one of the host's own
+// blocks. With some CNIs, such a network spans the blocks of all nodes.
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.sorted {
@@ -217,7 +222,8 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	return networks
 }
 
-// assignBlocks refuses a block that lies in one of an older node, from which it would take the traffic.
+// assignBlocks validates the blocks of all nodes, oldest node first. A block inside an older node's block is refused, because it would
+// hijack that node's traffic.
 func (p *Planner) assignBlocks() {
 	byAge := slices.Clone(p.sorted)
 	slices.SortStableFunc(byAge, func(a, b *node) int { return a.object.Created.Compare(b.object.Created) })
@@ -234,7 +240,7 @@ func (p *Planner) assignBlocks() {
 				why = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
 			}
 			switch _, h := p.hops.find(block); {
-			case n.ignored != "", why != "" && podNetworks[h.To]:
+			case n.ignored != "", why != "" && podNetworks[h.To]: // no route is needed, so this is not a problem
 			case why == "":
 				n.blocks = append(n.blocks, block)
 				p.blocks.add(block, n)

@@ -19,32 +19,32 @@ const (
 // rank is higher for the better state.
 func (s State) rank() int { return slices.Index([]State{Down, Pending, Up}, s) }
 
-// Table says what is reachable. It is never changed. With the zero value, all endpoints are used as they are.
+// Table says which pods and NodePorts this host can reach. It is immutable. With the zero value, all endpoints count as reachable.
 type Table struct {
-	// Nodes keep their pointers from one table to the next while they stay equal.
+	// Nodes has the state of each node by name. An unchanged state keeps its pointer from one Table to the next.
 	Nodes map[string]*NodeState `json:"nodes,omitempty"`
-	// Spares are the nodes whose NodePort is used when that of a pod's own node is down.
+	// Spares are the nodes whose NodePorts are used if a pod's own node is unreachable.
 	Spares []string `json:"spares,omitempty"`
 	// Blocked is set if probes fail and none succeeds: pods that are not probed yet will probably not answer either.
 	Blocked bool `json:"blocked,omitempty"`
-	// Routed are the destinations of the host's own routes, outside the blocks of nodes.
+	// Routed lists the destinations of the host's existing routes, except for the pod CIDRs of nodes.
 	Routed []netip.Prefix `json:"routed,omitempty"`
-	// PodNetworks has the clusters by qualifier. It is empty with only one cluster.
+	// PodNetworks has the pod network of each cluster by name, where "" is the home cluster. It is empty if there is only one cluster.
 	PodNetworks map[string]PodNetwork `json:"podNetworks,omitempty"`
 }
 
-// NodeState is what is reachable on one node.
+// NodeState says which pods and NodePorts of one node are reachable.
 type NodeState struct {
 	Dead bool `json:"dead,omitempty"`
 	// Avoid is set for a node that is not ready, or excluded from load balancers: its NodePort is the second choice.
 	Avoid bool `json:"avoid,omitempty"`
 	// Rejects is set if the node rejects connections to its pods, as some CNIs do for a NetworkPolicy.
 	Rejects bool `json:"rejects,omitempty"`
-	// Later is set if the node's cluster did not join first. Its pods are used only inside the cluster's known blocks.
+	// Later is set if the node's cluster was added after another cluster. Its pod IPs are used only inside its known pod CIDRs.
 	Later bool `json:"later,omitempty"`
 	// Unproven is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
 	Unproven bool `json:"unproven,omitempty"`
-	// Pods has the longest prefixes first. An endpoint in none of them is not probed, and used as it is.
+	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
 	Pods []Span `json:"pods,omitempty"`
 	// Addresses and NodePorts are by family, IPv4 first.
 	Addresses [families]netip.Addr `json:"addresses"`
@@ -58,18 +58,18 @@ type Span struct {
 	State State        `json:"state"`
 }
 
-// Way is the method by which packets reach a peer. It is named after its JSON field.
+// Way is the method by which packets reach an endpoint. The JSON output calls it "way".
 type Way string
 
 // The methods.
 const (
-	WayExisting Way = "existing" // a route that others made, or a connected network
+	WayExisting Way = "existing" // a route that headgate did not add, or a connected network
 	WayDefault  Way = "default"  // the default route
-	WayRoute    Way = "route"    // a route of headgate's through the node
-	WayVXLAN    Way = "vxlan"    // a route of headgate's into flannel's VXLAN
+	WayRoute    Way = "route"    // a route via the node, added by headgate
+	WayVXLAN    Way = "vxlan"    // a route into flannel's VXLAN, added by headgate
 	WayNodePort Way = "nodeport"
 	WayService  Way = "service" // the ClusterIP
-	WayDirect   Way = "direct"  // whatever the kernel does; not probed
+	WayDirect   Way = "direct"  // left to the kernel's routing, and not probed
 	WayNone     Way = "none"
 )
 
@@ -96,7 +96,7 @@ func (t *Table) equalButNodes(o *Table) bool {
 		maps.EqualFunc(t.PodNetworks, o.PodNetworks, PodNetwork.equal)
 }
 
-// Affects returns a function that reports whether Choose may give another answer for a backend than it did with old.
+// Affects returns a function that reports whether the changes from old to t may change the result of Choose for a backend.
 func (t *Table) Affects(old *Table) func(*Backend) bool {
 	if !maps.EqualFunc(t.PodNetworks, old.PodNetworks, PodNetwork.equal) {
 		return func(*Backend) bool { return true }
