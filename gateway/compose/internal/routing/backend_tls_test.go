@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestIdentityID: every field counts, the private key too, which prints as nothing.
+// An identity holds the TLS settings for a backend. Every field must affect its ID, including the private key, which is redacted in JSON.
 func TestIdentityID(t *testing.T) {
 	seen := map[model.IdentityID]string{}
 	for name, i := range map[string]model.Identity{

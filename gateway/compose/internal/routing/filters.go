@@ -11,16 +11,17 @@ import (
 	"headgate/gateway/model"
 )
 
-// readyFilters are those that need not be resolved.
+// readyFilters returns the filters that can be used as they are, because they reference no other objects.
 func readyFilters(list []model.Filter) []model.Filter {
 	resolves := func(f model.Filter) bool { _, is := f.(filter.Resolver); return is }
 	if slices.ContainsFunc(list, resolves) {
 		return slices.DeleteFunc(slices.Clone(list), resolves)
 	}
-	return slices.Clip(list) // routes share it
+	return slices.Clip(list) // Routes share the list, so an append must copy it.
 }
 
-// addFilters gives a route the filters that depend on other objects. It returns why the route must be closed, or "".
+// addFilters gives a route the filters that depend on other objects, such as Secrets and policies. It returns a reason if the route
+// must fail closed, and otherwise "".
 func (h *Builder) addFilters(c *ClaimedPath, r *model.Route) string {
 	for _, asked := range c.Path.Filters.List {
 		if resolver, is := asked.(filter.Resolver); is {
@@ -42,11 +43,12 @@ func (h *Builder) addFilters(c *ClaimedPath, r *model.Route) string {
 	}
 	h.addDelivery(c, r)
 	why := h.dialect.Finish(c, r)
-	r.Profile.Steps = len(r.Filters) > 0
+	r.Profile.Steps = len(r.Filters) > 0 // Enable the nginx phases that run filters.
 	return why
 }
 
-// OpenTo notes the only clients of a route, once for each host.
+// UseAllowList adds an IP allow-list to the values that are sent to the proxy, and returns its ID. It returns "" for nil, which allows
+// all.
 func (h *Builder) OpenTo(c *model.Clients) model.ClientsID {
 	if c == nil {
 		return ""
@@ -57,19 +59,20 @@ func (h *Builder) OpenTo(c *model.Clients) model.ClientsID {
 	return c.ID
 }
 
-// answeredByPolicy reports whether a policy takes the place of the backend of a path.
+// hasFixedResponse reports whether a policy responds to the path's requests itself, so that no backend is needed.
 func answeredByPolicy(p *claim.Path) bool {
 	_, answers := model.FilterOf[respond.Filter](p.Filters.OfPolicies().Filters)
 	return answers
 }
 
-// addPolicies gives a route the filters of its policies. It returns why the route must be closed, or "".
+// addPolicies gives a route the filters of its EdgePolicies. It returns a reason if the route must fail closed, and otherwise "".
 func (h *Builder) addPolicies(c *ClaimedPath, r *model.Route) string {
 	attached := c.Path.Filters.Attached
 	if attached == nil || attached.Closed != "" {
 		return c.Path.Filters.OfPolicies().Closed
 	}
 	r.Filters = slices.Concat(r.Filters, attached.Filters)
+	// A Fitter adapts its filter to this route, or returns nil to remove it.
 	for _, f := range attached.Filters {
 		fitter, is := f.(filter.Fitter)
 		if !is {

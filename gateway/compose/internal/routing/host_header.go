@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// namePeerHost sets the Host that the peers of a route are asked for, or says why that cannot be.
+// setBackendHost sets the Host header for a route's backend from the upstream-vhost annotation, which may contain variables such as
+// $host. It returns a reason if the route must return 503, and otherwise "".
 func (h *Builder) namePeerHost(c *ClaimedPath, r *model.Route) string {
 	if len(c.Path.Settings.PeerHost) == 0 {
 		return ""
@@ -23,9 +24,10 @@ func (h *Builder) namePeerHost(c *ClaimedPath, r *model.Route) string {
 		claim.RouteService: r.Source.Service, claim.RoutePort: r.Source.Port,
 	}
 	value := func(f claim.PeerHostField) string { return fields[f] }
+	// On a wildcard or catch-all host, $host is known only when a request arrives.
 	manyNames := name == model.AnyHost || name.Wildcard()
 	if manyNames {
-		fields[claim.RequestHost] = "host" // any name will do for the check
+		fields[claim.RequestHost] = "host" // A sample value, so that the rest can be validated.
 	}
 	host, err := c.Path.Settings.PeerHost.Of(value)
 	if err != nil {
@@ -35,7 +37,7 @@ func (h *Builder) namePeerHost(c *ClaimedPath, r *model.Route) string {
 		return "the Host for its backend is invalid"
 	}
 	if manyNames {
-		fields[claim.RequestHost] = model.HostOfRequest
+		fields[claim.RequestHost] = model.HostOfRequest // The proxy replaces this placeholder for each request.
 		host = c.Path.Settings.PeerHost.Text(value)
 	}
 	r.PeerHost = host

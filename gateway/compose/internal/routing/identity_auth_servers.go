@@ -16,10 +16,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file extends identity_headers.go to the requests that a route sends to authentication servers. Such a request is a copy of the
-// client's, so a route could name another team's application as its server, and send it any identity.
+// An identity header, such as X-User, tells a backend who is logged in. This file keeps forged identity headers out of the requests
+// that a route sends to authentication servers; identity_headers.go does the same for backends. An authentication request is a copy of
+// the client's request, so a route could name another team's application as its authentication server, and send it any identity.
 
-// withholdFromAuthServers protects the authentication servers of a route. It returns why the route must be closed, or "".
+// withholdFromAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
+// route must fail closed, and otherwise "".
 func (h *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string {
 	h.withholdFromAuthURL(r)
 
@@ -62,6 +64,7 @@ func (h *Builder) withholdFromAuthURL(r *model.Route) {
 	names := slices.Concat(trusted, found.ofRoute)
 	for _, header := range auth.External.Headers {
 		name := asBackendsRead(header[0])
+		// A constant value, without a variable, cannot be a verified identity.
 		isMadeUp := model.IsIdentityHeader(name) && header[1] != "" && !strings.Contains(header[1], "$")
 		if isMadeUp || slices.Contains(trusted, name) {
 			names = append(names, strings.ToLower(header[0]))
@@ -72,17 +75,18 @@ func (h *Builder) withholdFromAuthURL(r *model.Route) {
 	server.Headers = slices.Clone(server.Headers)
 	for _, name := range collection.SortedUnique(names, strings.Compare) {
 		if !isCredentialHeader(name) {
-			server.Headers = append(server.Headers, [2]string{name, ""})
+			server.Headers = append(server.Headers, [2]string{name, ""}) // An empty value removes the header.
 		}
 	}
 	auth.External = &server
 	r.Filters = withReplaced(r.Filters, auth)
 }
 
-// isCredentialHeader reports whether a header, in lower case, holds what an authentication server has to verify.
+// isCredentialHeader reports whether a header carries the credentials that an authentication server needs. name must be in lower case.
 func isCredentialHeader(name string) bool { return name == "authorization" || name == "cookie" }
 
-// withholdFromExternalAuth takes the headers out of each server's allowedHeaders. It returns why the route must be closed, or "".
+// withholdFromExternalAuth removes the headers from the allowedHeaders of each ExternalAuth filter. It returns a reason if the route
+// must fail closed, and otherwise "".
 func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) string {
 	auth, has := model.FilterOf[forwardauth.Filter](r.Filters)
 	if !has {
@@ -122,11 +126,11 @@ func withReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 func (h *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service snapshot.Key) string {
 	found := h.ForgeriesFor(r, service)
 	if len(h.Inputs.Trusted[found.target]) == 0 {
-		// This is the usual authentication server, which trusts no header. It must not cost the real backend its headers.
+		// A normal authentication server trusts no identity header, so leave the headers in place for the route's backend.
 		return ""
 	}
 
-	// The route can set a header after it was removed, and before the server is asked. A check cannot be left out as a mirror can.
+	// The route could set a header after its removal, but before the server is called. Authentication cannot be skipped, so fail closed.
 	for _, rule := range headerRulesOf(r) {
 		if slices.Contains(found.ofRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",

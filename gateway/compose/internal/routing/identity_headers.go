@@ -28,10 +28,10 @@ import (
 // For example, shop/app is served with `forward: {X-User: sub}`, so it trusts X-User. A route in namespace blog that leads to
 // app.shop.svc has no such policy. Without this file it would pass on an X-User that a client, or the route's author, has made up.
 
-// maxWithheldHeaders bounds what the routes of one namespace can add to the size of a route in another.
+// maxWithheldHeaders limits the headers to remove. Another namespace determines them, and must not be able to inflate this route.
 const maxWithheldHeaders = 64
 
-// IdentityHeadersOf lists the headers that some filters fill in. The filters need not be resolved.
+// IdentityHeadersOf lists the headers in which the filters pass the user's identity to the backend. The filters need not be resolved.
 func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) {
 	add := func(source string, names ...string) {
 		for _, name := range names {
@@ -61,14 +61,15 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 	return all
 }
 
-// forgeries are the identity headers that a route must not send to one Service.
+// forgeableHeaders lists the identity headers that a route must not send to the target Service.
 type forgeries struct {
 	target snapshot.Key
-	// ofClients would pass through from the client. ofRoute are set by the route's own filters. Both are sorted.
+	// fromClient would be passed through from the client. fromRoute are set by the route's own filters. Both are sorted.
 	ofClients, ofRoute []string
 }
 
-// ForgeriesFor returns the zero value unless the backend is an ExternalName that enters another namespace without a ReferenceGrant.
+// FindForgeableHeaders returns the identity headers that a route could forge for a backend. There are none unless the backend is an
+// ExternalName that leads into another namespace without a ReferenceGrant.
 func (h *Builder) ForgeriesFor(r *model.Route, backend snapshot.Key) forgeries {
 	target, uninvited := h.uninvitedTarget(backend)
 	if !uninvited {
@@ -85,6 +86,7 @@ func (h *Builder) ForgeriesFor(r *model.Route, backend snapshot.Key) forgeries {
 	ofClients := maps.Clone(isTrusted)
 	for _, own := range IdentityHeadersOf(r.Filters) {
 		delete(ofClients, own.Name) // the route's own check removes the client's value
+		// The target trusts this header, but from another policy or server.
 		if isTrusted[asBackendsRead(own.Name)] && trusted[own] == 0 {
 			ofRoute = append(ofRoute, own.Name)
 		}
@@ -100,7 +102,7 @@ func (h *Builder) ForgeriesFor(r *model.Route, backend snapshot.Key) forgeries {
 	return forgeries{target, slices.Sorted(maps.Keys(ofClients)), collection.SortedUnique(ofRoute, strings.Compare)}
 }
 
-// asBackendsRead normalizes a header name. Many backends do not tell X_User from X-User.
+// normalizeHeaderName returns a name as backends see it. Many do not distinguish X_User from X-User.
 func asBackendsRead(name string) string { return strings.ReplaceAll(strings.ToLower(name), "_", "-") }
 
 // headerRulesOf lists the request headers that the author of a route sets. Only the rules of snippets come with their values.
@@ -116,15 +118,16 @@ func headerRulesOf(r *model.Route) []model.HeaderRule {
 	return rules
 }
 
-// withholdIdentity protects every Service that a route sends requests to. It returns why the route must be closed, or "".
+// withholdIdentity removes forgeable identity headers for every Service that a route sends requests to. It returns a reason if the
+// route must fail closed, and otherwise "".
 func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 	why := h.withholdFromAuthServers(c, r)
-	if r.Elsewhere() {
+	if r.Elsewhere() { // The route only redirects.
 		return why
 	}
 	why = cmp.Or(why, h.Withhold(c, r, h.ForgeriesFor(r, c.Version.ServiceOf(c.Path.Backend))))
 	if pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List); pages.Service != "" {
-		// Error pages are often shared between namespaces. A Service that trusts no header must not cost the real backend its headers.
+		// Error pages are often shared between namespaces. If their Service trusts no header, leave the headers in place for the real backend.
 		found := h.ForgeriesFor(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
 		if c.onStandby || len(h.Inputs.Trusted[found.target]) > 0 {
 			why = cmp.Or(why, h.Withhold(c, r, found))
@@ -134,7 +137,8 @@ func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 	return why
 }
 
-// withholdFromMirrors leaves out a mirror that would get a header of the route, because copies are made before the last header edits.
+// withholdFromMirrors drops a mirror that would get an identity header set by the route. The header cannot be removed for the mirror,
+// because requests are copied before the final header edits.
 func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 	mustLeaveOut := func(service snapshot.Key) bool {
 		found := h.ForgeriesFor(r, service)
@@ -164,7 +168,8 @@ func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 	}
 }
 
-// Withhold makes a route remove headers twice: when the request arrives, and after all other filters. It returns why it cannot, or "".
+// Withhold makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a reason if the
+// route must fail closed instead, and otherwise "".
 func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, found forgeries) string {
 	names := collection.SortedUnique(slices.Concat(found.ofClients, found.ofRoute), strings.Compare)
 	if len(names) == 0 {
@@ -200,7 +205,7 @@ func (h *Builder) warnOfForgeries(c *ClaimedPath, found forgeries, meanwhile str
 		strings.Join(found.ofRoute, ", "), found.target, meanwhile, advice)))
 }
 
-// withoutKind returns a copy, because routes share their lists of filters.
+// withoutKind returns the filters without those of one kind. It makes a copy, because routes share their lists of filters.
 func withoutKind(filters []model.Filter, kind string) []model.Filter {
 	return slices.DeleteFunc(slices.Clone(filters), func(f model.Filter) bool { return f.Kind() == kind })
 }

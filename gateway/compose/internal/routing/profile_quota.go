@@ -15,10 +15,13 @@ import (
 	"headgate/gateway/problem"
 )
 
-// profileRequest is a profile that an object asks for.
+// A profile is a combination of proxy settings that needs its own location in nginx.conf. Each one slows down reloads, so this file
+// limits the number of profiles, and shares it fairly between namespaces.
+//
+// profileRequest records that an object needs a profile.
 type profileRequest struct {
 	profile model.Profile
-	by      *claim.Claim // the oldest of the host that does
+	by      *claim.Claim // the oldest object on the host that needs it
 }
 
 // profileKey names a profile of a namespace.
@@ -27,13 +30,13 @@ type profileKey struct {
 	profile   model.Profile
 }
 
-// profileRequests counts the hosts that ask for each profile of a namespace, and holds the ones that it does not get.
+// profileRequests tracks which profiles each namespace requests, and which of them are denied.
 type profileRequests struct {
-	hosts   map[string]map[model.Profile]int
+	hosts   map[string]map[model.Profile]int // namespace -> profile -> number of hosts that request it
 	denied  map[profileKey]struct{}
-	over    map[string]struct{} // namespaces that do not get all
-	changed map[string]struct{} // namespaces of which a host was made again
-	most    int                 // that a namespace gets, when that was decided last
+	over    map[string]struct{} // namespaces with denied profiles
+	changed map[string]struct{} // namespaces with a rebuilt host
+	most    int                 // the current number of profiles per namespace
 }
 
 func newProfileRequests() profileRequests {
@@ -66,8 +69,8 @@ func (p *profileRequests) unuse(all []profileRequest) {
 	}
 }
 
-// requestProfile notes that a route asks for a profile, and says why it does not get it, or "". Profiles that differ from the default
-// only in a common body cap or in having filters are few, and free.
+// requestProfile records that a route needs a profile. It returns a reason if the quota denies it, and otherwise "". A profile is free
+// if it differs from the default only in a common body size limit or in running filters, because there are few such profiles.
 func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	usual := p
 	usual.Steps = false
@@ -118,7 +121,7 @@ func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output],
 			st.deny(units, namespace, nil)
 		}
 	}
-	rebuild() // what they ask for is the same as before
+	rebuild() // Rebuilding does not change the requests, so one pass is enough.
 	clear(st.requests.changed)
 }
 
@@ -129,7 +132,7 @@ func (st *Stage) ReviewProfiles() {
 	}
 }
 
-// profileShare is how many profiles a namespace gets.
+// profileQuota returns how many profiles each namespace may have.
 func (st *Stage) profileShare(servers int) int {
 	asked := make([]int64, 0, len(st.requests.hosts))
 	for _, profiles := range st.requests.hosts {
@@ -139,7 +142,7 @@ func (st *Stage) profileShare(servers int) int {
 	return int(min(int64(most), fairshare.Level(asked, st.TotalProfiles)))
 }
 
-// oldestRequests lists the profiles of a namespace, those of the oldest objects first.
+// oldestRequests lists the profiles of a namespace, ordered by the oldest object that requests each.
 func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []model.Profile {
 	oldest := map[model.Profile]*claim.Claim{}
 	for _, out := range units {
@@ -157,12 +160,12 @@ func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []mod
 		if order := claim.CompareAge(oldest[x], oldest[y]); order != 0 {
 			return order
 		}
-		return cmp.Compare(x.Name(), y.Name()) // of one object: the names of its Services make TLS identities differ
+		return cmp.Compare(x.Name(), y.Name()) // One object can request several, such as one for TLS to each Service.
 	})
 	return list
 }
 
-// deny makes list the profiles that a namespace does not get.
+// setDenied replaces the denied profiles of a namespace, and marks the affected hosts and routes for rebuilding.
 func (st *Stage) deny(units iter.Seq2[core.Unit, *Output], namespace string, list []model.Profile) {
 	changed := map[model.Profile]struct{}{}
 	next := map[profileKey]struct{}{}
@@ -194,8 +197,8 @@ func (st *Stage) deny(units iter.Seq2[core.Unit, *Output], namespace string, lis
 	}
 }
 
-// profilesBesideServers is how many profiles a namespace may have so that all stay within maxLocations. Namespaces that ask for the
-// same profile share its cost.
+// profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. Namespaces that
+// request the same profile share its cost.
 func profilesBesideServers(wishes map[string]map[model.Profile]int, servers int) int {
 	if servers == 0 {
 		return core.MaxProfiles
@@ -206,7 +209,7 @@ func profilesBesideServers(wishes map[string]map[model.Profile]int, servers int)
 			users[p]++
 		}
 	}
-	const whole = 1 << 20 // the cost of one profile
+	const whole = 1 << 20 // large, so that integer division loses little
 	asked := make([]int64, 0, len(wishes))
 	for _, profiles := range wishes {
 		var cost int64
@@ -220,8 +223,8 @@ func profilesBesideServers(wishes map[string]map[model.Profile]int, servers int)
 }
 
 const (
-	// maxLocations bounds profiles times servers. Each takes nginx 1.22 about 0.6 ms to load, and a reload may take 10 s.
+	// maxLocations limits the number of profiles times server blocks. nginx 1.22 needs about 0.6 ms for each, and a reload may take 10 s.
 	maxLocations = 8000
-	// leastProfiles is what servers leave to a namespace in any case.
+	// minProfiles is the quota that a namespace keeps, however many server blocks there are.
 	leastProfiles = 8
 )

@@ -8,10 +8,13 @@ import (
 	"headgate/gateway/model"
 )
 
+// Every nginx server block repeats every profile (set of proxy settings), so more server blocks lower the profile quota of a
+// namespace. A profile that many namespaces share must count only once.
 func TestServersBoundProfiles(t *testing.T) {
 	const someServers, allServers = 32, 128
 
 	wishes := map[string]map[model.Profile]int{}
+	// requestProfiles makes a namespace request count different profiles.
 	ask := func(namespace string, first, count uint16) {
 		wishes[namespace] = map[model.Profile]int{}
 		for n := range count {

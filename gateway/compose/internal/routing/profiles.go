@@ -10,11 +10,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// profileCounts counts the hosts that use a profile: to look through 50,000 routes takes milliseconds.
+// profileCounts counts the hosts that use each profile. A profile is a combination of proxy settings with its own location in
+// nginx.conf, so adding one needs a reload. Counting avoids a scan of all routes, which takes milliseconds with 50,000.
 type profileCounts struct {
 	users map[model.Profile]*profileUsers
-	list  []model.Profile // nil when it must be made again
-	// standing and verified are counted as if a host used them.
+	list  []model.Profile // the cached result of sorted, or nil if it is stale
+	// These profiles count as used even if no route has them: preloaded while there is a Gateway, and verified while filters call servers
+	// over TLS.
 	standing, verified []model.Profile
 }
 
@@ -45,7 +47,7 @@ func (c *profileCounts) unuse(profiles []model.Profile) {
 	}
 }
 
-// sorted gives the profiles in use by their names; never nil. The slice is not changed later.
+// sorted returns the profiles in use, sorted by name. The slice is never nil, and is never modified afterwards.
 func (c *profileCounts) sorted() []model.Profile {
 	if c.list == nil {
 		c.list = slices.AppendSeq(make([]model.Profile, 0, len(c.users)), maps.Keys(c.users))
@@ -54,10 +56,10 @@ func (c *profileCounts) sorted() []model.Profile {
 	return c.list
 }
 
-// wholeCallKiB holds what an HTTP/2 client may send before nginx reads it. A mirror can copy a gRPC call only from memory.
+// grpcBodyBufferKiB fits all data that an HTTP/2 client may send before nginx reads it. A gRPC call can be mirrored only from memory.
 const wholeCallKiB = 65
 
-// ForFilters gives the twin of a profile that can run any filter of a rule.
+// ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
 	p.Steps = true
 	p.Filters = true
@@ -68,7 +70,8 @@ func ForFilters(p model.Profile) model.Profile {
 	return p
 }
 
-// standingProfiles are in nginx.conf while there is a Gateway, so that no route or filter costs a reload.
+// preloadedProfiles returns the profiles that stay in nginx.conf while there is a Gateway, so that adding a route or filter needs no
+// reload.
 func (st *Stage) standingProfiles() []model.Profile {
 	h2c := st.ruleProfile()
 	buffered := st.ruleProfile()
@@ -76,7 +79,7 @@ func (st *Stage) standingProfiles() []model.Profile {
 	h2c.RequestUnbuffered = false
 	buffered.RequestUnbuffered = false
 	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes
-	// Those of redirects, and of rules that need the whole body.
+	// These are for redirects, and for rules that need the whole request body.
 	all := append([]model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}, supervisedTwins(ForFilters(buffered))...)
 	for _, p := range []model.Profile{st.ruleProfile(), h2c, st.grpcProfile()} {
 		all = append(all, supervisedTwins(ForFilters(p))...)
@@ -87,7 +90,7 @@ func (st *Stage) standingProfiles() []model.Profile {
 	return append(all, call.Profiles()...)
 }
 
-// modelProfiles gives the profiles of all routes, and the standing ones.
+// modelProfiles returns the profiles of all routes, and the preloaded ones.
 func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 	switch c, wanted := &st.profiles, gateways != nil; {
 	case wanted && c.standing == nil:
@@ -97,7 +100,7 @@ func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 		c.unuse(c.standing)
 		c.standing = nil
 	}
-	// Policies make calls over TLS without a Gateway, too.
+	// Policies can call servers over TLS even if there is no Gateway.
 	if wanted := len(model.SharedWith(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; wanted && st.profiles.verified == nil {
 		st.profiles.verified = []model.Profile{call.VerifiedProfile()}
 		st.profiles.use(st.profiles.verified)

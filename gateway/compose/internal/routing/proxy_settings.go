@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// tune lays what the annotations say of single requests over a route.
+// applySettings applies the per-request settings of a path, such as timeouts and logging, to its route.
 func (h *Builder) tune(r *model.Route, v *claim.Settings) {
 	r.NoAccessLog = v.NoAccessLog
 	r.Trace = v.Trace
@@ -18,7 +18,8 @@ func (h *Builder) tune(r *model.Route, v *claim.Settings) {
 	r.MustBuffer = v.OwnBuffering && !r.Profile.Streams()
 }
 
-// tuneProxying is called again with the block "proxy" of a policy.
+// applyProxySettings applies timeouts, retries, body limits and buffering to a route. It is called a second time if an EdgePolicy has
+// a "proxy" block.
 func (h *Builder) tuneProxying(r *model.Route, p *claim.Proxying) {
 	for _, t := range []struct {
 		to   *time.Duration
@@ -46,9 +47,11 @@ func (h *Builder) tuneProxying(r *model.Route, p *claim.Proxying) {
 	}
 }
 
-// bodyClass is the cap that nginx puts on the bodies of a route. Most limits share a class, so that they need few profiles and
-// change without a reload: Lua refuses a larger body of unknown length when nginx has read it. The cap is the limit itself where
-// the peer gets the body before that, where a retry would follow the refusal, and where the limit is that of the configuration.
+// bodyClass returns the body size limit that nginx itself enforces for a route.
+//
+// Each distinct value needs its own profile (a location in nginx.conf). Most limits are therefore rounded up to a shared class, and
+// can change without a reload. Lua enforces the exact limit, for a body of unknown length after nginx has read it. The exact limit is
+// used instead if the body is streamed to the backend, if a rejection would be retried, or if it is the configured default.
 func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	limit := r.MaxBodyBytes
 	usual := st.Options.DefaultMaxBodyBytes
@@ -62,7 +65,7 @@ func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	return class
 }
 
-// sharedBodyClass is the smallest class that is not below a limit in bytes.
+// sharedBodyClass returns the smallest class that fits a limit in bytes.
 func sharedBodyClass(limit int64) model.BodyClass {
 	for _, class := range []model.BodyClass{model.Body1M, model.Body16M, model.Body256M} {
 		if limit <= class.Bytes() {
@@ -76,7 +79,7 @@ func (st *Stage) isConfiguredBody(limit int64) bool {
 	return limit == st.Options.DefaultMaxBodyBytes || limit == st.Options.RuleMaxBodyBytes
 }
 
-// bodyMinutes is the shortest of a few times that is not below the time-outs: each is a profile of its own.
+// bodyMinutes rounds a timeout up to one of a few values in minutes, because each value needs its own profile. 0 means the default.
 func bodyMinutes(timeout time.Duration) uint16 {
 	const hour, day, most = 60, 24 * 60, 24 * 24 * 60
 	if timeout <= time.Minute {
@@ -90,7 +93,7 @@ func bodyMinutes(timeout time.Duration) uint16 {
 	return most
 }
 
-// TuneProfile lays p over a profile. It writes what is the default as zero, so that one profile has one name.
+// ApplyToProfile applies proxy settings to a profile. Default values are stored as zero, so that equivalent profiles compare as equal.
 func TuneProfile(to *model.Profile, p *claim.Proxying) {
 	switch p.Protocol {
 	case "":
@@ -122,7 +125,7 @@ func TuneProfile(to *model.Profile, p *claim.Proxying) {
 	tuneBuffers(to, p)
 }
 
-// What nginx does where a profile says nothing: number of buffers, MiB of a temporary file, KiB of a body.
+// These values apply when a profile does not set them.
 const (
 	usualBuffers    = 4
 	usualTempFile   = 1024
@@ -139,7 +142,7 @@ func tuneBuffers(to *model.Profile, p *claim.Proxying) {
 	size := to.BufferKiB()
 	busy := p.BusyBuffers
 	if busy < size {
-		busy = 0 // written for smaller buffers
+		busy = 0 // The value was meant for smaller buffers, so ignore it.
 	}
 	if busy == 0 && to.Buffers == 2 {
 		busy = size // nginx's own default, twice the size, is more than it allows with two buffers
@@ -157,7 +160,7 @@ func usualAsZero[T comparable](value, usual T) T {
 	return value
 }
 
-// CookiePath writes the path of a rule as it stands in requests, which is what clients compare the attribute with.
+// CookiePath percent-encodes a path for the Path attribute of a cookie. Browsers compare that attribute with the encoded request path.
 func CookiePath(path string) string {
 	plain := func(c byte) bool {
 		return c > ' ' && c <= '~' && c != ';' && c != ',' && c != '%' && c != '"' && c != '\\'

@@ -26,11 +26,11 @@ type ClaimedPath struct {
 	Version *versions.Version
 	Path    *claim.Path
 	Value   string // path of the route; without the slash at the end for a prefix
-	// onStandby is set if the backend does not exist and the standby backend takes its place.
+	// onStandby is set if the backend does not exist, and the Service from the default-backend annotation replaces it.
 	onStandby bool
 }
 
-// Fields names the fields behind the path, for a problem.
+// Fields returns the path's location in its object, for use in problem reports.
 func (c *ClaimedPath) Fields() claim.PathFields { return c.Version.Object.PathFields(c.Path.Position) }
 
 // Route makes the route of one path. A path that cannot be served still gets a route, with the reason in Unavailable, so that its
@@ -57,6 +57,7 @@ func (h *Builder) Route(c *ClaimedPath, match model.Match, inline []model.Inline
 		r.Source.Port = c.Path.Backend.Port()
 	}
 	h.tune(r, c.Path.Settings)
+	// Derived is true for Gateway API routes, and false for Ingresses.
 	r.FixedTimeout = c.Version.Derived && h.hasCustomReadTimeout()
 	if h.Options.Defaults.ExplicitBuffering && !c.Version.Derived && !r.Profile.Streams() {
 		r.MustBuffer = true
@@ -64,7 +65,7 @@ func (h *Builder) Route(c *ClaimedPath, match model.Match, inline []model.Inline
 	closed := cmp.Or(c.Entry.Closed, h.WhyUnmatchable(c.Path))
 	if r.Elsewhere() || answeredByPolicy(c.Path) {
 		r.Unavailable = closed
-		r.Profile = h.DefaultProfile // nothing is sent to a backend, nor is one looked for
+		r.Profile = h.DefaultProfile // The route redirects or responds by itself, so it needs no backend.
 		h.open(c, r)
 		return r
 	}
@@ -91,7 +92,7 @@ func (h *Builder) Route(c *ClaimedPath, match model.Match, inline []model.Inline
 	return r
 }
 
-// open gives a route its filters, profile and clients, and reports whether it is served.
+// finishRoute gives a route its filters, its nginx profile (proxy settings) and its IP allow-list. It reports whether the route is served.
 func (h *Builder) open(c *ClaimedPath, r *model.Route) bool {
 	if r.Unavailable == "" {
 		r.Unavailable = h.addFilters(c, r)
@@ -104,7 +105,7 @@ func (h *Builder) open(c *ClaimedPath, r *model.Route) bool {
 		r.Unavailable = h.profileRejected(c, r.Profile)
 	}
 	if r.Unavailable != "" {
-		// Nobody needs the other profile in nginx.conf.
+		// The route only returns an error, so keep its profile out of nginx.conf.
 		r.Profile = h.DefaultProfile
 		r.PeerHost = ""
 		r.Filters = nil
@@ -117,8 +118,7 @@ func (h *Builder) open(c *ClaimedPath, r *model.Route) bool {
 // BackendCache lets all routes of one build share their backends.
 type BackendCache map[upstream.Ref]sharedBackend
 
-// sharedBackend is what all routes of a build to one upstream hold in common: at 50,000 routes copies would cost
-// several megabytes.
+// sharedBackend holds the values that all routes to one upstream share. With 50,000 routes, copies would cost several megabytes.
 type sharedBackend struct {
 	port     string
 	backends []model.Backend
@@ -133,8 +133,8 @@ func (h *Builder) backendShare(ref upstream.Ref) sharedBackend {
 	return s
 }
 
-// resolve finds the upstream of a path, or says why there is none, and notes the problem. The second value reports
-// whether the upstream sets a sticky cookie for the path.
+// resolveBackend returns the upstream of a path, and whether that upstream sets a sticky cookie for the path. If there is no upstream,
+// it records a problem and returns the reason as its last result.
 func (h *Builder) resolve(c *ClaimedPath) (upstream.Ref, bool, string) {
 	ref := c.Path.Backend
 	if ref.Invalid != "" {
@@ -159,7 +159,7 @@ func (h *Builder) resolve(c *ClaimedPath) (upstream.Ref, bool, string) {
 	return upstream.Ref{Service: key, Port: port, Variant: choice.Variant}, choice.Cookie, ""
 }
 
-// profileRejected reports that nginx does not accept the profile of a route, or "".
+// profileRejected records a problem and returns a reason if nginx has rejected the route's profile. Otherwise it returns "".
 func (h *Builder) profileRejected(c *ClaimedPath, p model.Profile) string {
 	if len(h.Rejected) == 0 {
 		return ""
@@ -173,19 +173,21 @@ func (h *Builder) profileRejected(c *ClaimedPath, p model.Profile) string {
 	return "nginx does not accept the settings of the path"
 }
 
-// ForeignGuard says why a Service that another product protects gets no requests of an Ingress, or returns "". Routes have looked at
-// their Services themselves.
+// CheckForeignProtection returns a reason if an Ingress must not send requests to a Service, because the Service expects access
+// control from another product. Otherwise it returns "". Gateway API routes were already checked when they were translated.
 func (h *Builder) ForeignGuard(c *ClaimedPath, key snapshot.Key) string {
 	service := h.Inputs.Services[key]
 	if service == nil || len(service.Foreign) == 0 && service.Draft == nil || c.Version.Derived {
 		return ""
 	}
 	mapper := foreign.Mapper{Mappings: h.Options.Mappings, Objects: h.Inputs.Foreign}
-	findings, _ := mapper.Replace(foreign.OfService(service), foreign.Place{}) // the stage attach has added the Service's policies
+	// The attach stage has already added the replacement policies.
+	findings, _ := mapper.Replace(foreign.OfService(service), foreign.Place{})
 	if c.Entry.Parsed.IgnoresForeign || snapshot.IgnoresForeign(service.Annotations) {
 		foreign.Accept(findings)
 	}
 	for _, f := range findings {
+		// Skip a problem that the previous call has just recorded.
 		if p := f.Problem(c.Version.Claim, c.Fields().Whole); !slices.Contains(h.Problems[max(0, len(h.Problems)-len(findings)):], p) {
 			h.Problems = append(h.Problems, p)
 		}
@@ -196,7 +198,7 @@ func (h *Builder) ForeignGuard(c *ClaimedPath, key snapshot.Key) string {
 	return ""
 }
 
-// BytesOf is what routes take of the record of their host.
+// BytesOf returns the encoded size of the routes in their host's record in the proxy.
 func BytesOf(routes []*model.Route, inlined model.Profile) int64 {
 	paths, rests := luastate.RouteSizes(&model.Host{Routes: routes}, inlined)
 	var sum int64
@@ -206,5 +208,5 @@ func BytesOf(routes []*model.Route, inlined model.Profile) int64 {
 	return sum
 }
 
-// NoRoomInHost is why a route is closed whose namespace exceeds its share of a host.
+// NoRoomInHost is the reason why a route returns 503 if its namespace exceeds its share of a host's size limit.
 const NoRoomInHost = "its namespace has too many or too long paths on the host"

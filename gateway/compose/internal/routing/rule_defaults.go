@@ -10,10 +10,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// grpcSilence is how long a call of a GRPCRoute may send nothing: streams are often idle, and the route has no field for it.
+// grpcIdleTimeout is how long a gRPC call may be idle. It is long because streams are often idle, and GRPCRoute has no timeout field.
 const grpcSilence = 24 * time.Hour
 
-// RuleDefaults lays what users of Gateway API expect under the settings of a rule.
+// RuleDefaults returns the settings of an HTTPRoute or GRPCRoute rule, completed with the defaults for Gateway API. For example,
+// uploads are streamed to the backend instead of being buffered.
 func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	settings := *p.Settings
 	proxying := *cmp.Or(p.Settings.Proxying, &claim.Proxying{})
@@ -21,7 +22,7 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	if p.GRPC {
 		proxying.Send = cmp.Or(proxying.Send, grpcSilence)
 		proxying.Read = cmp.Or(proxying.Read, grpcSilence)
-		proxying.MaxBody = new(int64) // the body is the whole stream
+		proxying.MaxBody = new(int64) // 0 means no limit, because the body is the whole stream.
 		if proxying.Protocol == model.ProtocolHTTPS || proxying.Protocol == model.ProtocolGRPCS {
 			proxying.Protocol = model.ProtocolGRPCS
 		} else {
@@ -41,7 +42,7 @@ func (st *Stage) hasCustomReadTimeout() bool {
 	return st.Options.Defaults.ExplicitReadTimeout || read != 0 && read != time.Minute
 }
 
-// needsWholeBody reports whether a retry or a filter keeps a rule from passing uploads on as they come.
+// needsWholeBody reports whether a rule must buffer request bodies, because it retries requests or has a filter that reads the body.
 func needsWholeBody(p *claim.Path) bool {
 	if d := p.Settings.Delivery; d != nil && d.Retries != nil && d.Retries.Attempts > 0 {
 		return true
@@ -53,14 +54,15 @@ func needsWholeBody(p *claim.Path) bool {
 	return slices.ContainsFunc(p.Filters.List, reads) || slices.ContainsFunc(p.Filters.OfPolicies().Filters, reads)
 }
 
+// plainProfile returns the nginx proxy settings of a rule without filters or settings.
 func (st *Stage) plainProfile(m claim.Match) model.Profile {
 	r := &model.Route{Profile: st.DefaultProfile, Timeouts: st.Options.Defaults.Timeouts}
 	(&Builder{Stage: st}).tune(r, st.RuleDefaults(&claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}))
 	return r.Profile
 }
 
-// ruleProfile is the profile of an HTTPRoute that asks for nothing.
+// httpRouteProfile returns the default profile of HTTPRoutes.
 func (st *Stage) ruleProfile() model.Profile { return st.plainProfile(claim.Match{}) }
 
-// grpcProfile is that of such a GRPCRoute.
+// grpcProfile returns the default profile of GRPCRoutes.
 func (st *Stage) grpcProfile() model.Profile { return st.plainProfile(claim.Match{GRPC: true}) }

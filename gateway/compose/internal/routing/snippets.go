@@ -7,13 +7,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// replaceSnippet puts a filter in the place of the one that the routes of an object share.
+// replaceSnippet replaces the snippet filter of one route, without changing the list that the routes of an Ingress share. That filter
+// implements ingress-nginx's snippet annotations, such as configuration-snippet.
 func replaceSnippet(r *model.Route, f snippet.Filter) {
 	r.Filters = append(withoutKind(r.Filters, f.Kind()), f)
 }
 
-// answerWithoutBackend lets the snippets of a path answer although its Service is missing, as is usual for an Ingress that only
-// redirects. It reports whether there are such snippets.
+// respondWithoutBackend serves a path whose Service is missing, if its snippet can respond by itself, for example with "return 301".
+// That is common for an Ingress that only redirects. It reports whether the path has such a snippet.
 func (h *Builder) answerWithoutBackend(c *ClaimedPath, r *model.Route) bool {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
 	if !f.Routes || c.Path.Backend.Invalid != "" {
@@ -26,7 +27,8 @@ func (h *Builder) answerWithoutBackend(c *ClaimedPath, r *model.Route) bool {
 	return true
 }
 
-// completeSnippet gives the filter its path. It comes after the error pages, whose statuses it adds to.
+// completeSnippet gives the snippet filter its route's path, and copies its nginx settings into the route's profile. It must run after
+// the error pages are resolved, because it adds to their status codes.
 func (h *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
 	f, found := model.FilterOf[snippet.Filter](r.Filters)
 	if !found {
@@ -44,6 +46,6 @@ func (h *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
 		p.InterceptErrors = f.Intercept == model.ToggleOn && p.ErrorPages != ""
 	}
 	if _, has := model.FilterOf[errorpages.Filter](r.Filters); !has && p.InterceptErrors {
-		r.Filters = append(r.Filters, errorpages.Filter{}) // it tells a time-out from a 502
+		r.Filters = append(r.Filters, errorpages.Filter{}) // This filter distinguishes a timeout from a 502.
 	}
 }

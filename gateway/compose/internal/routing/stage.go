@@ -13,28 +13,30 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stage records what the routes of each unit were made from, and what they need in the model.
+// Stage tracks the dependencies of all routes between builds, and the shared values that they need in the model. It tracks them by
+// unit: one Ingress host, one Gateway API route or one EdgePolicy.
 type Stage struct {
 	*core.State
 	certs     *certs.Stage
 	upstreams *upstream.Stage
 
-	// PolicyValues returns what must be pushed for a route that uses a policy. The stage attach sets it.
+	// PolicyValues returns the keys, pages and IP lists that the proxy needs for a policy. The attach stage sets it.
 	PolicyValues func(snapshot.Key) (map[string]*model.Shared, map[model.ClientsID]*model.Clients)
 
-	// These lead from a changed object to the units to build again.
+	// These indexes map an object to the units that must be rebuilt when it changes.
 	unitsOfService   collection.Index[snapshot.Key, core.Unit]
 	unitsOfConfigMap collection.Index[snapshot.Key, core.Unit]
 	unitsOfSecret    collection.Index[snapshot.Key, core.Unit]
-	// unlistedSecrets are referenced by hosts, and are missing or not of type kubernetes.io/tls.
+	// unlistedSecrets are referenced by hosts, but are missing or not of type kubernetes.io/tls. They must be fetched by name.
 	unlistedSecrets map[snapshot.Key]struct{}
 
-	allIdentities collection.Catalog[model.IdentityID, model.Identity]
+	allIdentities collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
 	allFastCGI    collection.Catalog[model.FastCGIID, model.FastCGI]
-	allClients    collection.Catalog[model.ClientsID, model.Clients]
+	allClients    collection.Catalog[model.ClientsID, model.Clients] // IP allow-lists
 	sharedValues  collection.Catalog[string, model.Shared]
-	memo          filter.Memo
+	memo          filter.Memo // data that filters have parsed from Secrets
 
+	// A profile is a combination of proxy settings with its own location in nginx.conf.
 	profiles profileCounts
 	requests profileRequests
 	// Rejected has nginx's error for each profile or TLS server that it did not accept, by name.
@@ -84,14 +86,16 @@ func (st *Stage) ConfigMaps() []snapshot.Key {
 	return slices.SortedFunc(maps.Keys(st.unitsOfConfigMap), snapshot.Key.Compare)
 }
 
-// RejectProfileOfChanges is RejectProfile for the hosts that are built again anyway. It is for a Builder whose model is not served.
+// RejectProfileOfChanges records that nginx has rejected a profile. It marks nothing for rebuilding, so only the hosts that are
+// rebuilt for another reason are affected.
 func (st *Stage) RejectProfileOfChanges(profileName, why string) {
 	if profileName != "" && st.Options.ProfileName != nil {
 		st.Rejected[profileName] = why
 	}
 }
 
-// CertificateSecrets is Result.CertificateSecrets.
+// CertificateSecrets returns the certificate Secrets that must be fetched by name, sorted. It omits the Secrets that are already
+// fetched for backend TLS or authentication.
 func (st *Stage) CertificateSecrets() []snapshot.Key {
 	maps.DeleteFunc(st.unlistedSecrets, func(key snapshot.Key, _ struct{}) bool { return st.unitsOfSecret[key] == nil })
 	keys := slices.Collect(maps.Keys(st.unlistedSecrets))

@@ -13,7 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// resolveOrStandby is resolve, but takes the standby backend for a Service or port that does not exist.
+// resolveOrStandby finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend, which is
+// the Service from the default-backend annotation. why is set if there is no upstream at all.
 func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie bool, why string) {
 	reported := len(h.Problems)
 	if ref, cookie, why = h.resolve(c); why == "" || c.Path.Backend.Invalid != "" {
@@ -22,6 +23,7 @@ func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie boo
 	if ref, c.onStandby = h.standby(c); !c.onStandby {
 		return ref, false, why
 	}
+	// Soften the problem that was just recorded, because the path is served after all.
 	h.Problems[reported].Message = fmt.Sprintf("%s; Service %s answers instead", why, ref.Service)
 	h.Problems[reported].Effect = problem.Served
 	return ref, false, ""
@@ -60,8 +62,8 @@ func (h *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 	return edgepolicy.Targeting(h.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == service })
 }
 
-// bypassesPolicy reports a problem if a Service has a policy that the path lacks. The proxy turns to a default backend after the checks
-// of the path have run, so it cannot add that policy.
+// bypassesPolicy returns true, and records a warning, if the configuration protects a Service with a policy that the path lacks. The
+// proxy switches to a default backend only after the path's access checks have run, so it could not apply that policy.
 func (h *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
 	for _, ref := range h.policiesOfService(key) {
 		why := h.Inputs.Foreign.Verify(ref.Replaces)

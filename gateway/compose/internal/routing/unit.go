@@ -11,47 +11,49 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Output is what one unit adds to the model, and what that was made from.
+// Output is the result of building one unit: its part of the model, and the objects that it depends on. A unit is one Ingress host,
+// one Gateway API route or one EdgePolicy.
 type Output struct {
-	Host       *model.Host
-	upstreams  []upstream.Ref
-	called     []upstream.Ref // those of upstreams that get requests of the gateway's own
-	services   []snapshot.Key // looked at, existing or not
-	Secrets    []snapshot.Key // likewise
-	configMaps []snapshot.Key // likewise
+	Host      *model.Host
+	upstreams []upstream.Ref
+	called    []upstream.Ref // the upstreams that filters call, such as authentication servers
+	// These objects were looked up, whether they exist or not.
+	services   []snapshot.Key
+	Secrets    []snapshot.Key
+	configMaps []snapshot.Key
 	needs
-	// Profiles are those of its routes but the default one, each once. Nil for nearly all hosts.
+	// Profiles lists the distinct non-default proxy settings of the routes. It is nil for almost all hosts.
 	Profiles []model.Profile
-	// peerSecrets are those of secrets that are for TLS to peers.
+	// peerSecrets lists the Secrets for backend TLS or authentication.
 	peerSecrets []snapshot.Key
 }
 
-// needs are what the routes of a unit name beside their upstreams. Nearly all are nil.
+// needs holds the shared values that the routes of a unit reference, besides upstreams. Most of the fields are usually nil.
 type needs struct {
 	identities map[model.IdentityID]*model.Identity
 	fastcgis   map[model.FastCGIID]*model.FastCGI
-	overlays   map[string]*claim.Balancing // by name of the policy
+	overlays   map[string]*claim.Balancing // balancing overrides, by upstream variant
 	clients    map[model.ClientsID]*model.Clients
 	shared     map[string]*model.Shared
-	// wanted are the profiles that the routes ask for, whether they get them or not: each once for each namespace.
+	// wanted lists the profiles that the routes request, even if a quota denies them. Each appears once per namespace.
 	wanted []profileRequest
 }
 
 // Dialect is what differs between Ingresses and Gateway API when a route is made. The packages ingresshost and rulehost implement it.
 // Both choose the paths and their matches, and call Builder.Route for each.
 type Dialect interface {
-	// Finish changes a route that has all its own filters. It returns why the route must be closed, or "".
+	// Finish makes the last changes to a route. It returns a reason if the route must fail closed, and otherwise "".
 	Finish(c *ClaimedPath, r *model.Route) string
-	// ServedName is the name that clients ask for. Routes that depend on it cannot be shared between hosts.
+	// ServedName returns the hostname that clients use. A route that depends on it cannot be shared between hosts.
 	ServedName() model.HostName
-	// HasName compares with ServedName.
+	// HasName reports whether name is the served hostname.
 	HasName(name model.HostName) bool
 }
 
 // Builder makes the routes of one unit, whatever the kind of object.
 type Builder struct {
 	*Stage
-	// standing are profiles that are kept although no route has them.
+	// preloaded lists profiles to keep in nginx.conf even though no route uses them, to avoid a later reload.
 	standing []model.Profile
 
 	dialect  Dialect
@@ -59,26 +61,26 @@ type Builder struct {
 	Problems []problem.Problem
 	shares   BackendCache
 
-	// What was looked at so far, in any order.
+	// These lists collect the unit's dependencies. They are unsorted, and may have duplicates.
 	UsedUpstreams  []upstream.Ref
 	SeenServices   []snapshot.Key
 	seenConfigMaps []snapshot.Key
 	SeenSecrets    []snapshot.Key
-	// remoteUpstreams are those behind URLs. They stay while a path is closed, so that their names are still resolved.
+	// remoteUpstreams are the upstreams that filters call. They stay even if the path fails closed, so that DNS keeps resolving their names.
 	remoteUpstreams []upstream.Ref
 	// PeerSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
 	PeerSecretKeys []snapshot.Key
 	choices        map[choiceKey]choice
 	needs
-	wantedAt map[profileKey]int // places in wanted
+	wantedAt map[profileKey]int // indexes into wanted
 }
 
-// NewBuilder begins the routes of one unit. name is "" unless the unit is a host of Ingresses.
+// NewBuilder returns a Builder for one unit. name is "" unless the unit is a host of Ingresses.
 func (st *Stage) NewBuilder(d Dialect, name model.HostName, shares BackendCache) Builder {
 	return Builder{Stage: st, dialect: d, Name: name, shares: shares}
 }
 
-// Done adds to a host what it was made from.
+// Done returns the host together with the dependencies that were recorded while it was built.
 func (h *Builder) Done(host *model.Host) Output {
 	profiles := append(profilesOf(host, h.DefaultProfile), h.standing...)
 	h.dropUnused(profiles)
@@ -95,13 +97,13 @@ func (h *Builder) Done(host *model.Host) Output {
 	}
 }
 
-// profilesOf lists the profiles of a host but the default one, each once.
+// profilesOf lists the distinct profiles of a host, except the default profile.
 func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
 	var all []model.Profile
 	var seen map[model.Profile]struct{}
 	last := standard
 	for _, r := range h.Routes {
-		// Neighbours mostly have the same one: to compare it takes a tenth of hashing it.
+		// Adjacent routes usually have the same profile, and comparing is ten times faster than a map lookup.
 		if r.Profile == last || r.Profile == standard {
 			continue
 		}
@@ -121,7 +123,8 @@ func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
 	return all
 }
 
-// TakeValues returns the values that filters have shared so far, and forgets them. Those of a policy are pushed only while a route uses it.
+// TakeValues removes and returns the shared values collected so far. A policy uses it to keep them out of its own Output, because they
+// are sent to the proxy only while a route uses the policy.
 func (h *Builder) TakeValues() (map[string]*model.Shared, map[model.ClientsID]*model.Clients) {
 	values := h.shared
 	clients := h.clients

@@ -16,19 +16,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// remoteBuild is the work on one URL.
+// urlResolver finds the upstream for a URL that the proxy itself calls, such as an auth-url or a mirror target.
 type remoteBuild struct {
 	*Builder
 	version *versions.Version
-	field   string
+	field   string // the field of the object that contains the URL
 	url     *claim.URL
 	found   []problem.Problem
-	// class is model.Remote.Class.
+	// class is the Ingress class whose address the URL points to, if the URL points to this gateway.
 	class *model.ClassName
 }
 
-// find finds the upstream behind a URL that the proxy sends requests of its own to. If there is none, it notes a problem about the
-// field and returns why. A name that does not resolve has an upstream without peers.
+// resolveURL returns the target of the URL. An empty Upstream means that this gateway serves the URL itself. If the URL cannot be
+// used, it records a problem and returns the reason. A name that DNS cannot resolve gets an upstream without endpoints.
 func (b *remoteBuild) find() (to model.Remote, why string) {
 	url := b.url
 	to = model.Remote{TLS: url.TLS, Target: url.Target}
@@ -97,8 +97,8 @@ func (b *remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
 	return b.useUpstream(upstream.Ref{Service: key, Port: port}), ""
 }
 
-// outside gives the upstream of a name or address, or "" if it is the gateway's own. Only DNS decides that: anybody could write an
-// object with the name as its host, and would then answer in the place of the real server.
+// externalUpstream returns the upstream for a hostname or IP address, or "" if it points to this gateway. Only DNS decides that. It is
+// not enough that some Ingress has the hostname, because any tenant could then impersonate the real server.
 func (b *remoteBuild) outside(name string) (model.UpstreamID, string) {
 	b.SeenServices = append(b.SeenServices, core.KeyOfName(name))
 	id := b.useUpstream(upstream.Ref{
@@ -140,7 +140,7 @@ func (b *remoteBuild) addressesOf(name string) []netip.Addr {
 	answer := b.Inputs.Resolutions[name]
 	switch {
 	case answer == nil:
-		return nil // not asked yet
+		return nil // The name has not been looked up yet.
 	case answer.Err != "" && len(answer.Addresses) > 0:
 		b.found = append(b.found, b.version.Warning(b.field, problem.UnresolvedExternalName,
 			fmt.Sprintf("host %q of the URL does not resolve any more: %s; the last good addresses stay in use", name, answer.Err)))

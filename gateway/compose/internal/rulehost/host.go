@@ -14,32 +14,32 @@ import (
 	"headgate/gateway/model"
 )
 
-// Part is what one object has for one host of a Gateway's listener. Unlike Ingresses, such objects never change each other's
-// routes, and thousands may share a host. So each object is a unit of its own.
+// Part holds the routes that one HTTPRoute or GRPCRoute contributes to one hostname of a Gateway listener. Unlike Ingresses, these
+// objects never affect each other's routes, and thousands may share a host, so each is built separately.
 type Part struct {
 	object  versions.ObjectName
 	host    model.HostKey
 	Version *versions.Version
 	routes  []rankedRoute // in the order of the object
-	cost    int64
-	// protected counts its routes that have checks of their own.
+	cost    int64         // counts against the host's quota
+	// protected counts the routes with their own access control. withdrawn counts the routes that exist only in a last good version.
 	protected, withdrawn int
 	gone                 bool
 }
 
-// Host joins the parts of one host.
+// Host merges the parts of all objects that share a hostname on a listener.
 type Host struct {
 	Parts map[versions.ObjectName]*Part
-	// The sums of those of the parts.
+	// These are the sums over all parts.
 	cost                 int64
 	Protected, withdrawn int
-	// Order has the routes of the last join by precedence, and moved those that have come or gone since.
+	// Order lists the routes by precedence, as of the last merge. pending lists the routes that were added or removed since.
 	Order, moved []*rankedRoute
-	Routes       []*model.Route // those of order; never changed in place
+	Routes       []*model.Route // the same routes as Order; never changed in place
 	Host         *model.Host
 }
 
-// buildParts builds or removes the parts of an object. It notes their hosts, which must be joined again.
+// buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
 func (st *Stage) buildParts(name versions.ObjectName, shares routing.BackendCache, toJoin map[model.HostKey]struct{}) {
 	h := &ruleBuild{stage: st}
 	h.Builder = st.routing.NewBuilder(h, "", shares)
@@ -72,7 +72,7 @@ func (st *Stage) buildParts(name versions.ObjectName, shares routing.BackendCach
 	st.AllProblems.Set("object", string(name), h.Problems)
 }
 
-// parts builds each list of paths once, and its hosts share the routes, unless those depend on the name of the host.
+// buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
 func (h *ruleBuild) parts(object versions.ObjectName, e *core.Entry) ([]*Part, *routing.Output) {
 	all := &model.Host{}
 	parts := make([]*Part, 0, len(e.Served.Hosts))
@@ -99,6 +99,7 @@ func (h *ruleBuild) parts(object versions.ObjectName, e *core.Entry) ([]*Part, *
 func (h *ruleBuild) part(object versions.ObjectName, host model.HostKey, e *core.Entry, paths []claim.Path) *Part {
 	part := &Part{object: object, host: host, Version: e.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
+		// A match with several backends has one consecutive path, called a variant, for each. Build them together.
 		n := 1
 		for n < len(paths) && paths[n].Variant.Follows() {
 			n++
@@ -124,7 +125,7 @@ func (h *ruleBuild) part(object versions.ObjectName, host model.HostKey, e *core
 	return part
 }
 
-// keepUnchanged takes over the pointers of equal routes, so that they are not encoded again.
+// keepUnchanged reuses the pointers of unchanged routes, so that they are not encoded again.
 func (p *Part) keepUnchanged(last *Part) {
 	for i := range min(len(last.routes), len(p.routes)) {
 		if before := last.routes[i].route; reflect.DeepEqual(before, p.routes[i].route) {
@@ -167,7 +168,8 @@ func (r *Host) move(part *Part) {
 	}
 }
 
-// reorder searches the places of the moved routes. It only copies the pointers to the others, which are in no cache.
+// reorder merges the pending routes into Order. It finds their positions by binary search, and copies the other pointers without
+// dereferencing them, which avoids CPU cache misses.
 func (r *Host) reorder() {
 	slices.SortFunc(r.moved, comparePrecedence)
 	size := len(r.Order)
@@ -198,10 +200,11 @@ func (r *Host) reorder() {
 	r.moved = nil
 }
 
-// joinParts brings the changed parts of a host into the model.
+// mergeParts applies the changed parts of a host to the model.
 func (st *Stage) joinParts(key model.HostKey) {
 	r := st.Hosts[key]
 	r.reorder()
+	// Flag the host if a route might hide a protected one. A later stage checks that.
 	collection.Mark(st.Gaps.Suspects, key, r.withdrawn > 0 || r.Protected > 0 && protection.Duplicates(r.Routes, st.CommonChecks) != nil)
 	switch routes := st.shareRules(key, r); {
 	case len(r.Parts) == 0:
@@ -213,7 +216,7 @@ func (st *Stage) joinParts(key model.HostKey) {
 	}
 }
 
-// Oldest returns nil for a host that is gone.
+// Oldest returns the oldest object on the host, or nil if the host is nil.
 func (r *Host) Oldest() *versions.Version {
 	if r == nil {
 		return nil

@@ -8,19 +8,21 @@ import (
 	"headgate/gateway/model"
 )
 
-// rankedRoute is a route of a Gateway's listener with all that decides its precedence within a host name.
+// rankedRoute is a route on a Gateway listener, with the data that determines its precedence among the routes of its hostname.
 type rankedRoute struct {
 	route *model.Route
 	Part  *Part
 	rank  matchRank
-	place int // in its object
+	place int // the position within its object
 }
 
-// matchRank is compared from left to right, and the greater wins: class of the path, its length, method, headers, query parameters.
+// matchRank holds the class of the path, the path's length, whether there is a method, the number of headers, and the number of query
+// parameters. Ranks are compared from left to right, and the greater one wins.
 type matchRank [5]int
 
-// The classes of paths, the weakest first. Gateway API leaves the place of regexes open: behind prefixes, none would ever be reached
-// beside "/". For gRPC it demands that a service (a prefix) goes before a method of any service (a regex).
+// These are the classes of paths, lowest precedence first. Gateway API does not define the precedence of regexes. They rank above
+// prefixes here, because a prefix "/" would otherwise hide them all. gRPC is an exception: the specification requires that a service
+// (a prefix) wins over a method of any service (a regex).
 const (
 	classRoot = iota
 	classGRPCRegex
@@ -47,12 +49,12 @@ func rankOf(m *claim.Match) matchRank {
 		r[4] = len(m.When.Query)
 	}
 	if m.Unreadable != "" {
-		r[2] = 2 // what is missing of it may have put it before all others of its path
+		r[2] = 2 // The invalid part of the match might have outranked all others for this path, so assume that it does.
 	}
 	return r
 }
 
-// comparePrecedence puts first the route that wins a request which both match.
+// comparePrecedence sorts routes so that the first one that matches a request is the one that should get it.
 func comparePrecedence(a, b *rankedRoute) int {
 	if order := slices.Compare(b.rank[:], a.rank[:]); order != 0 {
 		return order

@@ -13,16 +13,16 @@ import (
 	"headgate/gateway/problem"
 )
 
-// The room of one host of a Gateway's listener bounds what a worker decodes at once, and what it may have to try for one request.
-// A plain route costs 1.
+// Each hostname on a Gateway listener has a cost budget. It limits how much an nginx worker decodes at once, and how many matches it
+// may have to try for one request. A plain route costs 1.
 const (
 	maxRuleCost  = 1 << 16
 	bytesPerCost = 512
-	// slowRegexCost is for a regular expression that may have to be run by itself.
+	// slowRegexCost is the cost of a regex that cannot be combined with others, and must be run separately.
 	slowRegexCost = 64
 )
 
-// ruleCost is what the variants of one match take of that room.
+// ruleCost returns the cost of one match. variants holds its routes, one for each backend.
 func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	m := variants[0].Match
 	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+filterBytes+variants[0].Yields.Size())/bytesPerCost
@@ -38,8 +38,8 @@ func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	return int64(cost)
 }
 
-// shareRules gives the routes of a host. Of a namespace that asks for more than its share, each of the youngest objects becomes
-// one route that answers 503.
+// enforceQuota returns the routes to serve on a host. If a namespace exceeds its fair share of the budget, each of its youngest
+// objects is replaced by a single route that returns 503.
 func (st *Stage) shareRules(key model.HostKey, r *Host) []*model.Route {
 	short, problems := st.shortParts(key, r)
 	st.AllProblems.Set("rules", key.Text(), problems)
@@ -52,7 +52,7 @@ func (st *Stage) shareRules(key model.HostKey, r *Host) []*model.Route {
 		case fairshare.Served:
 			routes = append(routes, ranked.route)
 		case fairshare.Closed:
-			short[part] = fairshare.Left // it stands in the place of the strongest
+			short[part] = fairshare.Left // The 503 route takes the position of the object's first route. Skip its others.
 			routes = append(routes, &model.Route{
 				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.beginning()}, Vague: true},
 				Unavailable: routing.NoRoomInHost, Checks: ranked.route.Checks, Profile: st.DefaultProfile, Source: part.Version.Source(),
@@ -63,7 +63,7 @@ func (st *Stage) shareRules(key model.HostKey, r *Host) []*model.Route {
 	return routes
 }
 
-// shortParts finds the parts that are not served.
+// partsOverQuota finds the objects that exceed the quota. Each is either Closed (it returns 503) or Left (it is omitted).
 func (st *Stage) shortParts(key model.HostKey, r *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
 	if r.cost <= fairshare.Most(maxRuleCost) {
 		return nil, nil
@@ -86,7 +86,7 @@ func (st *Stage) shortParts(key model.HostKey, r *Host) (map[*Part]fairshare.Ver
 	return short, problems
 }
 
-// beginning is what all paths of a part begin with.
+// commonPrefix returns the longest prefix that all paths of a part share.
 func (p *Part) beginning() string {
 	var common string
 	for i, r := range p.routes {
