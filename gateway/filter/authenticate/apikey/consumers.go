@@ -18,38 +18,39 @@ import (
 const (
 	pagePrefix = "consumers-"
 
-	// A shorter key gets a warning.
+	// An API key that is shorter than this causes a warning.
 	safeKeyBytes = 16
 	maxKeyBytes  = 512
 
-	// recordBytes is what a key takes in a page, beside the name of its consumer.
+	// recordBytes is the size of one key in a page, without its consumer's name: a record in base64, and the space after the name.
 	recordBytes = (sha256.Size+4)*4/3 + 1
-	// pageBytes is the most that a page has on average. A changed key makes the workers read one page again.
+	// pageBytes is the maximum average size of a page. Pages are small because the workers reload a whole page when one key changes.
 	pageBytes = 256 << 10
 	maxPages  = 32
 	// maxPageBytes leaves room below the largest value that can be pushed.
 	maxPageBytes = 960 << 10
 )
 
-// Consumers is one page of the keys in a Secret.
+// Consumers is one page of API keys, in the form that is pushed to the proxy. A consumer is a named client: in the Secret,
+// each entry's name is a consumer, and its value lists that consumer's API keys. A large Secret is split into several pages.
 type Consumers struct {
 	// Digests is the base64 of sorted records: the SHA-256 of a key, and four bytes with the offset of its consumer in Names.
 	Digests filter.Secret `json:"digests"`
-	// Names each end in a space.
+	// Names concatenates the consumers' names, each followed by a space.
 	Names filter.Secret `json:"names"`
 }
 
-// Shared describes Consumers.
+// Shared registers Consumers as a type of value that is pushed once for all routes.
 func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Zero: Consumers{}} }
 
 func (c Consumers) Describe() filter.Settings {
 	return filter.Settings{}.Secret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
 
-// directory is what was read from a Secret.
+// directory is the result of parsing a Secret with API keys.
 type directory struct {
 	pages    []Consumers
-	names    []string // of the pages
+	names    []string
 	warnings []string
 }
 
@@ -58,15 +59,16 @@ type record struct {
 	consumer string
 }
 
-// MayBeKeys reports whether a value of a Secret has one word on each line.
+// MayBeKeys reports whether a value of a Secret looks like a list of API keys, with one word on each line.
 func MayBeKeys(value []byte) bool {
 	_, _, valid := appendKeys(nil, "", value)
 	return valid
 }
 
-// appendKeys appends nothing if a line is invalid, or the lines of a certificate, which is public, would be keys.
+// appendKeys appends a record for each line of value, which holds either a key or "sha256:" and the key's digest.
+// If any line is invalid, it appends nothing. Otherwise the base64 lines of a public certificate in the Secret would become valid keys.
 func appendKeys(records []record, consumer string, value []byte) (_ []record, short, valid bool) {
-	text, _ := textfile.Decode(value) // what is not text fails below
+	text, _ := textfile.Decode(value) // binary data is rejected below
 	before := len(records)
 	for line := range bytes.Lines(text) {
 		if line = bytes.TrimSpace(line); len(line) == 0 {
@@ -92,7 +94,8 @@ func appendKeys(records []record, consumer string, value []byte) (_ []record, sh
 	return records, short, true
 }
 
-// offenders counts consumers, and keeps the first by name, so that the message does not depend on the order of a map.
+// offenders counts the consumers that have the same problem. It keeps the alphabetically first name as an example,
+// so that the warning does not depend on map order.
 type offenders struct {
 	first string
 	count int
@@ -113,7 +116,7 @@ func (o *offenders) warn(d *directory, what string) {
 	}
 }
 
-// readConsumers leaves out what is invalid, so that a mistake costs only its consumer.
+// readConsumers parses a Secret. An invalid entry is skipped with a warning, so that it locks out only its own consumer.
 func readConsumers(data map[string][]byte) (d directory, err error) {
 	records := make([]record, 0, len(data))
 	var invalid, weak, twins offenders
@@ -151,7 +154,8 @@ func readConsumers(data map[string][]byte) (d directory, err error) {
 	return d, nil
 }
 
-// isName accepts what Kubernetes does as a key of a Secret. A folder of manifests may hold others.
+// isName reports whether text can be a consumer's name. Every key that Kubernetes allows in a Secret passes,
+// but a Secret from a manifest file has not been validated by an API server.
 func isName(text string) bool {
 	for _, c := range []byte(text) {
 		if c <= ' ' || c > '~' {
@@ -161,7 +165,7 @@ func isName(text string) bool {
 	return text != "" && len(text) <= 253
 }
 
-// withoutTwins removes the keys that do not say who their consumer is.
+// withoutTwins removes every key that belongs to more than one consumer, and records those consumers.
 func withoutTwins(sorted []record, twins *offenders) []record {
 	kept := make([]record, 0, len(sorted))
 	for i, r := range sorted {
@@ -174,6 +178,7 @@ func withoutTwins(sorted []record, twins *offenders) []record {
 	return kept
 }
 
+// paginate distributes the records over a power-of-two number of pages, by the first byte of their digests.
 func paginate(sorted []record) ([]Consumers, error) {
 	size := 0
 	count := 1

@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// consumerOf reads the pages as their comments describe them.
+// consumerOf returns the name of the consumer who owns an API key, or "". The first byte of the key's digest selects a page.
+// In that page, the digest is followed by the offset of the name.
 func consumerOf(d directory, key string) string {
 	digest := sha256.Sum256([]byte(key))
 	page := d.pages[int(digest[0])%len(d.pages)]
@@ -39,6 +40,7 @@ func TestAMistakeCostsOnlyItsConsumer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Each presented key maps to the expected consumer, or to "" if it must be rejected.
 	for key, want := range map[string]string{
 		"the-first-key-of-ann": "ann", "the-second-key-of-ann": "ann", "the-key-of-bob": "bob", "the-own-key-of-dan": "dan", "short": "fay",
 		"the-key-of-cid": "cid",
@@ -78,12 +80,13 @@ func TestAChangedKeyChangesFewPages(t *testing.T) {
 	}
 }
 
+// All of these digests begin with the same byte, so they land on one page, which exceeds the size limit.
 func TestChosenDigestsCannotOverfillAPage(t *testing.T) {
 	var lines []byte
 	for i := range 20_000 {
 		lines = fmt.Appendf(lines, "sha256:%064x\n", i)
 	}
 	if _, err := readConsumers(map[string][]byte{"ann": lines}); err == nil {
-		t.Error("a page is too large to be pushed")
+		t.Error("got no error for a page that is too large to be pushed")
 	}
 }

@@ -16,7 +16,7 @@ type Spec struct {
 	ForwardPassword bool `json:"forwardPassword" doc:"Passes the Authorization header on after the check, for a backend that asks for the same password. By default, the header is removed."`
 }
 
-// Conf is what is pushed.
+// Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
 	basicauth.Password
 	// Issuer is the Secret as "namespace/name".
@@ -24,7 +24,7 @@ type Conf struct {
 	ForwardPassword bool   `json:"forwardPassword,omitzero"`
 }
 
-// Read checks the method.
+// Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	realm, err := basicauth.ParseRealm(spec.Realm)
 	if err != nil {
@@ -36,7 +36,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	}
 }
 
-// Resolve looks up the users.
+// Resolve reads the users from the Secret. It detects whether the Secret holds one htpasswd file (Key), or one entry per user (Map).
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	secret, err := env.Secret(c.Secret, c.Setting, "the users")
 	if err != nil {

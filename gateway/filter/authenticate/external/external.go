@@ -1,5 +1,5 @@
-// Package external implements the EdgePolicy authentication method "external". Package forwardauth does the work, as it does for the
-// annotation auth-url. It does no I/O.
+// Package external implements the EdgePolicy authentication method "external", which asks another server whether to allow
+// each request. It builds on package forwardauth, which also implements the annotation auth-url. It does no I/O.
 package external
 
 import (
@@ -24,21 +24,21 @@ type Spec struct {
 	CA      string            `json:"ca" doc:"A ConfigMap whose key ca.crt holds the authorities for the certificate of an https server. Without it, those of the edge host count."`
 }
 
-// Conf is what is pushed.
+// Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
 	Server *forwardauth.Server `json:"server"`
 	// Issuer is the host of the server.
 	Issuer string `json:"issuer" show:"plain"`
-	// Claims has a name for each of Server.Copied.
+	// Claims is parallel to Server.Copied: Claims[i] is the identity claim that is read from the response header Server.Copied[i].
 	Claims []string `json:"claims" show:"plain"`
-	// Verified is how an https server is reached, unless its URL leads to this gateway.
+	// Verified describes the verified TLS connection to an https server. It is nil for http, and if the URL points to this gateway.
 	Verified *call.Target `json:"verified,omitzero"`
 
 	CA        claim.Ref     `json:"-"`
 	CASetting claim.Setting `json:"-"`
 }
 
-// Read checks the method.
+// Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	url, err := annotations.ParseRemoteURL(spec.URL)
 	if err != nil {
@@ -68,7 +68,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	return c
 }
 
-// Resolve finds the server. Unlike that of auth-url, its certificate is verified.
+// Resolve looks up the server's upstream and CAs. Unlike with the annotation auth-url, the server's certificate is verified.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	ca, err := call.Authorities(env, c.CA, c.CASetting)
 	if err != nil {
@@ -83,7 +83,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	return &c, nil
 }
 
-// Describe has the words of the annotations for what follows from the fields.
+// Describe reuses forwardauth's description, and replaces the names of annotations with the names of the policy's fields.
 func (c Conf) Describe() filter.Settings {
 	fields := strings.NewReplacer("time-out of auth-url", "timeout", "auth-url", "url", "auth-signin", "signIn", "auth-response-headers", "headers of claims", "auth-", "")
 	list := c.Server.Describe()

@@ -15,9 +15,10 @@ import (
 )
 
 const (
+	// The names of the entries in the Kubernetes Secret.
 	currentKey, previousKey = "secret", "previous"
 
-	// A shorter secret gets a warning.
+	// A signing secret that is shorter than this causes a warning.
 	safeBytes = 16
 	maxBytes  = 256
 
@@ -31,7 +32,7 @@ type Spec struct {
 	MaxAge string `json:"maxAge" doc:"How far the time of a signature may be from that of the edge host; 5m if it is not set. The style github signs no time."`
 }
 
-// Conf is what is pushed.
+// Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
 	Style string `json:"style" show:"plain"`
 	// MaxAge is in seconds.
@@ -48,7 +49,7 @@ type Conf struct {
 // ReadsKey reports whether the method reads an entry of a Secret.
 func ReadsKey(key string) bool { return key == currentKey || key == previousKey }
 
-// Read checks the method.
+// Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	age := defaultAge
 	if spec.MaxAge != "" {
@@ -69,7 +70,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	c.Issuer = secret.String()
 	c.Keys = nil
 	for _, name := range []string{currentKey, previousKey} {
-		text, _ := textfile.Decode(secret.Data[name]) // any bytes will do as a key
+		text, _ := textfile.Decode(secret.Data[name]) // ignore the error, because a key may be binary
 		written := strings.TrimSpace(string(text))
 		if written == "" && name == previousKey {
 			continue
@@ -86,7 +87,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	return &c, nil
 }
 
-// keyOf takes a secret as its sender shows it.
+// keyOf converts a signing secret, in the form in which the webhook's sender displays it, to the bytes of the HMAC key.
 func (c Conf) keyOf(written string) (key []byte, err error) {
 	key = []byte(written)
 	if c.Style == "standard-webhooks" {

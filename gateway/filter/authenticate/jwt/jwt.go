@@ -31,7 +31,7 @@ type Spec struct {
 	TrustEmail bool `json:"trustEmail" doc:"Treats the claim email as verified, whatever email_verified says. Set it only if users cannot choose their own address at the issuer."`
 }
 
-// Conf has either Header or Cookie.
+// Conf holds the method's settings as they are pushed to the proxy. Either Header or Cookie says where the token is.
 type Conf struct {
 	Issuer    string   `json:"issuer" show:"plain"`
 	Audiences []string `json:"audiences,omitzero" show:"plain"`
@@ -39,7 +39,7 @@ type Conf struct {
 	// Header is in lower case.
 	Header string `json:"header,omitzero" show:"plain"`
 	Cookie string `json:"cookie,omitzero" show:"plain"`
-	// Provider is the name of a shared provider.Provider.
+	// Provider is the name under which the issuer's keys (provider.Provider) are pushed.
 	Provider string `json:"provider"`
 
 	TrustEmail bool `json:"trustEmail,omitzero"`
@@ -47,7 +47,7 @@ type Conf struct {
 	Source provider.Source `json:"-"`
 }
 
-// Read checks the method at b.
+// Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, s *Spec) *Conf {
 	c := &Conf{Issuer: s.Issuer, Audiences: s.Audiences, Optional: slices.Compact(slices.Sorted(slices.Values(s.Optional)))}
 	c.TrustEmail = s.TrustEmail
@@ -76,7 +76,7 @@ func Read(b *filter.Block, s *Spec) *Conf {
 	return c
 }
 
-// Resolve finds the keys.
+// Resolve looks up the keys that verify the tokens.
 func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
 	c.Provider, err = c.Source.Resolve(env)
 	return &c, err

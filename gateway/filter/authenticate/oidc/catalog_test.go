@@ -21,12 +21,12 @@ import (
 // discovery holds what a provider publishes in its discovery document. A URL that begins with a slash is on the host of the issuer.
 type discovery struct {
 	authorization, token, keys, endSession string
-	listsOffline                           bool
+	listsOffline                           bool // whether offline_access is among the supported scopes
 }
 
 type providerCase struct {
 	discovery discovery
-	// want lacks ProviderName, and RecheckAfterSeconds if that is the default.
+	// want is the expected result. The test fills in ProviderName, and the default of RecheckAfterSeconds.
 	want oidc.Flow
 }
 
@@ -36,7 +36,7 @@ const (
 	offline      = " offline_access"
 )
 
-// providerCases has a case for each entry of the catalog, written from the provider's documentation or source code.
+// providerCases has a case for each known OpenID provider in package catalog, written from the provider's documentation or source code.
 func providerCases() map[string]providerCase {
 	byScope := oidc.Flow{Scopes: basicScopes + offline, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true}
 	allFallbacks := []string{groupsScopes, basicScopes + offline, basicScopes}
@@ -126,7 +126,7 @@ func resolveAt(t *testing.T, issuer string, d discovery, fields string) authenti
 	return filters[0].(authenticate.Filter)
 }
 
-// resolveRecipe resolves the policy of the manual's recipe for a provider, with further fields.
+// resolveRecipe resolves the manual's example policy for a provider. fields is YAML that is added to its oidc method.
 func resolveRecipe(t *testing.T, name, fields string) authenticate.Filter {
 	t.Helper()
 	return resolveAt(t, catalog.Named(name).Recipe.Issuer, providerCases()[name].discovery, fields)
@@ -235,9 +235,9 @@ func TestTheStatusNamesTheModeAndTheLongestDelay(t *testing.T) {
 func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 	for _, c := range []struct {
 		provider string
-		// policies are those of the route, in their order. The login is in shop/p.
+		// policies lists the route's policies in order. The login is in shop/p.
 		policies []string
-		allowIn  string
+		allowIn  string // the policy that has an allow block, if any
 		warns    bool
 	}{
 		{"google", []string{"shop/p"}, "", true},

@@ -13,9 +13,10 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxDomainBytes keeps the name of the cookie short, which contains the domain.
+// maxDomainBytes limits the domain's length, because the domain is part of the cookie's name.
 const maxDomainBytes = 128
 
+// readCookieDomain validates the field cookieDomain, which makes one login session valid for a domain and its subdomains.
 func readCookieDomain(b *filter.Block, text string) string {
 	if text == "" {
 		return ""

@@ -26,20 +26,22 @@ const (
 
 var parameterName = regexp.MustCompile(`^[A-Za-z0-9_.:-]{1,64}$`)
 
-// Flow holds the pushed settings that depend on the provider. They come from its entry in the catalog, unless a field of the policy
-// overrides them.
+// Flow holds the login settings that depend on the OpenID provider. They come from the catalog of known providers, unless a
+// field of the policy overrides them. A "recheck" verifies a session that has no refresh token, by silently redirecting
+// the browser to the provider.
 type Flow struct {
 	// Scopes are separated by spaces. If the provider answers invalid_scope, the login tries each of FallbackScopes in turn.
 	Scopes         string   `json:"scopes,omitzero" show:"plain"`
 	FallbackScopes []string `json:"fallbackScopes,omitzero" show:"plain"`
-	// Parameters is an encoded query that is appended to the authorization request of a login, and RecheckParameters to that of a recheck.
+	// Parameters and RecheckParameters are encoded queries that are appended to the authorization request of a login or a recheck.
 	Parameters        string `json:"parameters,omitzero" show:"plain"`
 	RecheckParameters string `json:"recheckParameters,omitzero" show:"plain"`
 	// LoginHint is the name of the claim that a recheck sends as login_hint.
 	LoginHint string `json:"loginHint,omitzero" show:"plain"`
 	// ExpectsRefresh is set if the provider should issue a refresh token. The proxy logs a warning when it does not.
 	ExpectsRefresh bool `json:"expectsRefresh,omitzero"`
-	// These two apply to sessions without a refresh token. A deadline of 0 means the end of the session's lifetime.
+	// Without a refresh token, a page load triggers a recheck after RecheckAfterSeconds, and other requests are rejected after
+	// RecheckDeadlineSeconds. A deadline of 0 means the end of the session's lifetime.
 	RecheckAfterSeconds    int64 `json:"recheckAfter"`
 	RecheckDeadlineSeconds int64 `json:"recheckDeadline,omitzero"`
 
@@ -180,8 +182,8 @@ func (o overrides) flow(issuer string, at snapshot.ProviderEndpoints) Flow {
 	return f
 }
 
-// scopeChoices lists the values of the parameter scope that a login tries, the best one first. A provider does not say which scope it
-// has refused. Only scopes that headgate has added on its own are ever dropped.
+// scopeChoices lists the values of the scope parameter that a login tries, best first. Several combinations are needed, because
+// a provider does not say which scope it has rejected. Only scopes that headgate has added by itself are ever dropped.
 func (o overrides) scopeChoices(entry catalog.Entry, offline []string) (choices []string) {
 	required, optional := o.scopes, []string(nil)
 	if required == nil {
@@ -207,6 +209,7 @@ func encodeParameters(parameters map[string]string) string {
 	return query.Encode()
 }
 
+// logout returns the non-standard logout endpoint to use, or nil for the provider's end_session_endpoint.
 func (o overrides) logout(own *catalog.Logout, at snapshot.ProviderEndpoints) *Logout {
 	if o.logoutURL != "" {
 		return &Logout{URL: o.logoutURL}

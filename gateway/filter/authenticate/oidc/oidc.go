@@ -1,5 +1,6 @@
-// Package oidc reads the method oidc of a policy: browsers log in at an OpenID provider, and carry their session in a sealed cookie.
-// The flow itself runs in the proxy (docs/design/0033-login.md). It does no I/O.
+// Package oidc implements the EdgePolicy authentication method "oidc": browsers log in at an OpenID Connect provider, and keep
+// their session in an encrypted cookie. This package only validates and resolves the settings, and does no I/O.
+// The login flow itself runs in the proxy (docs/design/0033-login.md).
 package oidc
 
 import (
@@ -25,12 +26,12 @@ const (
 	maxLifetime     = 90 * 24 * time.Hour
 	maxScopes       = 32
 	maxTextBytes    = 1024
-	// minKeyBytes keeps a key from being guessed. Any visitor gets a sealed text to try guesses on.
+	// minKeyBytes protects the cookie key from brute force. Any visitor gets an encrypted value on which to test guesses offline.
 	minKeyBytes = 32
 )
 
 var (
-	// scope is that of RFC 6749 section 3.3.
+	// scope matches a valid OAuth scope (RFC 6749 section 3.3).
 	scope     = regexp.MustCompile(`^[!#-\[\]-~]{1,256}$`)
 	printable = regexp.MustCompile(`^[ -~]*$`)
 )
@@ -58,15 +59,15 @@ type Spec struct {
 	TrustEmail      bool              `json:"trustEmail" doc:"Treats the claim email as verified, whatever email_verified says. Set it only if users cannot choose their own address at the provider."`
 }
 
-// Conf is the method as it is pushed.
+// Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
 	Issuer   string `json:"issuer" show:"plain"`
 	Provider string `json:"provider"`
-	// ID ends the names of the cookies. It differs between policies, providers and clients.
+	// ID is the suffix of the cookies' names. It differs between policies, providers and clients.
 	ID           string        `json:"id" show:"plain"`
 	ClientID     string        `json:"clientID" show:"plain"`
 	ClientSecret filter.Secret `json:"clientSecret,omitzero"`
-	// Key seals the cookies: 32 bytes as base64url. All hosts derive the same one.
+	// Key encrypts the cookies: 32 bytes as base64url. All edge hosts derive the same key.
 	Key             filter.Secret `json:"key"`
 	LifetimeSeconds int64         `json:"lifetime"`
 	AfterLogout     string        `json:"afterLogout,omitzero" show:"url"`
@@ -80,7 +81,7 @@ type Conf struct {
 	Asked Asked `json:"-"`
 }
 
-// Asked is what Resolve looks up.
+// Asked holds the references and overrides that Read has parsed and that Resolve needs. It is not pushed.
 type Asked struct {
 	policy   string
 	provider provider.Source
@@ -92,7 +93,7 @@ type Asked struct {
 	Discovered bool
 }
 
-// Read checks the method at b.
+// Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, s *Spec) *Conf {
 	if s.Secret == "" {
 		b.Refuse(".secret", "it is empty; write the name of a Secret with the keys clientID and clientSecret")
@@ -123,7 +124,7 @@ func ReadsKey(key string) bool {
 	return key == "clientID" || key == "clientSecret" || key == "cookieKey"
 }
 
-// Resolve reads the Secret, and has the provider pushed.
+// Resolve reads the client credentials from the Secret, derives the cookie key, and pushes the provider's data.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	secret, err := env.Secret(c.Asked.secret, c.Asked.setting, "the keys clientID and clientSecret")
 	if err != nil {
@@ -152,7 +153,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	return &c, nil
 }
 
-// fault says what is wrong with the entries of the Secret, without showing any, or returns "".
+// fault describes what is wrong with the Secret's entries, without quoting their values. It returns "" if they are valid.
 func fault(clientID, clientSecret, cookieKey string) string {
 	const makeKey = "such as the output of `openssl rand -base64 32`"
 	switch {

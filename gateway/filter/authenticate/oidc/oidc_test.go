@@ -11,10 +11,12 @@ import (
 
 const longSecret = "0123456789abcdef0123456789abcdef"
 
+// block returns the YAML of an authenticate block with one valid oidc method and the given extra fields.
 func block(fields string) string {
 	return `[{oidc: {issuer: "https://id.test", secret: sso, ` + fields + `}}]`
 }
 
+// resolve resolves such a block with the given contents of the Secret. It returns the settings, or nil and the problems.
 func resolve(t *testing.T, fields string, secret map[string]string) (*oidc.Conf, string) {
 	t.Helper()
 	w := &blocktest.World{Secrets: map[string]map[string]string{"sso": secret}}
@@ -57,6 +59,8 @@ func TestSettings(t *testing.T) {
 	}
 }
 
+// Without a cookieKey, cookies are encrypted with a key derived from clientSecret, so rotating that secret ends all sessions.
+// With a cookieKey, clientSecret has no influence.
 func TestOnlyTheCookieKeyKeepsSessionsOverANewClientSecret(t *testing.T) {
 	key := func(clientSecret, cookieKey string) string {
 		c, why := resolve(t, "", map[string]string{"clientID": "edge", "clientSecret": clientSecret, "cookieKey": cookieKey})
@@ -70,6 +74,7 @@ func TestOnlyTheCookieKeyKeepsSessionsOverANewClientSecret(t *testing.T) {
 	}
 }
 
+// Each invalid Secret must be rejected with the given message, which must not reveal the secret value.
 func TestBadSecretsClose(t *testing.T) {
 	for want, secret := range map[string]map[string]string{
 		"has no key clientID":     {"client-id": "edge", "clientSecret": longSecret},

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 )
 
+// Each case has an invalid field of the oidc method in YAML, with a part of the expected error.
 func TestBadSessionFieldsAreRefused(t *testing.T) {
 	for fields, want := range map[string]string{
 		`cookieDomain: com`:                                 `cookieDomain: "com" is a public suffix`,

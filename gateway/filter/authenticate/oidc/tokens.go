@@ -8,12 +8,14 @@ import (
 	"headgate/gateway/problem"
 )
 
-// TokenHeaders is the field forwardTokens, both as users write it and as it is pushed.
+// TokenHeaders names the request headers in which the backend receives the user's tokens. It is the policy field forwardTokens,
+// and is pushed to the proxy unchanged.
 type TokenHeaders struct {
 	AccessToken string `json:"accessToken,omitzero" show:"plain" doc:"The header for the access token, such as Authorization or X-Access-Token. In Authorization, the token follows the word Bearer."`
 	IDToken     string `json:"idToken,omitzero" show:"plain" doc:"The header for the ID token, such as Authorization or X-Id-Token. In Authorization, the token follows the word Bearer."`
 }
 
+// readTokenHeaders validates the field, reports its problems to b, and returns it.
 func readTokenHeaders(b *filter.Block, written *TokenHeaders) *TokenHeaders {
 	switch {
 	case written == nil:

@@ -29,7 +29,8 @@ type Entry struct {
 	OfflineParameters map[string]string
 	// RecheckAfter replaces DefaultRecheckAfter for a provider that usually cannot confirm a session without showing a page.
 	RecheckAfter time.Duration
-	// LoginHint is the claim that a recheck sends as login_hint, for providers where a browser can be signed in to several accounts.
+	// LoginHint is the claim that is sent as login_hint when a session is rechecked. It is needed for providers where a browser
+	// can be signed in to several accounts.
 	LoginHint string
 	// AccessTokenClaims are claims that the provider puts only into its access token, which must be a signed JWT.
 	AccessTokenClaims []string
@@ -57,7 +58,7 @@ const (
 	RefreshHarmful
 )
 
-// DefaultRecheckAfter is the time after which a session without a refresh token is checked by a redirect.
+// DefaultRecheckAfter is the time until a "recheck", which verifies a session without a refresh token by a redirect to the provider.
 const DefaultRecheckAfter = 5 * time.Minute
 
 // Logout describes a provider's own logout endpoint.
@@ -104,6 +105,7 @@ func Recognize(issuer, tokenURL, keysURL string) Entry {
 	return Generic()
 }
 
+// matches reports whether url matches a pattern in the format of Entry.TokenURL.
 func matches(pattern, issuer, url string) bool {
 	parts := strings.Split(pattern, "*")
 	rest, found := strings.CutPrefix(url, strings.ReplaceAll(parts[0], "{issuer}", issuer))
