@@ -14,12 +14,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Adopted is a Gateway that is served because the configuration names it, whatever controller its class has.
+// Adopted describes a Gateway that headgate serves because headgate.yaml lists it, even if its GatewayClass belongs to another
+// controller. That lets an administrator migrate from another gateway product without editing the cluster's objects.
 type Adopted struct {
 	Key snapshot.Key `json:"Key"`
-	// Addresses replace all that the Gateway says about its addresses, which was written for the other controller.
+	// Addresses replace the Gateway's own address settings, which were written for the other controller.
 	Addresses []netip.Addr `json:"Addresses"`
-	// Shadow is set while the other controller still serves the Gateway, and writes its status.
+	// Shadow is true while the other controller still serves the Gateway and writes its status. headgate then writes no status for it.
 	Shadow bool `json:"Shadow,omitempty"`
 	// ExposesIngresses is set if the addresses also serve Ingresses, and the administrator may not expect that.
 	ExposesIngresses bool `json:"ExposesIngresses,omitempty"`
@@ -36,8 +37,8 @@ func (s Source) adopted(key snapshot.Key) *Adopted {
 	return nil
 }
 
-// controllerOf returns the name under which headgate writes the status for a Gateway. For an adopted one that is never the name of the
-// other controller, whose entries for its other Gateways must be left alone.
+// controllerOf returns the controller name under which headgate writes the status of a Gateway. It never returns the name of an
+// adopted Gateway's original controller, because headgate must not touch that controller's status entries for its other Gateways.
 func (s Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gatewayv1.GatewayController {
 	switch {
 	case adopted != nil && adopted.Shadow, len(s.ControllerNames) == 0:
@@ -48,7 +49,7 @@ func (s Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gat
 	return gatewayv1.GatewayController(s.ControllerNames[0])
 }
 
-// adoptAddresses is readAddresses for an adopted Gateway.
+// adoptAddresses returns the addresses that an adopted Gateway requests. They come from headgate.yaml instead of spec.addresses.
 func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 	out := &claim.Addresses{Field: "spec.addresses", Labels: g.gateway.Labels}
 	out.Wanted = adopted.Addresses
@@ -57,7 +58,7 @@ func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 			"its addresses also serve Ingresses and other Gateways, which may be private; write exclusive: true in its entry of gateways "+
 				"in headgate.yaml, or add the addresses to publish.addresses to share them on purpose"))
 	}
-	if g.gateway.Status.Ours { // the addresses of the other controller are no lease
+	if g.gateway.Status.Ours { // keep previously assigned addresses only if headgate wrote the status
 		out.Status = g.gateway.Status
 		out.Status.Named = false
 	}
@@ -69,8 +70,9 @@ func (t *route) onlyShadowed() bool {
 	return len(t.bindings) > 0 && !slices.ContainsFunc(t.bindings, func(b binding) bool { return b.controller != NoController })
 }
 
-// configuredFor lists the policies that the configuration attaches to an object as a whole. A target with a section that the object
-// lacks counts for the whole object, so that renaming a rule or a listener does not remove its protection.
+// configuredFor lists the EdgePolicies that headgate.yaml attaches to a whole object. sections holds the names of its rules or listeners.
+// A policy that targets an unknown section applies to the whole object, so that renaming a rule or listener does not remove its
+// protection.
 func (l *lookup) configuredFor(object claim.Key, sections []string) []claim.PolicyRef {
 	return edgepolicy.Targeting(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		return t.Object == object && (t.Section == "" || !slices.Contains(sections, t.Section))
@@ -84,7 +86,7 @@ func (l *lookup) configuredForSection(object claim.Key, names ...string) []claim
 	})
 }
 
-// ruleSections lists the names and indexes by which a target can select a rule.
+// ruleSections lists the names and indexes by which headgate.yaml can select a rule of the route, such as "api" and "0".
 func (t *route) ruleSections() []string {
 	names := t.ruleNames()
 	for i := range len(names) {
@@ -93,7 +95,8 @@ func (t *route) ruleSections() []string {
 	return names
 }
 
-// replaceForeign applies the mappings of the configuration.
+// replaceForeign replaces the settings of other gateway products (the findings) with the EdgePolicies that headgate.yaml maps them to.
+// It returns the findings that have no mapping, and the policies to attach.
 func (l *lookup) replaceForeign(findings []foreign.Finding, at foreign.Place) ([]foreign.Finding, []claim.PolicyRef) {
 	if len(findings) == 0 {
 		return nil, nil

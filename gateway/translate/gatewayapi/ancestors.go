@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxAncestors is how many the status of a policy holds.
+// maxAncestors is Gateway API's limit for status.ancestors of a policy. The ancestors of a BackendTLSPolicy are the Gateways that use it.
 const maxAncestors = 16
 
 // serviceUse says that a route leads from a Gateway to a Service.
@@ -17,6 +17,8 @@ type serviceUse struct {
 	service, gateway snapshot.Key
 }
 
+// countUses adds delta (1 or -1) to the reference count r.routed[service][gateway] of each use.
+// It marks the policies of those Services for re-evaluation.
 func (r *reader) countUses(uses []serviceUse, delta int) {
 	for _, use := range uses {
 		if r.routed[use.service] == nil {
@@ -33,7 +35,8 @@ func (r *reader) countUses(uses []serviceUse, delta int) {
 	}
 }
 
-// readAncestors gives a BackendTLSPolicy a status for each Gateway of ours that routes to one of its targets.
+// readAncestors computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes to one of the
+// policy's Services. A policy without such a Gateway gets no status.
 func (r *reader) readAncestors(key snapshot.Key) {
 	l := r.begin(keyOf(KindBackendTLSPolicy, key))
 	policy := find(r.last.BackendTLSPolicies, key)
@@ -57,6 +60,8 @@ func (r *reader) readAncestors(key snapshot.Key) {
 			AncestorRef: refToGateway(gateway), ControllerName: r.gateways[gateway].controller, Conditions: conditions,
 		})
 	}
+	// The claim (the translated form of an object) carries the policy's problems. It is marked as Shadow if
+	// another controller still writes the status of all its Gateways.
 	c := newClaim(KindBackendTLSPolicy, &policy.Meta)
 	c.Problems = problems
 	c.Shadow = !slices.ContainsFunc(status.Status.Ancestors, func(a gatewayv1.PolicyAncestorStatus) bool {

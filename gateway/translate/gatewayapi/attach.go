@@ -13,31 +13,31 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The bounds of one route. Within the limits of the CRDs, it could ask for 67 million paths.
+// Size limits for one route. The limits of the CRDs alone would allow a route to expand to 67 million paths.
 const (
-	maxParents    = 32    // as many as a status holds
+	maxParents    = 32    // the maximum length of status.parents
 	maxRouteHosts = 1024  // listeners × host names
-	maxRoutePaths = 16384 // that × matches × backends
-	// A TLSRoute may have 4,096 names, which are only entries of one table.
+	maxRoutePaths = 16384 // listeners × host names × matches × backends
+	// TLSRoutes have a higher limit. They may have 4,096 host names, and each name costs only one table entry.
 	maxTLSRouteHosts = 16384
 )
 
-// binding is the verdict on one parent of a route.
+// binding is the result of attaching a route to one of its parents, which is a Gateway or a ListenerSet.
 type binding struct {
 	field      string
 	ref        gatewayv1.ParentReference // as written
 	gateway    *snapshot.Gateway
 	controller gatewayv1.GatewayController
-	// offered are the listeners that admit the route; without any, unmatched says why.
+	// offered lists the listeners that accept the route. If there are none, unmatched says why.
 	offered   []attachment
 	unmatched *fault
-	// attached is what the bounds leave of those; without any, refused says why.
+	// attached lists the offered listeners that remain after the size limits are applied. If there are none, refused says why.
 	attached []attachment
 	refused  *fault
 	ruleFaults
 }
 
-// attachment is a listener, and the host names that it has in common with a route: sorted, at least one.
+// attachment is a listener together with the host names that it shares with a route. hosts is sorted and never empty.
 type attachment struct {
 	listener *listener
 	hosts    []model.HostName
@@ -51,7 +51,7 @@ func countHosts(list []attachment) int {
 	return n
 }
 
-// bind gives a route a binding for each parent of ours.
+// bind adds a binding to the route for each parent that headgate serves, including default Gateways.
 func (r *reader) bind(t *route) {
 	names, invalid := readHostnames(t.hostnames)
 	most := maxRouteHosts
@@ -96,7 +96,7 @@ func (r *reader) bind(t *route) {
 	for _, key := range r.defaults {
 		ref := refToGateway(key)
 		if p := r.parentOf(t, field, ref); !slices.Contains(explicit, p) {
-			// A default Gateway that does not admit the route does not claim it either.
+			// A default Gateway that does not accept the route gets no binding, and so no entry in the route's status.
 			if b := offer(field, ref, p); b.unmatched == nil || b.unmatched == invalid {
 				add(b)
 			}
@@ -119,7 +119,8 @@ func ParentKey(namespace string, ref gatewayv1.ParentReference) claim.Key {
 	return keyOf(string(value(ref.Kind, KindGateway)), named(namespace, ref.Namespace, ref.Name))
 }
 
-// parentOf returns nil for a parent that is not ours.
+// parentOf resolves a parentRef. It returns nil if headgate does not serve that parent. A parent that does not exist is recorded in
+// the route.
 func (r *reader) parentOf(t *route, field string, ref gatewayv1.ParentReference) *parent {
 	key := ParentKey(t.meta.Namespace, ref)
 	if value(ref.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || key.Kind != KindGateway && key.Kind != KindListenerSet {
@@ -133,7 +134,8 @@ func (r *reader) parentOf(t *route, field string, ref gatewayv1.ParentReference)
 	return r.parents[key]
 }
 
-// match finds the listeners of a parent that admit the route. Without any, the fault is that of the listener that came closest.
+// match returns the listeners of a parent that accept the route. If there are none, the fault describes the check at which
+// the best candidate failed. The checks are, in order: section and port, route kind, namespace, and host name.
 func (t *route) match(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
 	var offered []attachment
 	var selected, ofKind, admitted bool
@@ -151,7 +153,7 @@ func (t *route) match(b *binding, p *parent, names []model.HostName) ([]attachme
 		if hosts := intersect(l.host, names); len(hosts) > 0 {
 			offered = append(offered, attachment{listener: l, hosts: hosts})
 		}
-		if countHosts(offered) > maxTLSRouteHosts { // no route has room for them
+		if countHosts(offered) > maxTLSRouteHosts { // already over the limit of every route kind, so the caller will reject it
 			break
 		}
 	}
@@ -185,7 +187,7 @@ func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {
 		}
 		names = append(names, name)
 	}
-	slices.Sort(names) // once, so that it costs little for each listener
+	slices.Sort(names) // sorting here makes the later sort for each listener cheap
 	return slices.Compact(names), nil
 }
 
@@ -206,7 +208,8 @@ func intersect(listener model.HostName, names []model.HostName) []model.HostName
 	return slices.Compact(both)
 }
 
-// includes reports whether wide stands for all that narrow does. A wildcard stands for one label or more.
+// includes reports whether wide matches every host that narrow matches. A wildcard matches one or more labels,
+// so "*.test" covers "a.b.test".
 func includes(wide, narrow model.HostName) bool {
 	return wide == model.AnyHost || wide == narrow || wide.Wildcard() && strings.HasSuffix(string(narrow), string(wide[1:]))
 }

@@ -42,7 +42,7 @@ func (l *lookup) aliasTarget(alias *snapshot.Service) *snapshot.Service {
 	return l.service(key)
 }
 
-// resolution returns what DNS has said about a name, or nil if it has not been asked yet.
+// resolution returns the DNS result for a name, or nil if the name has not been resolved yet.
 func (l *lookup) resolution(name string) *snapshot.Resolution {
 	l.dependOn(resolutionOf, snapshot.Key{Name: name})
 	all := l.index.last.Resolutions
@@ -55,7 +55,7 @@ func (l *lookup) resolution(name string) *snapshot.Resolution {
 
 func keyOfResolution(r *snapshot.Resolution) snapshot.Key { return snapshot.Key{Name: r.Name} }
 
-// portOfTarget finds the TCP port that an alias connects to. The number may be that of the Service or that of its pods.
+// portOfTarget finds the TCP port that an ExternalName alias connects to. The number may be the Service's port or its targetPort.
 func portOfTarget(target *snapshot.Service, number uint16) *snapshot.ServicePort {
 	for i := range target.Ports {
 		if port := &target.Ports[i]; port.Protocol == "TCP" && port.Number == number {

@@ -11,13 +11,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Both are pushed in one record, and each worker parses them.
+// Size limits for the CA certificates of a BackendTLSPolicy and for the Gateway's client certificate chain.
+// Both are sent to nginx in one record, and every worker parses them.
 const (
 	maxPolicyCABytes    = 256 << 10
 	maxClientChainBytes = 64 << 10
 )
 
-// policyBundle is what a reference to authorities leads to: a ConfigMap, a Secret or nothing.
+// policyBundle is a resolved entry of a BackendTLSPolicy's caCertificateRefs. configMap and secret are both nil if the object is missing.
 type policyBundle struct {
 	ref       gatewayv1.LocalObjectReference
 	key       snapshot.Key
@@ -39,7 +40,7 @@ func (l *lookup) policyBundle(namespace string, ref gatewayv1.LocalObjectReferen
 	return b
 }
 
-// authorities returns the certificates, written again in PEM, or why they cannot be used.
+// authorities returns the bundle's CA certificates, re-encoded as PEM, or a message that says why they cannot be used.
 func (b policyBundle) authorities(room int) (all []byte, why string) {
 	var text []byte
 	switch {
@@ -62,7 +63,7 @@ func (b policyBundle) authorities(room int) (all []byte, why string) {
 	return all, ""
 }
 
-// joinBundles returns the authorities of the bundles that can be used, and the fault of the first that cannot.
+// joinBundles concatenates the CA certificates of all usable bundles. It also returns the error of the first unusable bundle.
 func joinBundles(bundles []policyBundle) (all []byte, first *fault) {
 	for i, b := range bundles {
 		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)
@@ -83,7 +84,7 @@ func joinBundles(bundles []policyBundle) (all []byte, first *fault) {
 	return all, first
 }
 
-// withClientCertificate returns nil if the Secret cannot be used.
+// withClientCertificate returns a copy of the TLS settings with the Secret's client certificate and key, or nil if the Secret is unusable.
 func withClientCertificate(t model.BackendTLS, secret *snapshot.Secret) *model.BackendTLS {
 	pair, err := pki.ParseLenientPair(secret.Data)
 	if err != nil || len(secret.Data["tls.crt"]) > maxClientChainBytes {

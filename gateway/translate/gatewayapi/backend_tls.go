@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The bounds of the CRD.
+// The limits that the BackendTLSPolicy CRD sets.
 const (
 	maxPolicyCAs   = 8
 	maxPolicyNames = 5
@@ -25,22 +25,23 @@ const (
 
 var absoluteURI = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$`)
 
-// readPolicy is what one version of a BackendTLSPolicy and its bundles come to. Its routes share it: a bundle is slow to parse.
+// readPolicy is a parsed BackendTLSPolicy together with its CA bundles. It is cached and shared by all routes, because parsing is slow.
 type readPolicy struct {
 	bundles []policyBundle
-	// refused makes Accepted false and closes the backends. unresolved makes ResolvedRefs false.
+	// If refused is set, the condition Accepted is false and the backends get no requests. If unresolved is set, ResolvedRefs is false.
 	refused, unresolved *fault
 	tls                 *model.BackendTLS
-	clients             map[snapshot.Key]policyClient // by Secret
+	clients             map[snapshot.Key]policyClient // keyed by the client certificate's Secret
 }
 
-// policyClient is a policy with the client certificate of a Gateway. tls is nil if that cannot be used.
+// policyClient holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if the certificate is unusable.
 type policyClient struct {
 	secret *snapshot.Secret
 	tls    *model.BackendTLS
 }
 
-// backendTLS returns the TLS of the policy for a resolved backend, or nil if there is none. With invalid, nothing may be sent to it.
+// backendTLS returns the TLS settings for a backend, or nil if no BackendTLSPolicy applies.
+// A non-empty invalid says why the policy cannot be enforced. The backend must then get no requests.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, invalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	policy := ctx.policyBehindAliases(service, port)
@@ -70,7 +71,8 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	return read.clients[key].tls, invalid
 }
 
-// oldestPolicy returns the one that wins a port of a Service, or with "" the whole Service.
+// oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if section is "".
+// If several policies have that target, the oldest wins.
 func (l *lookup) oldestPolicy(service snapshot.Key, section string) *snapshot.BackendTLSPolicy {
 	for _, p := range l.policies(service) {
 		if !isForeign(p) && targets(p, service, section) {
@@ -86,6 +88,7 @@ func targets(p *snapshot.BackendTLSPolicy, service snapshot.Key, section string)
 	})
 }
 
+// readPolicy parses a BackendTLSPolicy. It returns the cached result if neither the policy nor its CA bundles have changed.
 func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
 	v := &p.Spec.Validation
 	var bundles []policyBundle
@@ -98,6 +101,7 @@ func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
 	read := &readPolicy{bundles: bundles, clients: map[snapshot.Key]policyClient{}}
 	var tls model.BackendTLS
 	tls, read.refused = readValidation(v)
+	// Fail closed on unknown fields, because they might ask for stricter verification.
 	if why := unknownGuard(&p.Meta, guardsBackendTLS, ""); why != "" {
 		read.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
 	}
@@ -115,7 +119,7 @@ func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
 	return read
 }
 
-// readValidation reads all but the bundles.
+// readValidation converts spec.validation to TLS settings, except for the CA certificates.
 func readValidation(v *gatewayv1.BackendTLSPolicyValidation) (model.BackendTLS, *fault) {
 	refuse := func(field, message string) (model.BackendTLS, *fault) {
 		return model.BackendTLS{}, newFault("spec.validation."+field, gatewayv1.PolicyReasonInvalid, message+"; until then the backends get no requests")
@@ -149,13 +153,15 @@ func readValidation(v *gatewayv1.BackendTLSPolicyValidation) (model.BackendTLS, 
 	return tls, nil
 }
 
+// certifiedName normalizes a DNS name for certificate verification. It returns false for an empty or invalid name, and for an IP address.
 func certifiedName(text string) (string, bool) {
 	name, err := model.ParseHostName(text)
 	_, notAddress := netip.ParseAddr(text)
 	return string(name), err == nil && name != "" && notAddress != nil
 }
 
-// policyConditions judges a policy. One with several targets is accepted if it applies to any; the others are problems.
+// policyConditions returns the status conditions and the problems of a policy. The policy is accepted if it applies to at least one
+// of its targets. Each other target is reported as a problem.
 func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Condition, []problem.Problem) {
 	read := l.readPolicy(p)
 	c := newClaim(KindBackendTLSPolicy, &p.Meta)
@@ -181,6 +187,7 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 	}, c.Problems
 }
 
+// missedTarget returns the reason why the policy does not apply to a target, or nil if it applies.
 func (l *lookup) missedTarget(p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) *fault {
 	if ref.Group != "" || ref.Kind != kindService {
 		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKind(ref.Group, ref.Kind, kindService))

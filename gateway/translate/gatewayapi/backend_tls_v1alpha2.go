@@ -6,7 +6,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// asWritten returns a fault with the names that the fields have in the version of the policy.
+// asWritten translates the field names in an error to the v1alpha2 names, if the BackendTLSPolicy was written in that version.
+// For example, "spec.validation" becomes "spec.tls". The user then sees the names that are in the manifest.
 func asWritten(p *snapshot.BackendTLSPolicy, f *fault) *fault {
 	if f == nil || !p.V1alpha2 {
 		return f
@@ -19,18 +20,21 @@ func asWritten(p *snapshot.BackendTLSPolicy, f *fault) *fault {
 	return &renamed
 }
 
-// isForeign reports whether a policy names a Service of another namespace, which only v1alpha2 and unreadable manifests can.
+// isForeign reports whether a policy targets a Service in another namespace. That is only possible in v1alpha2 and in unreadable
+// manifests.
 func isForeign(p *snapshot.BackendTLSPolicy) bool {
 	return p.TargetNamespace != "" && p.TargetNamespace != p.Namespace
 }
 
-// foreignPolicy returns a policy of the route's or the Gateway's namespace for a port of a Service elsewhere, or nil. Such a policy
-// is not supported, but its author expects TLS. It must have no effect on the traffic of other namespaces.
+// foreignPolicy returns a policy that targets the Service port from the namespace of the route or of the Gateway, or nil.
+// Cross-namespace policies are not supported. But the author expects TLS, so the caller must not send plain text.
+// Policies in any third namespace are ignored, so that they cannot break other tenants' traffic.
 func (c *routeContext) foreignPolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {
 	for _, p := range c.policies(service) {
 		if !isForeign(p) || !targets(p, service, port) && !targets(p, service, "") {
 			continue
 		}
+		// Record that the result depends on the Gateway's namespace, so it cannot be reused for every Gateway.
 		if c.byNamespace = true; p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace {
 			return p
 		}

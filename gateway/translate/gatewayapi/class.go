@@ -11,12 +11,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// noParameters is the error message for a parametersRef in a GatewayClass or a Gateway.
 const noParameters = "headgate has no parameters of any kind; write settings into headgate.yaml and remove the reference; that also drops any restriction in the parameters, such as a private address"
 
+// controls reports whether a GatewayClass names headgate as its controller.
 func (s Source) controls(class *snapshot.GatewayClass) bool {
 	return class != nil && slices.Contains(s.ControllerNames, string(class.Spec.ControllerName))
 }
 
+// readClass re-evaluates a GatewayClass that has changed. It publishes the class's status and its problems.
+// It withdraws both if the class was deleted or belongs to another controller.
 func (r *reader) readClass(key snapshot.Key) {
 	r.changed(KindGatewayClass, key)
 	class := find(r.last.GatewayClasses, key)
@@ -38,8 +42,8 @@ func (r *reader) readClass(key snapshot.Key) {
 	}})
 }
 
-// supportedFeatures are all but those of meshes, sorted. The conformance suite runs the tests of each, so a new version of the
-// module cannot add one unnoticed.
+// supportedFeatures lists all Gateway API features except the service mesh features, sorted by name. The conformance suite tests
+// every listed feature, so it fails if an update of the gateway-api module adds a feature that headgate lacks.
 func supportedFeatures() []gatewayv1.SupportedFeature {
 	var list []gatewayv1.SupportedFeature
 	for f := range features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures) {

@@ -12,36 +12,38 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// routeContext is where the rules of one route are translated for one Gateway. Fields are named in full: "spec.rules[0].filters[1]".
+// routeContext holds the state for translating the rules of one route for one Gateway.
+// The field arguments of its methods are full paths, such as "spec.rules[0].filters[1]".
 type routeContext struct {
 	*lookup
 	kind string
 	meta *snapshot.Meta
-	// Of gateway, only the key and spec.tls are current: other changes do not translate routes again.
+	// Use only the key and spec.tls of gateway. Other fields may be outdated, because changing them does not re-translate the routes.
 	gateway *snapshot.Gateway
 
-	claim    *claim.Claim
+	claim    *claim.Claim // the result of the translation, which also collects its problems
 	faults   ruleFaults
-	services []snapshot.Key
-	// filters are those that are the same for all matches of their rule, and such lists, by field.
+	services []snapshot.Key // the Services that the route refers to
+	// filters caches translated filters and filter lists by field path, if they are the same for all matches of their rule.
 	filters map[string]*claim.Filters
 	// byNamespace is set once the outcome depends on the namespace of the Gateway.
 	byNamespace bool
-	// foreign is what other products ask of the route. ignoresForeign is set if the route accepts that risk.
+	// foreign lists the settings of other gateway products that apply to the route, and that headgate does not enforce.
+	// ignoresForeign is true if the route asks to be served anyway.
 	foreign        []foreign.Finding
 	ignoresForeign bool
-	replaces       string // the value of snapshot.Replaces
+	replaces       string // the annotation that lists the foreign policies for which the route has a headgate replacement
 	// sections are the name and the index of the rule that is being translated.
 	sections []string
 }
 
-// ruleFaults is what the translation of rules has found.
+// ruleFaults holds the errors that were found while translating a route's rules.
 type ruleFaults struct {
-	unresolved *fault // the first
+	unresolved *fault // the first reference that could not be resolved
 	invalid    []*fault
 }
 
-// backend resolves a reference. If it cannot, it reports why, sets Backend.Invalid and returns no port.
+// backend resolves a backendRef to a Service port. On failure, it reports the reason, sets Backend.Invalid and returns a nil port.
 func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReference) (claim.Backend, *snapshot.ServicePort) {
 	fail := func(reason gatewayv1.RouteConditionReason, message string) (claim.Backend, *snapshot.ServicePort) {
 		c.unresolved(field, reason, message)
@@ -79,7 +81,7 @@ func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReferenc
 			others = append(others, port.Number)
 		}
 	}
-	if service.Type == snapshot.ServiceExternalName { // it need not list its ports
+	if service.Type == snapshot.ServiceExternalName { // an ExternalName Service need not list its ports
 		return backend, &snapshot.ServicePort{Number: backend.PortNumber, Protocol: protocol}
 	}
 	message := fmt.Sprintf("Service %s has no %s port %d; add it", key, protocol, number)
@@ -89,7 +91,7 @@ func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReferenc
 	return fail(gatewayv1.RouteReasonBackendNotFound, message)
 }
 
-// unresolved makes ResolvedRefs false.
+// unresolved reports a broken reference, which makes the route's ResolvedRefs condition false.
 func (c *routeContext) unresolved(field string, reason gatewayv1.RouteConditionReason, message string) {
 	c.addUnresolved(newFault(field, reason, message))
 }
@@ -101,11 +103,12 @@ func (c *routeContext) addUnresolved(f *fault) {
 	}
 }
 
-// unsupported and incompatible make the rule of the field invalid. Its paths are served as the caller returns them.
+// unsupported marks the rule that contains the field as invalid in the route's status. The caller decides how the rule is served.
 func (c *routeContext) unsupported(field, message string) {
 	c.invalidate(newFault(field, gatewayv1.RouteReasonUnsupportedValue, message))
 }
 
+// incompatible is like reportUnsupported, but for filters that cannot be combined.
 func (c *routeContext) incompatible(field, message string) {
 	c.invalidate(newFault(field, gatewayv1.RouteReasonIncompatibleFilters, message))
 }
@@ -115,7 +118,7 @@ func (c *routeContext) invalidate(f *fault) {
 	c.faults.invalid = append(c.faults.invalid, f)
 }
 
-// warn reports something that changes no condition.
+// warn reports a problem that does not affect the status conditions.
 func (c *routeContext) warn(field, message string) {
 	c.claim.Problems = append(c.claim.Problems, c.claim.Warning(field, problem.DoubtfulInput, message))
 }

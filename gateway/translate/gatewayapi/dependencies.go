@@ -8,22 +8,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An evaluation reads objects, by kind and key, or one of these derived facts.
+// Translation is incremental: an object is translated again only if something that it has read changes. Each dependency is a kind
+// and a key. Besides real kinds such as "Service", there are these pseudo-kinds for derived data.
 const (
-	listedSecret    = "listed Secret"  // one that the watch need not be asked for
-	grantsIn        = "grants in"      // a namespace, as the name of the key
-	foreignIn       = "foreign in"     // likewise: the policies of other products
-	policiesOf      = "policies of"    // a Service
-	resolutionOf    = "resolution of"  // a DNS name, as the name of the key
-	gatewaysOf      = "gateways of"    // a Service: those that route to it
-	defaultGateways = "default ones"   // without a key
-	regexVerdicts   = "regex verdicts" // without a key
-	unreadKinds     = "unread kinds"   // without a key
-	foreignObjects  = "foreign ones"   // without a key: all objects that mappings may name
-	storedNames     = "stored names"   // without a key: the names that have a certificate in ACME's store
+	listedSecret    = "listed Secret"  // a Secret that is known without asking the watcher for it
+	grantsIn        = "grants in"      // the ReferenceGrants in the namespace Key.Name
+	foreignIn       = "foreign in"     // other products' policies in the namespace Key.Name
+	policiesOf      = "policies of"    // the BackendTLSPolicies of a Service
+	resolutionOf    = "resolution of"  // the DNS result for Key.Name
+	gatewaysOf      = "gateways of"    // the Gateways that route to a Service
+	defaultGateways = "default ones"   // the list of default Gateways (no key)
+	regexVerdicts   = "regex verdicts" // the proxy's validation results for regexes (no key)
+	unreadKinds     = "unread kinds"   // the kinds of objects that could not be read (no key)
+	foreignObjects  = "foreign ones"   // other products' objects that headgate.yaml may map (no key)
+	storedNames     = "stored names"   // the names that have a certificate in the ACME store (no key)
 )
 
-// relation maps a key to a set, and holds no empty set.
+// relation maps each key to a set of values. Empty sets are removed.
 type relation[K, V comparable] map[K]map[V]struct{}
 
 func (r relation[K, V]) add(key K, member V) {
@@ -47,12 +48,12 @@ func (r relation[K, V]) take(key K) map[V]struct{} {
 	return members
 }
 
-// dependencies knows which objects must be evaluated again.
+// dependencies tracks which objects must be translated again. A "reader" is an object whose translation has read a dependency.
 type dependencies struct {
-	reads   map[claim.Key][]claim.Key
-	readers map[string]relation[snapshot.Key, claim.Key] // by the kind that is read
-	stale   relation[string, snapshot.Key]               // by kind
-	lists   map[string][]snapshot.Key                    // cache of keysRead
+	reads   map[claim.Key][]claim.Key                    // the dependencies of each reader
+	readers map[string]relation[snapshot.Key, claim.Key] // the readers of each dependency, by its kind and key
+	stale   relation[string, snapshot.Key]               // the objects to translate again, by kind
+	lists   map[string][]snapshot.Key                    // cached results of keysRead
 }
 
 func newDependencies() dependencies {
@@ -81,14 +82,14 @@ func (d *dependencies) forget(reader claim.Key) {
 	delete(d.reads, reader)
 }
 
-// changed makes all who have read something stale.
+// changed marks all readers of a dependency as stale.
 func (d *dependencies) changed(kind string, key snapshot.Key) {
 	for reader := range d.readers[kind][key] {
 		d.stale.add(reader.Kind, reader.Key)
 	}
 }
 
-// keysRead lists the objects of a kind that were asked for and can exist, sorted.
+// keysRead returns the sorted keys of all dependencies of one kind. It omits keys that are not valid object names.
 func (d *dependencies) keysRead(kind string) []snapshot.Key {
 	list, known := d.lists[kind]
 	if !known {

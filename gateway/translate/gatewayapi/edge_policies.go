@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// policiesOn lists the policies that a version of an object names in its annotations.
+// policiesOn lists the EdgePolicies that an object references in its annotation. If the reference was put into the labels or into
+// spec.infrastructure by mistake, the list gets an entry that marks it as misplaced, so that it is not silently ignored.
 func policiesOn(key claim.Key, o snapshot.Object) []claim.PolicyRef {
 	marks := writtenMarks(o)
 	refs := edgepolicy.Named(key, marks.Annotations)
@@ -22,7 +23,8 @@ func policiesOn(key claim.Key, o snapshot.Object) []claim.PolicyRef {
 	return refs
 }
 
-// withDraftPolicies adds those that only the draft of the object names.
+// withDraftPolicies lists the policies of an object and of its draft. While a manifest has a mistake, its last good version is served,
+// and the draft is the readable part of the new version. A policy that only the draft references must apply too.
 func withDraftPolicies(key claim.Key, o snapshot.Object) []claim.PolicyRef {
 	refs := policiesOn(key, o)
 	if draft := o.Metadata().Draft; draft != nil {
@@ -31,8 +33,8 @@ func withDraftPolicies(key claim.Key, o snapshot.Object) []claim.PolicyRef {
 	return refs
 }
 
-// readPolicies gives each listener the policies of the Gateway, and then those of its ListenerSet. For each of the two, those of
-// the configuration come before those that the object names.
+// readPolicies sets the EdgePolicies of each listener. The order is: the Gateway's policies, the ListenerSet's, and the listener's own.
+// Within the first two groups, policies from headgate.yaml come before policies from annotations.
 func (g *gateway) readPolicies(l *lookup) {
 	g.claim.Policies = slices.Concat(l.configuredFor(classKey(g.gateway), nil), g.configured(l), withDraftPolicies(g.key(), g.gateway))
 	for _, p := range g.members {
@@ -50,7 +52,7 @@ func (g *gateway) readPolicies(l *lookup) {
 	}
 }
 
-// configured lists the policies that the configuration attaches to all listeners of a Gateway or ListenerSet.
+// configured lists the policies that headgate.yaml attaches to all listeners of a Gateway or ListenerSet.
 func (p *parent) configured(l *lookup) []claim.PolicyRef {
 	var names []string
 	for _, one := range p.listeners {
@@ -59,7 +61,8 @@ func (p *parent) configured(l *lookup) []claim.PolicyRef {
 	return append(l.configuredFor(p.key(), names), p.replacements...)
 }
 
-// lacksPolicy reports whether a problem of a route makes ResolvedRefs false. gateway/compose looks policies up.
+// lacksPolicy reports whether a problem means that a route's policy is unavailable, which makes the ResolvedRefs condition false.
+// These problems come from gateway/compose, which resolves the policy references after this package has run.
 func lacksPolicy(p *problem.Problem) bool {
 	switch p.Reason {
 	case problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady, problem.InvalidPolicy, problem.PathNotDelegated,

@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// history is all that a reader takes from earlier snapshots.
+// history remembers earlier versions of routes. If an edit makes a route invalid, its last valid rules can then still be served.
 type history struct {
-	// valid has the newest version of each route whose rules were all valid, and outdated those of them that have a successor.
+	// valid holds the newest fully valid version of each route. outdated holds the subset that a newer, invalid version has replaced.
 	valid, outdated map[claim.Key]snapshot.Object
 }
 
@@ -24,7 +24,7 @@ func (h history) drop(key claim.Key) {
 	delete(h.outdated, key)
 }
 
-// fallback is an earlier version of a route whose rules are served, and the faults of the newest.
+// fallback records that an earlier version of a route is served, because the newest version has these faults.
 type fallback struct {
 	to     snapshot.Object
 	faults []*fault
@@ -32,7 +32,7 @@ type fallback struct {
 
 func (f *fallback) String() string { return ServedRules(f.to) + " are served" }
 
-// ServedRules names the rules of Status.Fallback. Manifests have no generation.
+// ServedRules describes the earlier version of a route in messages. Objects from manifest files have no generation.
 func ServedRules(o snapshot.Object) string {
 	if generation := o.Metadata().Generation; generation > 0 {
 		return fmt.Sprintf("the last valid rules (generation %d)", generation)
@@ -40,8 +40,9 @@ func ServedRules(o snapshot.Object) string {
 	return "the last valid rules"
 }
 
-// chooseRules takes the claim and paths of the newest version of a route, and returns the claim to serve. Earlier rules are
-// translated anew, so that they keep nothing which others have withdrawn.
+// chooseRules decides whether to serve the newest version of a route or its last valid version. It takes the translation
+// (the "claim") of the newest version, and returns the claim to serve. The earlier version is translated again instead of being cached,
+// so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
 func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := t.key()
 	unresolved := t.bindings[0].unresolved
@@ -53,6 +54,7 @@ func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) 
 		return newest
 	}
 	valid := r.history.valid[key]
+	// Do not fall back if there is no earlier version, if the route was recreated, or if it is a non-HTTP route without backends.
 	if valid == nil || valid == t.object || valid.Metadata().UID != t.meta.UID || t.paths == nil && lacksBackends(t.backends) {
 		r.history.drop(key)
 		return newest
@@ -73,7 +75,8 @@ func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) 
 	return c
 }
 
-// joinProblems says of each problem that only one version has, which one that is.
+// joinProblems merges the problems of the served version and the newest version.
+// If only one version has a problem, the message is extended to say which.
 func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Problem {
 	const inServed, inNewest = 1, 2
 	where := map[problem.Problem]int{}
@@ -97,8 +100,8 @@ func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Prob
 	return all
 }
 
-// judgeRegexes returns a fault for each regular expression that the proxy has not accepted, and a problem for each that it has
-// rejected. It asks for the missing verdicts in the claim.
+// judgeRegexes returns a fault for each regular expression that the proxy has not yet accepted, and a problem for each that it has
+// rejected. It adds patterns that the proxy has not seen yet to c.Unchecked, which requests their validation.
 func (r *reader) judgeRegexes(t *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
 	for i := range paths {
 		for _, pattern := range paths[i].Regexes() {
@@ -120,11 +123,13 @@ func (r *reader) judgeRegexes(t *route, c *claim.Claim, paths []claim.Path) (fau
 	return faults, rejected
 }
 
+// UseRegexVerdicts sets the function that looks up the proxy's validation results, and re-evaluates the routes that wait for one.
 func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 	r.regexVerdict = verdict
 	r.changed(regexVerdicts, snapshot.Key{})
 }
 
+// Keep exports the last valid versions of currently invalid routes, so that they survive a restart.
 func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	byKey := func(a, b snapshot.Object) int { return a.Metadata().Compare(b.Metadata().Key) }
 	for _, o := range slices.SortedFunc(maps.Values(r.history.outdated), byKey) {
@@ -143,6 +148,7 @@ func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	}
 }
 
+// Restore imports the route versions that Keep has exported.
 func (r *reader) Restore(kept snapshot.Kept) []*claim.Claim {
 	rememberAll(r, kept.HTTPRoutes)
 	rememberAll(r, kept.GRPCRoutes)
@@ -158,6 +164,7 @@ func rememberAll[T snapshot.Object](r *reader, routes []T) {
 	}
 }
 
+// Inherit copies the last valid route versions from the reader that this reader replaces.
 func (r *reader) Inherit(from claim.Reader) {
 	if before, ok := from.(*reader); ok {
 		for _, o := range before.history.valid {
@@ -166,7 +173,7 @@ func (r *reader) Inherit(from claim.Reader) {
 	}
 }
 
-// remember leaves it to the next Read to find out whether the route still exists, and has a successor.
+// remember stores a valid version of a route. The next Read checks whether the route still exists and whether it has changed.
 func (r *reader) remember(o snapshot.Object) {
 	key := routeOf(o).key()
 	r.history.valid[key] = o

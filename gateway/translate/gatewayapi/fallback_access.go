@@ -8,15 +8,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ruleAccess is what decides whom a rule admits.
+// ruleAccess holds the parts of a route rule that decide who can reach what: its matches, and a fingerprint of its access checks (guards).
 type ruleAccess struct {
 	matches any
 	guards  string
 }
 
-// standsInFor reports whether the rules of t are a better answer than those of a newer version with these faults. They are not if
-// gateway/compose would have to close some of them, or if they were meant for another place.
+// standsInFor reports whether it is safe to keep serving t, the last valid version of a route, in place of a newer, invalid version.
+// It is not safe if the newer version adds access checks that t lacks, or if t would expose a rule that the author has removed.
 func (t *route) standsInFor(newer *route, faults []*fault) bool {
+	// An unknown field in the newer version might be an access check.
 	if unknownGuard(newer.meta, guardsSection, "") != "" {
 		return false
 	}
@@ -33,7 +34,8 @@ func (t *route) standsInFor(newer *route, faults []*fault) bool {
 			}
 		}
 	}
-	// A withdrawn rule must neither appear on other hosts, nor stay as an exception from a guard.
+	// A removed rule must not be served if the route has moved to other parents or host names. Nor may it be served if the route has
+	// access checks, because it could bypass them. In that second case, a rule that merely became invalid does not count as removed.
 	moved := !equality.Semantic.DeepEqual(t.common, newer.common) || !slices.Equal(t.hostnames, newer.hostnames)
 	invalid, _ := invalidRules(faults)
 	for i, rule := range before {
@@ -44,7 +46,7 @@ func (t *route) standsInFor(newer *route, faults []*fault) bool {
 	return true
 }
 
-// in takes an empty list for a missing one, as last-good.json does.
+// in reports whether rules contains an equal rule. Empty and nil lists are equal, because storing a route as JSON loses that difference.
 func (a ruleAccess) in(rules []ruleAccess) bool {
 	return slices.ContainsFunc(rules, func(other ruleAccess) bool {
 		return equality.Semantic.DeepEqual(a.matches, other.matches) && a.guards == other.guards
@@ -62,7 +64,7 @@ func accessOf(o snapshot.Object) []ruleAccess {
 		for _, rule := range o.Spec.Rules {
 			rules = append(rules, ruleAccess{atLeastOne(rule.Matches), grpcGuards(&rule)})
 		}
-	default: // without matches, a route shows its backends whole
+	default: // TCP, UDP and TLS routes have no matches, so each backend counts as a rule
 		for _, ref := range slices.Concat(routeOf(o).backends...) {
 			if value(ref.Weight, 1) != 0 {
 				rules = append(rules, ruleAccess{matches: ref.BackendObjectReference})

@@ -10,13 +10,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxMessageBytes keeps a status with all its conditions far below what the API server stores.
+// maxMessageBytes limits a condition's message, so that a whole status stays far below the API server's size limit.
 const maxMessageBytes = 1024
 
-// fault is why a condition does not hold. It becomes that condition and a problem, with the same reason. nil means no fault.
+// fault is an error in a Gateway API object. It is reported twice with the same reason: as a condition in the object's status,
+// and as a problem in Events and `headgate status`. A nil *fault means that there is no error.
 type fault struct {
 	field, reason, message string
-	// missing becomes problem.Problem.Missing.
+	// missing identifies the object whose absence causes the fault, if any.
 	missing problem.Ref
 	// stillServed is set if the object goes on serving in spite of the fault.
 	stillServed bool
@@ -28,7 +29,7 @@ func (f *fault) waitsFor(kind string, key snapshot.Key) *fault {
 	return f
 }
 
-// problemOf converts the fault into a problem of a claim.
+// problemOf converts the fault into a problem of the object that the claim was translated from.
 func (f *fault) problemOf(c *claim.Claim) problem.Problem {
 	p := c.Problem(f.field, problem.Reason(f.reason), f.message)
 	p.Missing = f.missing
@@ -49,7 +50,7 @@ func (f *fault) String() string {
 	return f.field + ": " + f.message
 }
 
-// addProblems adds the faults that are not nil to a claim.
+// addProblems adds each non-nil fault to the problems of a claim.
 func addProblems(c *claim.Claim, faults ...*fault) {
 	for _, f := range faults {
 		if f != nil {
@@ -58,7 +59,7 @@ func addProblems(c *claim.Claim, faults ...*fault) {
 	}
 }
 
-// holdsUnless makes a condition that is true without a fault.
+// holdsUnless builds a status condition that is True if f is nil, and otherwise False with the reason and message of f.
 func holdsUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
 	if f == nil {
 		return holdsBecause(meta, name, newFault("", name, ""))
@@ -68,7 +69,7 @@ func holdsUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condit
 	return c
 }
 
-// holdsBecause makes a condition that is true.
+// holdsBecause builds a status condition that is True, with the reason and message of f.
 func holdsBecause[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
 	message := f.String()
 	if len(message) > maxMessageBytes {

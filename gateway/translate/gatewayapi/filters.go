@@ -21,7 +21,8 @@ const maxFilters = 16
 
 var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and shared by most paths
 
-// httpFilters reads the filters of a rule or of a backend, for one match of the rule.
+// httpFilters translates the HTTPRoute filters of a rule or a backend, for one match of the rule.
+// Results are cached by field path, except for rewrites and redirects, which depend on the matched path.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
 	if known := ctx.filters[field]; known != nil {
 		return known
@@ -39,7 +40,7 @@ func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteF
 		if one == nil {
 			r := filter.Rule{Route: filterContext{ctx}, Field: at, Match: match}
 			ctx.readFilter(&r, filters[i])
-			one = new(r.Filters) // the claim must not keep the reader alive
+			one = new(r.Filters) // copy it, so that the result does not keep r and its context in memory
 		}
 		if filters[i].URLRewrite != nil || filters[i].RequestRedirect != nil {
 			byMatch = true
@@ -70,6 +71,7 @@ func asHTTPFilters(filters []gatewayv1.GRPCRouteFilter) []gatewayv1.HTTPRouteFil
 	return same
 }
 
+// incompatibleFilters returns the reason why the filters cannot be used together, or "" if they can.
 func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {
 	if len(filters) > maxFilters {
 		return fmt.Sprintf("there are %d filters; write at most %d", len(filters), maxFilters)
@@ -87,7 +89,7 @@ func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {
 	return ""
 }
 
-// kindOf returns the kind that reads a type of filter, or nil.
+// kindOf returns the headgate filter that implements a Gateway API filter type, or nil.
 func kindOf(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
 	kinds := all.Kinds()
 	if at := slices.IndexFunc(kinds, func(k filter.Kind) bool { return k.GatewayAPI.Type == name && name != "" }); at >= 0 {
@@ -105,11 +107,14 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 	default:
 		r.Refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.6", f.Type)
 	}
+	// Read clears the settings that it has consumed, so any remaining settings belong to another filter type.
 	if f != (gatewayv1.HTTPRouteFilter{Type: f.Type}) {
 		r.Refuse("", "the filter also has the settings of another type; write a filter for each")
 	}
 }
 
+// readExtension translates an ExtensionRef filter. It must name an EdgePolicy, or another product's object that headgate.yaml maps
+// to policies. Any other reference fails closed, because it may be an access check.
 func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectReference) {
 	if ref.Group == snapshot.PolicyGroup && ref.Kind == snapshot.KindEdgePolicy {
 		r.Filters.Policies = []claim.PolicyRef{edgepolicy.Ref(c.claim.Key(), r.Field, string(ref.Name))}
@@ -132,6 +137,7 @@ type filterContext struct{ *routeContext }
 func (c filterContext) Unsupported(field, message string) { c.unsupported(field, message) }
 func (c filterContext) Warn(field, message string)        { c.warn(field, message) }
 
+// Callee resolves a backend that a filter calls itself, such as a mirror or an authentication server.
 func (c filterContext) Callee(field string, ref gatewayv1.BackendObjectReference) claim.Callee {
 	backend, port := c.backend(field, ref)
 	to := claim.Callee{Backend: backend, Settings: &claim.Settings{}, HTTP2: c.kind == KindGRPCRoute}
@@ -141,7 +147,7 @@ func (c filterContext) Callee(field string, ref gatewayv1.BackendObjectReference
 	return to
 }
 
-// mergeFilters gives the filters that do what first does, and then what second does. Neither is changed.
+// mergeFilters returns filters that apply first and then second. It modifies neither argument.
 func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	if second == noFilters {
 		return first
@@ -155,7 +161,7 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	both.Callees = slices.Concat(first.Callees, second.Callees)
 	both.Policies = slices.Concat(first.Policies, second.Policies)
 	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
-		both.Bytes += len(second.Callees) * filter.Size(rewritten) // each of the calls gets the new path
+		both.Bytes += len(second.Callees) * filter.Size(rewritten) // each call stores its own copy of the rewritten path
 	}
 	for _, f := range second.List {
 		if merger, is := f.(filter.Merger); is {

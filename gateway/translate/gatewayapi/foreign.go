@@ -14,16 +14,18 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxForeignProblems bounds what is reported of one object: any number of policies may target it.
+// maxForeignProblems limits the problems that are reported for one object, because any number of policies may target it.
 const maxForeignProblems = 16
 
-// foreignIndex finds what other products ask of an object.
+// foreignIndex finds the "foreign" settings of an object: policies and annotations that were written for other gateway products.
+// Each setting is a foreign.Finding. headgate does not enforce them. So if one restricts access, the affected routes are closed
+// (they reject all requests) until the user replaces the setting or accepts the risk.
 type foreignIndex struct {
 	annotations *foreign.Reader
-	ignore      bool
-	// policies are by the namespace and name of their targets; selectors have no name.
+	ignore      bool // the administrator accepts that risk for all objects
+	// policies is keyed by the namespace and name of each target. A target with a label selector has an empty name.
 	policies relation[snapshot.Key, *snapshot.ForeignPolicy]
-	mappings foreign.Mappings
+	mappings foreign.Mappings // the replacements that headgate.yaml defines
 	// objects is nil unless mappings.Adopting is set.
 	objects *foreign.Objects
 }
@@ -68,8 +70,8 @@ func foreignTargets(p *snapshot.ForeignPolicy) (keys []snapshot.Key) {
 	return keys
 }
 
-// foreignPolicies returns the findings of the policies in the namespace of an object that target it as a kind and name. Those of
-// other namespaces count for nothing: anybody could close anything with them.
+// foreignPolicies returns a finding for each foreign policy that targets the given kind and name, or that selects the labels.
+// Only policies in the object's own namespace count. Otherwise any tenant could close another tenant's routes.
 func (l *lookup) foreignPolicies(on claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
 	l.dependOn(foreignIn, snapshot.Key{Name: on.Namespace})
 	for _, wanted := range []string{name, ""} {
@@ -85,8 +87,9 @@ func (l *lookup) foreignPolicies(on claim.Key, kind, name string, labels map[str
 	return findings
 }
 
-// foreignOn adds the policies of an object to other findings, and applies what its annotations and the configuration accept or
-// replace. The caller must attach the replacements. class is the zero value unless the object is a Gateway.
+// foreignOn adds an object's foreign policies to the given findings. It then removes the findings that annotations or headgate.yaml
+// replace, and marks the rest as accepted if the user accepts the risk. The caller must attach the returned replacement policies.
+// class is the zero value unless the object is a Gateway.
 func (l *lookup) foreignOn(
 	on, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
 ) (rest []foreign.Finding, replacements []claim.PolicyRef) {
@@ -107,7 +110,7 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 	}
 }
 
-// readForeign finds what closes each listener. What is for the whole Gateway also covers its ListenerSets.
+// readForeign finds the foreign setting, if any, that closes each listener. A setting for the whole Gateway also covers its ListenerSets.
 func (g *gateway) readForeign(l *lookup) {
 	o := g.gateway
 	read := l.index.foreign.annotations.Read
@@ -132,7 +135,7 @@ func (g *gateway) readForeign(l *lookup) {
 	}
 }
 
-// lacksSection warns of a policy for a listener that does not exist.
+// lacksSection reports whether a finding names a listener that does not exist, and adds a warning if so.
 func (p *parent) lacksSection(f foreign.Finding) bool {
 	if f.Section == "" || slices.ContainsFunc(p.listeners, func(l *listener) bool { return string(l.spec.Name) == f.Section }) {
 		return false
@@ -156,7 +159,8 @@ func plainTexts[K, V ~string](in map[K]V) map[string]string {
 	return out
 }
 
-// marksOf returns the labels and annotations of a Gateway, a ListenerSet or a route, together with those of its draft.
+// marksOf returns the labels and annotations ("marks") of a Gateway, ListenerSet or route. If the object has a draft, which is a newer
+// version whose manifest has a mistake, the draft's marks are merged in. Foreign settings are ignored only if both versions ask for that.
 func marksOf(o snapshot.Object) snapshot.Marks {
 	marks := writtenMarks(o)
 	if draft := o.Metadata().Draft; draft != nil {
@@ -182,8 +186,8 @@ func overlaid(below, above map[string]string) map[string]string {
 	return both
 }
 
-// foreignOnRules returns the findings for the rules of a version. A policy for a rule that the version lacks covers all: its name may
-// have a mistake, and older CRDs drop the names of rules.
+// foreignOnRules returns the findings for the rules of one version of the route. A policy that names an unknown rule applies to all
+// rules, because the name may be mistyped, and because older CRDs drop rule names.
 func (t *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
 	marks := marksOf(t.object)
 	ofAnnotations := t.lookup.index.foreign.annotations.Read(t.key(), marks.Annotations)
@@ -210,7 +214,8 @@ func (t *route) ruleNames() (names []string) {
 	return names
 }
 
-// closedBy makes ResolvedRefs false for a finding, and returns why requests fail. f may be nil.
+// closedBy makes the ResolvedRefs condition false because of a finding, and returns the reason why requests fail.
+// For a nil finding, it does nothing and returns "".
 func (f *ruleFaults) closedBy(finding *foreign.Finding, c *claim.Claim) string {
 	if finding == nil {
 		return ""
@@ -225,7 +230,7 @@ func (f *ruleFaults) closedBy(finding *foreign.Finding, c *claim.Claim) string {
 func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) string {
 	key := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	service := c.service(key)
-	// Only entries that target the Service replace its findings, and gateway/compose attaches those.
+	// Discard the replacements: only mappings that target the Service itself can apply, and gateway/compose attaches their policies.
 	marks := snapshot.Marks{Annotations: service.Annotations}
 	findings, _ := c.foreignOn(keyOf(kindService, key), claim.Key{}, marks, foreign.OfService(service))
 	if key.Namespace == c.meta.Namespace {
@@ -238,7 +243,7 @@ func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) str
 	return c.faults.closedBy(foreign.Closing(findings, ""), c.claim)
 }
 
-// unserved returns filters that answer with an error in place of access control, or the same ones if why is "".
+// unserved returns a copy of the filters that rejects all requests for the given reason. If why is "", it returns them unchanged.
 func unserved(filters *claim.Filters, why string) *claim.Filters {
 	if why == "" {
 		return filters
@@ -249,7 +254,7 @@ func unserved(filters *claim.Filters, why string) *claim.Filters {
 	return &closed
 }
 
-// pathsOn returns the paths of a route as they are on a listener.
+// pathsOn returns the paths of a route for one listener. If a foreign setting closes the listener, they reject all requests.
 func pathsOn(l *listener, paths []claim.Path) []claim.Path {
 	if l.foreign == nil {
 		return paths
@@ -261,7 +266,7 @@ func pathsOn(l *listener, paths []claim.Path) []claim.Path {
 	return paths
 }
 
-// refusing returns backends that refuse their share of the connections, or the same ones if why is "".
+// refusing returns a copy of the backends that rejects all connections for the given reason. If why is "", it returns them unchanged.
 func refusing(backends []claim.StreamBackend, why string) []claim.StreamBackend {
 	if why == "" {
 		return backends
@@ -273,7 +278,7 @@ func refusing(backends []claim.StreamBackend, why string) []claim.StreamBackend 
 	return backends
 }
 
-// reportListeners reports what closes the listeners that the route is attached to.
+// reportListeners adds a problem to the route for each foreign setting that closes one of its listeners.
 func (b *binding) reportListeners(c *claim.Claim) {
 	var last *foreign.Finding
 	for _, a := range b.attached {

@@ -14,21 +14,22 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// parent is what routes attach to: a Gateway of ours, or a ListenerSet that names one.
+// parent is an object that routes attach to: a Gateway that headgate serves, or a ListenerSet of such a Gateway.
 type parent struct {
-	claim      *claim.Claim
+	claim      *claim.Claim // the translated object, with its problems
 	gateway    *snapshot.Gateway
 	controller gatewayv1.GatewayController
-	// refused says why it is not accepted, whatever its listeners are. A refused ListenerSet has none.
+	// refused says why the object as a whole is not accepted. A refused ListenerSet has no listeners here.
 	refused   *fault
 	listeners []*listener
-	// replacements are the policies that the configuration attaches in place of its foreign annotations.
+	// replacements are the policies that headgate.yaml attaches in place of annotations for other gateway products.
 	replacements []claim.PolicyRef
 }
 
 func (p *parent) key() claim.Key { return p.claim.Key() }
 
-// sameForRoutes reports whether routes would attach to both alike.
+// sameForRoutes reports whether two versions of a parent are equal in everything that affects routes.
+// If they are, the routes need not be translated again.
 func (p *parent) sameForRoutes(o *parent) bool {
 	return o != nil && p.controller == o.controller && p.gateway.Key == o.gateway.Key && reflect.DeepEqual(p.gateway.Spec.TLS, o.gateway.Spec.TLS) &&
 		reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(o.gateway).Spec.TLS) &&
@@ -40,21 +41,22 @@ func (p *parent) sameForRoutes(o *parent) bool {
 // gateway is a Gateway together with its ListenerSets.
 type gateway struct {
 	*parent
-	// members are the Gateway and then its sets, in the order of precedence.
+	// members lists the Gateway and then its ListenerSets, in order of precedence.
 	members []*parent
-	// unresolved is about the client certificate for backends.
+	// unresolved is set if the client certificate for connections to backends cannot be used.
 	unresolved *fault
-	wishes     []addressWish
-	acme       claim.ACMEWish // holds for its sets, too
-	frontends  map[gatewayv1.PortNumber]*frontend
+	wishes     []addressWish                      // the entries of spec.addresses
+	acme       claim.ACMEWish                     // the ACME settings, which also apply to the ListenerSets
+	frontends  map[gatewayv1.PortNumber]*frontend // the client certificate validation of each port
 }
 
+// readGateways translates all Gateways that have changed, and marks the affected routes for translation.
 func (r *reader) readGateways() {
 	stale := r.stale.take(KindGateway)
 	if len(stale) == 0 {
 		return
 	}
-	// A set may move from one Gateway to another, so all leave before any comes back.
+	// Remove all changed Gateways before adding any of them again, because a ListenerSet may have moved between two of them.
 	before := map[claim.Key]*parent{}
 	for key := range stale {
 		if g := r.gateways[key]; g != nil {
@@ -113,7 +115,8 @@ func (g *gateway) isDefault() bool {
 	return g.gateway.Spec.DefaultScope == gatewayv1.GatewayDefaultScopeAll
 }
 
-// readGateway returns no gateway for one that is not ours.
+// readGateway translates one Gateway. It returns nil if the Gateway is deleted or headgate does not serve it,
+// in the second case possibly with a warning about the GatewayClass.
 func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim) {
 	l := r.begin(keyOf(KindGateway, key))
 	o := find(r.last.Gateways, key)
@@ -134,14 +137,15 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g.frontends = map[gatewayv1.PortNumber]*frontend{}
 	g.members = []*parent{g.parent}
 	var addresses *claim.Addresses
-	if adopted != nil { // its parameters are for the other controller, too
+	// An adopted Gateway was taken over from another controller. Its addresses and parameters were meant for that controller, so skip them.
+	if adopted != nil {
 		addresses = g.adoptAddresses(adopted)
 	} else {
 		addresses, g.refused = g.readAddresses()
 		g.refused = cmp.Or(g.refused, checkParameters(class, o))
 	}
 	g.refused = cmp.Or(g.refused, countListeners(o.Spec.Listeners))
-	// Addresses of ours in the status show that the Gateway has been served: a wrong edit does not take it down.
+	// If headgate has written addresses into the status, the Gateway is already in service. An invalid edit must not take it down.
 	if g.refused == nil || o.Status.Ours && len(o.Status.Addresses) > 0 {
 		c.Addresses = addresses
 		c.Gateway = &claim.Gateway{}
@@ -187,6 +191,7 @@ func countListeners(listeners []gatewayv1.Listener) *fault {
 	return nil
 }
 
+// readSets adds the Gateway's ListenerSets to its members, oldest first.
 func (g *gateway) readSets(l *lookup) {
 	var allowed namespaceFilter
 	if a := g.gateway.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
