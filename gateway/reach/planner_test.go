@@ -14,6 +14,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// These tests run the planner in a simulated network (newWorld). The nodes n1 to n3 are 10.50.0.11 to .13, on the host's subnet. Node
+// i has the pod CIDR 10.244.i.0/24 and the pod 10.244.i.2 of the Service w.web.
+//
+// w.expect(routes, peers) runs the planner until it is stable, and compares the routes that it has added and the endpoints that it has
+// chosen. expectNow compares without running. The prefixes "10.244." and "10.50.0." are left out:
+//
+//	1.0/24>11   a route to 10.244.1.0/24 via 10.50.0.11
+//	1.2         the pod 10.244.1.2
+//	13:30000*2  the NodePort 10.50.0.13:30000 with weight 2
+//
+// w.expectWay(node, method, text) checks the node's line in the report. w.drops selects the packets that a firewall drops.
 const (
 	twoRoutes    = "1.0/24>11 2.0/24>12"
 	allRoutes    = twoRoutes + " 3.0/24>13"
@@ -33,6 +44,7 @@ func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 	w.expect(allRoutes, allPods)
 }
 
+// The administrator has added a correct route for n1 and a wrong one for n2. The planner overrides neither.
 func TestRoutesMadeByHand(t *testing.T) {
 	w := newWorld(t)
 	w.Host.Routes = []reach.ForeignRoute{
@@ -59,6 +71,7 @@ func TestRouteThenProbeThenPeer(t *testing.T) {
 	w.expectNow(more, allPods+" 4.2")
 }
 
+// Node n3 is deleted. Its route stays while its pod is listed, then until the proxy has applied the change, and then for the drain time.
 func TestPeerThenDrainThenRoute(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
@@ -102,6 +115,7 @@ func TestARestartChangesNothing(t *testing.T) {
 	}
 }
 
+// An earlier run has left three routes via n3. Those that misdirect a pod are fixed at once, and the unused one is drained.
 func TestStaleRoutes(t *testing.T) {
 	w := newWorld(t)
 	w.Observed.Routes = map[netip.Prefix]reach.RouteState{}
@@ -116,6 +130,7 @@ func TestStaleRoutes(t *testing.T) {
 	w.expectWay("n1", reach.WayDefault, "reach.routes is off")
 }
 
+// The VIP process installs the routes. While it is down, NodePorts are used.
 func TestWithoutTheVIPProcess(t *testing.T) {
 	w := newWorld(t)
 	w.Observed.Unavailable, w.web.NodePort = "gone", 30000
@@ -163,6 +178,7 @@ func TestCalicoMigratesToItsV3CRDs(t *testing.T) {
 	}
 }
 
+// A pod on n2 has an address from n3's pod CIDR, as Calico allows. It gets a /32 route, unless a pod on n3 has the same address.
 func TestABorrowedAddress(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
@@ -206,7 +222,7 @@ func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 	}
 	w.drops = func(a netip.AddrPort) bool { return cidr("10.244.1.0/29").Contains(a.Addr()) }
 	w.settle()
-	w.expectWay("n1", reach.WayRoute, "pods do not answer") // three more in each interval
+	w.expectWay("n1", reach.WayRoute, "pods do not answer") // three more pods are tried in each probe interval
 	w.wait(10 * time.Second)
 	w.expectWay("n1", reach.WayRoute, "pods answer")
 }
@@ -221,13 +237,14 @@ func TestNodePorts(t *testing.T) {
 	w.dropPods("n2")
 	w.expect("", "11:30000")
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.11") }
-	w.expect("", "12:30000 13:30000")
-	w.web.Local = true
+	w.expect("", "12:30000 13:30000") // other nodes forward to the pod on n1
+	w.web.Local = true                // externalTrafficPolicy: Local rules that out
 	w.expect("", "11:30000")
 	w.web.NodePort = 0
 	w.expect("1.0/24>11", "1.2")
 }
 
+// behindARouter returns a world in which the host is on another subnet than the nodes, and the cluster uses flannel's VXLAN.
 func behindARouter(t *testing.T) *world {
 	w := newWorld(t)
 	w.Host, w.web.NodePort = hostOn(60), 30000
@@ -286,11 +303,13 @@ func TestAPolicyThatRejects(t *testing.T) {
 	}
 }
 
+// A dead node loses its traffic. But if most nodes die at once, the planner suspects its own host: it keeps their endpoints
+// ("freezes"), and sets LowerPriority to a message such as "2 of 3 ready nodes …".
 func TestDeathAndFreeze(t *testing.T) {
 	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
 		t.Run(name, func(t *testing.T) {
 			w := world(t)
-			// Silent pods of one namespace could be the work of its NetworkPolicy.
+			// Add a second namespace, because the failure of a single namespace could be its NetworkPolicy and causes no freeze.
 			w.others = []*reach.Backend{{Terms: reach.Terms{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
 			expect := func(peers, frozen string) {
 				t.Helper()
@@ -306,7 +325,7 @@ func TestDeathAndFreeze(t *testing.T) {
 			w.dead = []string{"n1"}
 			w.wait(time.Hour)
 			w.dead = []string{"n1", "n2", "n3"}
-			expect("2.2 3.2", "3 of 3")
+			expect("2.2 3.2", "3 of 3") // n1 died long before the others, so it stays excluded
 			w.dead = []string{"n1", "n2"}
 			w.changeNode(1, func(n *snapshot.Node) { n.Ready = false })
 			expect("3.2", "")
@@ -348,6 +367,7 @@ func TestADualStackPodIsOnePeer(t *testing.T) {
 	w.expect(routes, "1.2")
 }
 
+// Each case gives n3 a dangerous pod CIDR, and names a part of the expected problem message.
 func TestRefusedBlocks(t *testing.T) {
 	for block, why := range map[string]string{
 		"0.0.0.0/0": "larger than", "10.50.9.0/24": "connected", "127.0.0.0/24": "reserved", "169.254.0.0/24": "reserved", "fe80::/64": "reserved",
@@ -381,7 +401,7 @@ func TestEndpointsAndNodesCannotSteerTheHost(t *testing.T) {
 	}
 }
 
-// Whatever has happened, once the faults are over every pod is a peer and reachable, and no needless route is left.
+// After any random sequence of changes and faults has ended, every pod must be reachable and in use, and no unneeded route may remain.
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(120) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

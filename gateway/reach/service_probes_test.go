@@ -6,9 +6,12 @@ import (
 	"headgate/gateway/reach"
 )
 
+// A probe must use the source address that pods see for real traffic: either the virtual IP (VIP) or the host's own address, depending
+// on the SNAT setting and on the VIP's subnet.
 func TestTheSourceOfAProbeIsThatOfTheTraffic(t *testing.T) {
 	host := hostOn(50)
 	host.Networks = append(host.Networks, reach.Network{Prefix: cidr("203.0.113.0/24"), Interface: "eth1", Source: ip("203.0.113.2")})
+	// The host's address, and three VIPs: on the nodes' subnet, on another connected subnet, and on no connected subnet.
 	const own, onLAN, public, routed = "10.50.0.2", "10.50.0.150", "203.0.113.9", "198.51.100.1"
 	for _, test := range []struct {
 		snat         reach.SNAT
@@ -33,7 +36,8 @@ func TestTheSourceOfAProbeIsThatOfTheTraffic(t *testing.T) {
 	}
 }
 
-// Behind a router only probes tell whether nodes live, and a policy of the only served namespace silences all of them.
+// If most nodes seem dead, the planner suspects its own host and "freezes". Behind a router, only probes of pods show whether nodes
+// are alive, so a NetworkPolicy in the only served namespace makes them all look dead. That must not cause a freeze.
 func TestOneNamespaceCannotFreezeTheHost(t *testing.T) {
 	w := behindARouter(t)
 	w.expect(allRoutes, allPods)

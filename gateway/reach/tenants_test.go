@@ -9,9 +9,12 @@ import (
 	"headgate/gateway/reach"
 )
 
+// These tests check that one tenant's objects cannot disturb the routes of other tenants. In the simulated network, node i (n1 to n3)
+// is 10.50.0.1i and has the pod 10.244.i.2. w.expect(routes, peers) compares the added routes and the chosen endpoints, without the
+// prefixes "10.244." and "10.50.0.". For example, "3.9/32>12" is a route to 10.244.3.9 via 10.50.0.12.
 const closedPort = 81
 
-// addService adds a backend beside the world's own, with endpoints on closedPort.
+// addService adds another tenant's Service, with endpoints on closedPort.
 func (w *world) addService(namespace, node string, addresses ...netip.Addr) *reach.Backend {
 	b := &reach.Backend{Terms: reach.Terms{Upstream: model.UpstreamID(fmt.Sprintf("%s/s%d/80", namespace, len(w.others)))}}
 	for _, a := range addresses {
@@ -21,7 +24,8 @@ func (w *world) addService(namespace, node string, addresses ...netip.Addr) *rea
 	return b
 }
 
-// closeNamespaces puts 30 Services that a NetworkPolicy closes before the open pod of n1.
+// closeNamespaces adds 30 Services on n1, spread over count namespaces, that a NetworkPolicy blocks. Their addresses sort before n1's
+// only reachable pod, so they are probed first.
 func (w *world) closeNamespaces(count int) {
 	w.dropPods("n1")
 	w.addPod("n1", ip("10.244.1.200"))
@@ -55,7 +59,7 @@ func TestClosedNamespacesCostOnlyThemselves(t *testing.T) {
 
 func TestASliceWrittenByHandTakesNoAddressFromANode(t *testing.T) {
 	w := newWorld(t)
-	w.addPod("n2", ip("10.244.3.9")) // borrowed
+	w.addPod("n2", ip("10.244.3.9")) // a real pod on n2 with an address from n3's CIDR
 	b := w.addService("other", "n1", ip("10.244.3.9"), ip("10.244.3.10"))
 	b.Endpoints[0].ByHand, b.Endpoints[1].ByHand = true, true
 	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
@@ -68,12 +72,12 @@ func TestAServerElsewhereDoesNotProveTheDefaultRoute(t *testing.T) {
 	w.expect(allRoutes, allPods)
 }
 
-// The VIP process refuses a list of more than 131,072 entries as a whole.
+// The number of routes must be limited, because the process that installs them rejects any list with more than 131,072 entries.
 func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
 	next, route := ip("172.16.0.0"), w.plan.Desired.Routes[0]
-	for range 1 << 16 { // those of earlier endpoints, which are draining
+	for range 1 << 16 { // routes to earlier endpoints, which are still draining
 		route.To, next = netip.PrefixFrom(next, 32), next.Next()
 		w.Observed.Routes[route.To] = reach.RouteState{Route: route}
 	}

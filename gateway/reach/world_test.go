@@ -23,7 +23,8 @@ func cidr(format string, args ...any) netip.Prefix {
 	return netip.MustParsePrefix(fmt.Sprintf(format, args...))
 }
 
-// world plays kernel, prober and cluster for a planner: nodes n1 to n3 on the host's link, and a Service with a pod on each.
+// world simulates the kernel, the prober and the cluster around a Planner. Initially, it has the nodes n1 to n3 on the host's subnet,
+// and the Service `web` with one pod on each node.
 type world struct {
 	reach.Input
 	t       *testing.T
@@ -32,13 +33,13 @@ type world struct {
 	cluster snapshot.Snapshot
 	web     reach.Backend
 	others  []*reach.Backend
-	// routerKnowsPods makes the default route work. dead are nodes, and drops is the firewall.
+	// routerKnowsPods makes pods reachable by the default route. deadNodes lists node names. drops selects the packets that a firewall drops.
 	routerKnowsPods bool
 	dead            []string
 	drops           func(netip.AddrPort) bool
-	// rejects is a NetworkPolicy that answers with ICMP errors.
+	// rejects selects the packets that a NetworkPolicy rejects with an ICMP error.
 	rejects func(netip.AddrPort) bool
-	// mute addresses do not answer on the link, and outside is a server beyond the default route.
+	// noARP lists addresses that do not respond to ARP or NDP. externalServer is reachable by the default route.
 	mute    []netip.Addr
 	outside netip.Addr
 }
@@ -56,10 +57,12 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
+// The following functions are packet filters for world.drops and world.rejects.
 func nothing(netip.AddrPort) bool  { return false }
 func anything(netip.AddrPort) bool { return true }
 func pods(a netip.AddrPort) bool   { return a.Port() == 80 }
 
+// hostOn returns a host in 10.<subnet>.0.0/16. The nodes are in subnet 50.
 func hostOn(lan int) reach.Host {
 	source := ip("10.%d.0.2", lan)
 	return reach.Host{
@@ -119,7 +122,7 @@ func (w *world) nodeAt(a netip.Addr) string {
 	return ""
 }
 
-// step lets the VIP process and the prober answer the last plan, and plans again.
+// step carries out the last plan by installing its routes and running its probes, and then plans again.
 func (w *world) step() {
 	if d := w.plan.Desired; d != nil && w.Observed.Unavailable == "" {
 		w.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
@@ -158,7 +161,7 @@ func (w *world) step() {
 	w.replan()
 }
 
-// arrives follows the longest match: packets for a pod arrive only through its own node.
+// arrives reports whether a packet reaches an address on a node. The longest matching route must lead through that node.
 func (w *world) arrives(node string, to netip.AddrPort) bool {
 	routes := slices.Clone(w.Host.Routes)
 	for _, s := range w.Observed.Routes {
@@ -173,7 +176,7 @@ func (w *world) arrives(node string, to netip.AddrPort) bool {
 	return arrives && !w.drops(to) && !slices.Contains(w.dead, node)
 }
 
-// settle steps until nothing can be outstanding, and checks that nothing changes any more.
+// settle runs enough steps for any change to complete, and fails if the plan is still changing.
 func (w *world) settle() {
 	w.t.Helper()
 	for range 16 {
@@ -193,7 +196,7 @@ func (w *world) wait(d time.Duration) {
 
 func (w *world) restart() { w.planner, w.plan = reach.NewPlanner(), reach.Plan{} }
 
-// routes lists those of the kernel as "1.0/24>11", without the usual beginnings of the addresses.
+// routes lists the installed routes. For example, "1.0/24>11" is a route to 10.244.1.0/24 via 10.50.0.11.
 func (w *world) routes() string {
 	var list []string
 	for _, to := range slices.SortedFunc(maps.Keys(w.Observed.Routes), netip.Prefix.Compare) {
@@ -204,6 +207,7 @@ func (w *world) routes() string {
 
 func (w *world) choice() reach.Choice { return w.plan.Table.Choose(&w.web) }
 
+// peers lists the chosen endpoints of the Service `web`. A weight other than 1 is appended, as in "*2".
 func (w *world) peers() string {
 	var list []string
 	for _, p := range w.choice().Peers {
@@ -229,6 +233,7 @@ func (w *world) expect(routes, peers string) {
 	w.expectNow(routes, peers)
 }
 
+// expectWay checks that the report names this method for a node, and that its explanation contains why.
 func (w *world) expectWay(node string, way reach.Way, why string) {
 	w.t.Helper()
 	if got := w.planner.Report().Only(node).Nodes[0]; got.Way != way || !strings.Contains(got.Why, why) {

@@ -2,7 +2,8 @@ package snapshot
 
 import "strings"
 
-// AppliedOrigin begins the Origin of an object from `headgate apply`: "applied/shop:12". That of a file never begins so.
+// AppliedOrigin is the prefix of Meta.Origin (the place where an object was read from) for objects that were submitted with `headgate
+// apply`, as in "applied/shop:12". The origin of an object from a manifest file never has this prefix.
 const AppliedOrigin = "applied/"
 
 // Applied reports whether the object was handed to this host by `headgate apply`.

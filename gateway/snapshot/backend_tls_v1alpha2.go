@@ -5,7 +5,8 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// BackendTLSPolicyV1alpha2 is the API object of Gateway API 1.0. Later releases of the Go module have no type for it.
+// BackendTLSPolicyV1alpha2 is a BackendTLSPolicy as Gateway API 1.0 defined it. It is declared here because newer releases of the
+// Gateway API's Go module no longer have this type.
 type BackendTLSPolicyV1alpha2 struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -23,6 +24,7 @@ type BackendTLSPolicyV1alpha2 struct {
 	Status gatewayv1.PolicyStatus `json:"status"`
 }
 
+// fromBackendTLSPolicyV1alpha2 converts the old format into the v1 spec that the rest of headgate uses.
 func fromBackendTLSPolicyV1alpha2(in *BackendTLSPolicyV1alpha2) *BackendTLSPolicy {
 	target := &in.Spec.TargetRef
 	tls := &in.Spec.TLS

@@ -6,7 +6,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// BlockAffinityV3 is the Kind.Name of the BlockAffinities in projectcalico.org/v3, where Calico 3.32 can store them instead.
+// BlockAffinityV3 is the Kind.Name of BlockAffinities in the API group projectcalico.org/v3. Calico 3.32 can store them there instead
+// of in crd.projectcalico.org/v1.
 const BlockAffinityV3 = "BlockAffinity.projectcalico.org"
 
 // BlockAffinity is a BlockAffinity of either API group: Calico has given a block of pod addresses to a node.
@@ -17,7 +18,8 @@ type BlockAffinity struct {
 	CIDR netip.Prefix `json:"CIDR"`
 }
 
-// CalicoBlocks lists the blocks of each node. A migration to v3 leaves the old objects behind, so v3 decides about a block that both have.
+// CalicoBlocks lists the pod address blocks of each node. A migration to v3 leaves the old objects behind, so if both API groups list
+// a block, the v3 object wins.
 func (s *Snapshot) CalicoBlocks() map[string][]netip.Prefix {
 	blocks := map[string][]netip.Prefix{}
 	migrated := map[netip.Prefix]bool{}

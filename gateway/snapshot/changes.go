@@ -6,8 +6,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// EachChange calls back for every key whose object is not the same pointer in both lists. Lists of a
-// Snapshot are sorted and hold a key once; one that is not is sorted here, in a copy.
+// EachChange calls change for every object that was added (old is nil), removed (next is nil) or replaced between two lists. Objects
+// are compared by pointer. Each key may occur only once per list. Unsorted lists are copied and sorted first.
 func EachChange[T any](old, next []*T, key func(*T) Key, change func(key Key, old, next *T)) {
 	old, next = withoutEqualEnds(old, next)
 	old, next = SortedBy(old, key), SortedBy(next, key)
@@ -46,6 +46,7 @@ func withoutEqualEnds[T any](old, next []*T) (oldRest, nextRest []*T) {
 	return old, next
 }
 
+// compareHeads compares the first elements of two lists by key. An empty list sorts last.
 func compareHeads[T any](old, next []*T, key func(*T) Key) int {
 	switch {
 	case len(old) == 0:

@@ -8,22 +8,23 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 )
 
-// ClasslessAnnotation is set on the Lease that the edge hosts share. It lists the Ingresses that name no class and are served
-// anyway, as "namespace/name" separated by spaces.
+// ClasslessAnnotation is an annotation on the leader-election Lease that all gateway hosts share. It lists the Ingresses that have no
+// ingress class but are served anyway, as "namespace/name" separated by spaces.
 const ClasslessAnnotation = "headgate.io/served-without-class"
 
 const (
-	// maxClassless bounds the list, in bytes: an object may have 256 KiB of annotations.
+	// maxClassless limits the size of the list, because Kubernetes allows only 256 KiB of annotations per object.
 	maxClassless = 200 << 10
-	// leaseSilence is the age up to which the last holder of a Lease counts as running. An upgrade of all hosts takes less.
+	// leaseSilence is how long after its last renewal the holder of the Lease still counts as running. Upgrading all hosts takes less time.
 	leaseSilence = time.Hour
 )
 
 // Classless is the shared record of the served Ingresses that name no class, so that all edge hosts serve the same ones.
 type Classless struct {
-	// All is set while an older release runs that records none of them. It serves all if the default class is its own.
+	// All is set while the Lease is held by an older release, which writes no annotation. Such a release serves all Ingresses without a
+	// class if its IngressClass is the default.
 	All bool `json:"All"`
-	// Served are those that a host serves, sorted.
+	// Served lists the Ingresses without a class that some host serves, sorted.
 	Served []Key `json:"Served"`
 }
 
@@ -60,7 +61,7 @@ func ClasslessText(keys []Key) (text string, left int) {
 	return b.String(), 0
 }
 
-// Has reports whether an Ingress without a class is served by the hosts. A nil Classless has none.
+// Has reports whether the hosts serve this Ingress without a class. It returns false for a nil Classless.
 func (c *Classless) Has(key Key) bool {
 	if c == nil || c.All {
 		return c != nil
@@ -69,7 +70,7 @@ func (c *Classless) Has(key Key) bool {
 	return has
 }
 
-// Equal reports whether both say the same. Either may be nil.
+// Equal reports whether two records have the same content. Either may be nil.
 func (c *Classless) Equal(o *Classless) bool {
 	if c == nil || o == nil {
 		return c == o

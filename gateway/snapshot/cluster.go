@@ -8,14 +8,15 @@ import (
 // AllNamespaces is the entry of Cluster.Namespaces that matches every namespace.
 const AllNamespaces = "*"
 
-// Cluster is one of several clusters behind the gateway. The home cluster provides routes, policies and Secrets, and its objects are the
-// lists of the Snapshot itself. Every other cluster only adds endpoints to the home's Services of the same namespace and name.
+// Cluster is one of several Kubernetes clusters behind the gateway. One of them is the "home" cluster. It provides the routes,
+// policies and Secrets, and its objects are stored directly in the Snapshot. Every other cluster only adds endpoints to the home
+// cluster's Services that have the same namespace and name.
 type Cluster struct {
 	Name string `json:"Name"`
 	Home bool   `json:"Home"`
 	// Objects holds the cluster's Services, EndpointSlices, Nodes and pod blocks. It is nil for the home, and never nil otherwise.
 	Objects *Snapshot `json:"Objects,omitempty"`
-	// Namespaces are those in which the cluster may add endpoints. The home serves all namespaces.
+	// Namespaces lists the namespaces in which the cluster may add endpoints. The home cluster serves all namespaces.
 	Namespaces []string `json:"Namespaces"`
 	// Share applies to every namespace that has no entry in NamespaceShares.
 	Share           Share            `json:"Share"`
@@ -56,7 +57,8 @@ func (c *Cluster) InUse() bool {
 	return c.Share.InUse()
 }
 
-// Qualifier is the cluster's name in QualifiedNode and reach.Terms. It is "" for the home, so that a second cluster renames nothing.
+// Qualifier returns the prefix that distinguishes the cluster's nodes and backends from those of other clusters. It is "" for the home
+// cluster, so that adding a second cluster changes no existing names.
 func (c *Cluster) Qualifier() string {
 	if c.Home {
 		return ""

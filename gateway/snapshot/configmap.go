@@ -7,10 +7,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// maxConfigMapBytes bounds what is kept of a ConfigMap that an Ingress names.
+// maxConfigMapBytes limits the data that is kept in memory for a ConfigMap that an Ingress references.
 const maxConfigMapBytes = 64 << 10
 
-// A bundle of all public CAs has about 220 KiB.
+// A CA bundle has a higher limit, because a bundle of all public CAs takes about 220 KiB.
 const (
 	caBundleKey      = "ca.crt"
 	maxCABundleBytes = 256 << 10
@@ -22,12 +22,13 @@ type ConfigMap struct {
 	Data map[string]string `json:"Data"`
 	// TooLarge is set if Data was dropped, except for a CA bundle.
 	TooLarge bool `json:"TooLarge"`
-	// Unreadable says why nothing is known of the object, and what to do. Forbidden is set if the roles are the cause.
+	// Unreadable says why the object could not be read, and how to fix that. Forbidden is set if RBAC denies the access.
 	Unreadable string `json:"Unreadable"`
 	Forbidden  bool   `json:"Forbidden"`
 }
 
-// FromConfigMap keeps the text entries, and a CA bundle in UTF-16, which kubectl stores as binary data.
+// FromConfigMap converts an API object. It keeps all text entries. Of the binary entries it keeps only ca.crt, because kubectl stores
+// a CA bundle as binary data if the file is in UTF-16.
 func FromConfigMap(in *corev1.ConfigMap) *ConfigMap {
 	out := &ConfigMap{Meta: fromMeta(&in.ObjectMeta), Data: in.Data}
 	if bundle, found := in.BinaryData[caBundleKey]; found {
@@ -37,7 +38,7 @@ func FromConfigMap(in *corev1.ConfigMap) *ConfigMap {
 	return out
 }
 
-// Bounded drops the entries of a large ConfigMap.
+// Bounded returns c if it is within the size limit. Otherwise it returns a copy that has at most the CA bundle.
 func (c *ConfigMap) Bounded() *ConfigMap {
 	size := 0
 	for key, value := range c.Data {

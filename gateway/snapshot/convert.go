@@ -13,19 +13,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The conversions below make the trimmed copies. They keep nothing of their argument that could
-// change later, except the bytes of a Secret, which Kubernetes clients never change in place.
-// What repeats over many objects (namespaces, service names, nodes, zones, annotation names) is
-// interned: at 50,000 endpoints the decoder's own copies would cost several megabytes.
+// This file converts Kubernetes API objects into "trimmed" copies, which have only the fields that headgate reads. A copy shares no
+// mutable memory with its source, except for the bytes of a Secret, which Kubernetes clients never modify. Strings that repeat across
+// objects, such as namespaces and node names, are interned. With 50,000 endpoints, that saves several megabytes.
 
-// lastApplied repeats the whole object in an annotation; nobody here reads it.
+// lastApplied is an annotation that repeats the whole object. It is dropped to save memory.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
 // ServicePrefix is the prefix of the Service annotations that are kept.
 const ServicePrefix = "headgate.io/"
 
-// defaultClientIP is what the API server writes where sessionAffinityConfig names no timeout
-// (core/v1 ClientIPConfig).
+// defaultClientIP is the API server's default for sessionAffinityConfig.clientIP.timeoutSeconds.
 const defaultClientIP = 10800 * time.Second
 
 // FromIngress makes the trimmed copy of an Ingress.
@@ -170,7 +168,8 @@ func copyIngressSpec(in *networkingv1.IngressSpec) networkingv1.IngressSpec {
 	return out
 }
 
-// copyPaths lets all paths of one Ingress share one pointer a path type, and neighbours with the same Service one backend.
+// copyPaths copies the paths of a rule. To save memory, all paths of an Ingress share one pointer for each path type, and consecutive
+// paths with the same Service share one backend.
 func copyPaths(
 	in *networkingv1.HTTPIngressRuleValue, types map[networkingv1.PathType]*networkingv1.PathType,
 ) *networkingv1.HTTPIngressRuleValue {
@@ -239,7 +238,8 @@ func fromServiceType(t corev1.ServiceType) ServiceType {
 	}
 }
 
-// fromSessionAffinity gives 0 for None, and the default for a timeout out of range, which the API server refuses.
+// fromSessionAffinity returns the timeout of ClientIP session affinity, or 0 without affinity. A timeout that is missing or out of
+// range becomes the default.
 func fromSessionAffinity(in *corev1.ServiceSpec) time.Duration {
 	if in.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return 0
@@ -253,7 +253,7 @@ func fromSessionAffinity(in *corev1.ServiceSpec) time.Duration {
 	return defaultClientIP
 }
 
-// serviceAnnotations keeps those under ServicePrefix.
+// serviceAnnotations returns the annotations that start with ServicePrefix.
 func serviceAnnotations(in map[string]string) map[string]string {
 	var out map[string]string
 	for k, v := range in {
@@ -298,7 +298,8 @@ func podName(target *corev1.ObjectReference) string {
 	return target.Name
 }
 
-// endpointAddresses gives none where the first does not parse: another one must not take its place.
+// endpointAddresses parses the addresses of an endpoint. It returns nil if the first address is invalid, because only the first is
+// used, and a later one must not move into its place.
 func endpointAddresses(in []string) []netip.Addr {
 	if len(in) == 0 || len(parseAddresses(in[:1])) == 0 {
 		return nil
@@ -328,7 +329,7 @@ func parseAddresses(in []string) []netip.Addr {
 	return out
 }
 
-// portNumber gives 0, which no port has, for a number out of range.
+// portNumber converts a port number, and returns the invalid port 0 if it is out of range.
 func portNumber(n int32) uint16 {
 	if n < 0 || n > 65535 {
 		return 0

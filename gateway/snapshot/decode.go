@@ -83,8 +83,8 @@ func (k Kind) decodeInto(raw []byte, api any) (unknown []string, err error) {
 	return k.unknownInSpec(raw)
 }
 
-// unknownInSpec lists all unknown fields of a spec. It may need several passes: a new default in every match of a large route must not
-// hide an unknown filter behind it.
+// unknownInSpec lists all unknown fields of a spec. The decoder reports only 100 per pass, so the reported fields are removed and the
+// spec is decoded again. Otherwise, a harmless new field in every match of a large route could hide an unknown filter.
 func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	var object map[string]any
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
@@ -115,7 +115,7 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 	return append(unknown, TooManyUnknown), nil
 }
 
-// hasNoFilters is true for the empty values that charts write, such as {} and {requests: []}.
+// hasNoFilters reports whether the value of a `filters` field is empty. Helm charts write such values, for example {} or {requests: []}.
 func hasNoFilters(value any) bool {
 	isEmptyList := func(value any) bool {
 		list, isList := value.([]any)

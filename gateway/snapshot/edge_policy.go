@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The names of headgate's own kind.
+// The API names of EdgePolicy, headgate's custom resource for authentication, rate limits and similar features.
 const (
 	KindEdgePolicy = "EdgePolicy"
 	PolicyGroup    = "headgate.io"
@@ -18,18 +18,20 @@ const (
 	PoliciesAnnotation = ServicePrefix + "policies"
 )
 
-// EdgePolicy is a headgate.io/v1alpha1 EdgePolicy. It is kept without status and resource version, so that writing a status rebuilds nothing.
+// EdgePolicy is a headgate.io/v1alpha1 EdgePolicy. Its status and resource version are dropped, so that a status update does not
+// trigger a rebuild of the configuration.
 type EdgePolicy struct {
 	Meta
 	// Spec is JSON with sorted keys, and has the unknown fields, too. gateway/edgepolicy reads it.
 	Spec json.RawMessage `json:"Spec"`
-	// Misplaced are the unknown fields beside spec.
+	// Misplaced lists the unknown top-level fields, which usually belong inside spec.
 	Misplaced []string `json:"Misplaced,omitempty"`
-	// Targets are read from fields such as targetRefs, which only the policies of other products have.
+	// Targets are read from fields such as targetRefs. An EdgePolicy has no such fields, but authors who know the policies of other
+	// products may write them by mistake.
 	Targets []PolicyTarget `json:"Targets,omitempty"`
 }
 
-// AllTargets returns Targets together with those of the draft.
+// AllTargets returns Targets together with the targets of p.Draft, a newer version of the policy that could not be accepted.
 func (p *EdgePolicy) AllTargets() []PolicyTarget {
 	if draft, has := p.Draft.(*EdgePolicy); has {
 		return slices.Concat(p.Targets, draft.Targets)
@@ -37,7 +39,8 @@ func (p *EdgePolicy) AllTargets() []PolicyTarget {
 	return p.Targets
 }
 
-// fromEdgePolicy takes any mapping: the CRD keeps unknown fields, so that a misplaced check is noticed.
+// fromEdgePolicy accepts any fields. The CRD preserves unknown fields, so that a wrongly indented access rule is reported instead of
+// silently dropped.
 func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 	spec, err := json.Marshal((*in)["spec"])
 	if err != nil {

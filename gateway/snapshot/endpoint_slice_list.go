@@ -9,8 +9,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// endpointSliceList implements List for Snapshot.EndpointSlices. They change far more often than other kinds, so they are in a
-// sorted.List, where a change copies no other object's pointer.
+// endpointSliceList implements List, the accessors for one kind of object in a Snapshot, for EndpointSlices. They change far more
+// often than other kinds. So they are stored in a sorted.List, which can be updated without copying the whole list.
 type endpointSliceList struct {
 	converter[discoveryv1.EndpointSlice, EndpointSlice, *EndpointSlice]
 }
@@ -38,7 +38,7 @@ func (l endpointSliceList) Find(s *Snapshot, key Key) Object {
 func (endpointSliceList) Patch(s *Snapshot, changes map[Key]Object) {
 	typed := make(map[sorted.Key]*EndpointSlice, len(changes))
 	for key, o := range changes {
-		typed[key.SortKey()], _ = o.(*EndpointSlice) // nil stays nil
+		typed[key.SortKey()], _ = o.(*EndpointSlice) // a nil object means a deletion
 	}
 	s.EndpointSlices = s.EndpointSlices.Patch(typed)
 }

@@ -34,8 +34,9 @@ func traefikFilters() []PolicyKind {
 	return kinds
 }
 
-// middlewareRestricts counts rewrites and redirects as access rules, because they decide which paths of a backend can be reached.
-// Request headers count, because a backend may trust them.
+// middlewareRestricts reports whether a Traefik Middleware may restrict access. Every type of middleware does, except for the listed
+// harmless ones. Rewrites and redirects count, because they decide which paths of a backend are reachable. Setting request headers
+// counts, because a backend may trust them.
 func middlewareRestricts(spec map[string]any) bool {
 	const tuning = "buffering circuitBreaker compress contentType errors grpcWeb headers inFlightReq rateLimit retry"
 	headers, _ := spec["headers"].(map[string]any)
@@ -77,7 +78,7 @@ func foreignFilterKinds() []Kind {
 
 func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
-	// Kong's plugins have no spec: their fields stand beside the metadata.
+	// Kong's plugins have no spec. Their fields are at the top level, next to the metadata.
 	rules := maps.Collect(maps.All(in))
 	for _, field := range []string{"apiVersion", "kind", "metadata", "status"} {
 		delete(rules, field)

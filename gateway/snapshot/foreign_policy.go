@@ -12,11 +12,14 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// IgnoreForeign is the annotation by which the author of an object accepts that other products' access control is not enforced.
+// A "foreign" policy belongs to another gateway product, such as an Istio AuthorizationPolicy. headgate cannot enforce it, so it reads
+// such policies in order to fail closed on the routes that they protect.
+//
+// IgnoreForeign is the annotation by which the author of an object accepts that foreign access control is not enforced.
 const IgnoreForeign = ServicePrefix + "ignore-foreign-access-control"
 
-// Replaces is the annotation by which a route or Gateway lists the policies and Services of its namespace, each as Kind/name, whose
-// access control it has in a form that headgate enforces.
+// Replaces is an annotation of a route or Gateway. It lists foreign policies and Services of the same namespace as Kind/name, and
+// declares that their access control has been converted into a form that headgate enforces.
 const Replaces = ServicePrefix + "replaces"
 
 // IgnoresForeign reports whether annotations have IgnoreForeign set.
@@ -25,13 +28,13 @@ func IgnoresForeign(annotations map[string]string) bool {
 	return err == nil && on
 }
 
-// ForeignPolicy is what is kept of an object of a PolicyKind: what it targets, and whether it restricts access.
+// ForeignPolicy is the summary of another product's policy: its targets, and whether it restricts access.
 type ForeignPolicy struct {
 	Meta
 	Product   string         `json:"Product"`
 	Kind      string         `json:"Kind"`
 	Restricts bool           `json:"Restricts"`
-	Ignored   bool           `json:"Ignored"` // by IgnoreForeign
+	Ignored   bool           `json:"Ignored"` // it has the annotation IgnoreForeign
 	Targets   []PolicyTarget `json:"Targets"`
 	// Digest is a hash of its access rules, without its targets.
 	Digest string `json:"Digest,omitempty"`
@@ -45,7 +48,7 @@ type ForeignPolicy struct {
 
 // PolicyTarget is a reference to one object, or a selector.
 type PolicyTarget struct {
-	// Kind is "" if it is missing or misspelt. Namespace is "" for that of the policy.
+	// Kind is "" if it is missing or misspelt. An empty Namespace means the policy's own namespace.
 	Kind      string `json:"Kind"`
 	Namespace string `json:"Namespace"`
 	// Name is "" for a selector. Selector is in the syntax of kubectl --selector; "" selects all.
@@ -55,7 +58,7 @@ type PolicyTarget struct {
 	Section string `json:"Section"`
 }
 
-// Selects reports whether an object with the labels is selected.
+// Selects reports whether the selector matches a set of labels. An invalid selector matches everything, to fail closed.
 func (t PolicyTarget) Selects(set map[string]string) bool {
 	selector, err := labels.Parse(t.Selector)
 	return err != nil || selector.Matches(labels.Set(set))
@@ -74,6 +77,7 @@ func ForeignKind(apiVersion, name string) (Kind, bool) {
 	group, _, _ := strings.Cut(apiVersion, "/")
 	kinds := slices.DeleteFunc(foreignKinds(), func(k Kind) bool {
 		labels := strings.Split(k.Group, ".")
+		// The second to last label of a group names the project, such as "istio" in security.istio.io.
 		elsewhere := strings.Contains(group, ".") && group != GatewayGroup && !strings.Contains(strings.ToLower(group), labels[len(labels)-2])
 		return elsewhere || !strings.EqualFold(k.BareName(), name)
 	})
@@ -112,7 +116,7 @@ type foreignList struct {
 	name string
 }
 
-// Patch replaces the map, which earlier snapshots share.
+// Patch applies changes to a copy of the ForeignPolicies map, because earlier snapshots share that map.
 func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 	if len(changes) == 0 {
 		return
@@ -128,9 +132,11 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 	s.ForeignPolicies = all
 }
 
-// rawPolicy takes any mapping. Nothing has validated a manifest, and a mistake in it must not open what it protects.
+// rawPolicy is a policy as untyped JSON. Manifest files are not validated by an API server, so they are parsed leniently: a typo in a
+// policy must not leave its targets unprotected.
 type rawPolicy map[string]any
 
+// read summarizes a policy. It tolerates a misspelt `spec`, and fields that are outside of the spec by mistake.
 func (k PolicyKind) read(product string, in rawPolicy) *ForeignPolicy {
 	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
@@ -194,7 +200,7 @@ func asList(value any) []any {
 	return []any{value}
 }
 
-// namesTargets also looks at the value, because the mistake may be in the name of the field.
+// namesTargets reports whether a field lists targets, like targetRefs. It also inspects the value, because the name may be misspelt.
 func namesTargets(field string, value any) bool {
 	return strings.HasPrefix(strings.ToLower(field), "target") || slices.ContainsFunc(asList(value), func(entry any) bool {
 		fields, _ := entry.(map[string]any)
@@ -213,6 +219,8 @@ func targetKind(written string) string {
 	return ""
 }
 
+// target parses one entry of a target field: a name, a reference or a label selector. It returns false if the entry cannot refer to an
+// object that headgate serves.
 func (k PolicyKind) target(field string, entry any) (PolicyTarget, bool) {
 	if name, ok := entry.(string); ok {
 		return PolicyTarget{Name: name}, name != ""
@@ -235,5 +243,6 @@ func (k PolicyKind) target(field string, entry any) (PolicyTarget, bool) {
 	if selector, err := metav1.LabelSelectorAsSelector(&written); err == nil {
 		t.Selector = selector.String()
 	}
+	// An entry without a name is a selector if it has label conditions, or if the field has a name like targetSelectors.
 	return t, cmp.Or(t.Kind, t.Selector) != "" && (strings.Contains(strings.ToLower(field), "sel") || written.Size() > 0)
 }

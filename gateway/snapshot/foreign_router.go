@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// KindIngressRoute is Traefik's own kind of route. headgate does not serve it, but reads it along with the foreign filters, to notice
-// access rules that are added after a migration.
+// KindIngressRoute is Traefik's own kind of route. headgate does not serve IngressRoutes. It reads them only to notice access rules
+// that somebody adds to them after a migration to headgate.
 const KindIngressRoute = "IngressRoute"
 
 // ForeignRouter is the part of one route of an IngressRoute that decides who has access.
