@@ -6,25 +6,26 @@ import (
 	"strings"
 )
 
-// ForwardingHeaders are those by which a proxy says who the client is, what it asked for and over what.
-// Frameworks and servers believe them, so only a trusted proxy may send them. headgate writes some of the family itself
-// (HeaderVariable); these are the others. forwarding.lua removes more by their prefixes.
+// ForwardingHeaders lists the request headers with which proxies describe the client and its original request. Backends trust these
+// headers, so only a trusted proxy may send them. The list omits the headers that headgate sets itself (see HeaderVariable).
+// forwarding.lua removes further headers by their prefix.
 //
-// Left alone is what clients of common APIs send themselves (Authorization, X-Auth-Token, X-Auth-Key, X-Auth-User, X-Auth-Email),
-// and what is signed, so that backends check it (Cf-Access-Jwt-Assertion, X-Goog-Iap-Jwt-Assertion, X-Amzn-Oidc-Data).
+// Two kinds of headers are deliberately not listed: credentials that API clients send (Authorization, X-Auth-Token, X-Auth-Key,
+// X-Auth-User, X-Auth-Email), and signed tokens that backends verify (Cf-Access-Jwt-Assertion, X-Goog-Iap-Jwt-Assertion,
+// X-Amzn-Oidc-Data).
 func ForwardingHeaders() []string {
 	return append([]string{
 		// RFC 7239, and its forerunners.
 		"Forwarded", "Forwarded-For", "Forwarded-For-IP", "X-Forward-For", "X-Forwarded", "X-Forwarded-By", "X-Forwarded-Server", "X-Forwarded-Client-IP",
 		"X-Forwarded-For-Original", "X-Forwarded-Host-Original", "X-Forwarded-Proto-Original", "X-Vercel-Forwarded-For",
-		// Over what the client came.
+		// The client's scheme, protocol and port.
 		"X-Forwarded-Protocol", "X-Forwarded-SSL", "X-Forwarded-HTTPS", "X-Forwarded-Proto-Version", "X-URL-Scheme", "Front-End-HTTPS", "X-ARR-SSL",
 		"WL-Proxy-SSL", "X-Original-Proto", "X-Original-Scheme", "X-Original-Port", "X-Client-Proto", "X-HTTPS", "CF-Visitor", "CloudFront-Forwarded-Proto",
-		// What it asked for: some frameworks route by these instead of the path.
+		// The original URL and method. Some frameworks route by these headers instead of the real path.
 		"X-Forwarded-Prefix", "X-Forwarded-Path", "X-Forwarded-URI", "X-Forwarded-URL", "X-Forwarded-Method", "X-Forwarded-Query",
 		"X-Forwarded-Context", "X-Original-URL", "X-Original-URI", "X-Original-Path", "X-Original-Method", "X-Original-Prefix", "X-Original-Host",
 		"X-Rewrite-URL", "X-Envoy-Original-Path", "X-Envoy-Original-Host", "X-Host", "X-HTTP-Host-Override", "X-Script-Name", "X-Ingress-Path",
-		// Who it is, by address.
+		// The client IP.
 		"X-Client-IP", "Client-IP", "True-Client-IP", "X-True-Client-IP", "X-Cluster-Client-IP", "X-Original-For", "X-Original-Remote-Addr",
 		"X-Remote-IP", "X-Remote-Addr", "Remote-Addr", "X-ProxyUser-IP", "Proxy-Client-IP", "WL-Proxy-Client-IP", "CF-Connecting-IP", "CF-Connecting-IPv6",
 		"CF-Pseudo-IPv4", "Fastly-Client-IP", "Fly-Client-IP", "X-Azure-ClientIP", "X-Azure-SocketIP", "X-AppEngine-User-IP", "X-Envoy-External-Address",
@@ -35,7 +36,7 @@ func ForwardingHeaders() []string {
 // identityHeaders are the ForwardingHeaders that name a user or a client certificate.
 func identityHeaders() []string {
 	return []string{
-		// Who it is, by a proxy that asked it to log in.
+		// The user, as reported by an authenticating proxy.
 		"X-Forwarded-User", "X-Forwarded-Email", "X-Forwarded-Groups", "X-Forwarded-Preferred-Username", "X-Forwarded-Access-Token",
 		"X-Auth-Request-User", "X-Auth-Request-Email", "X-Auth-Request-Groups", "X-Auth-Request-Preferred-Username", "X-Auth-Request-Access-Token",
 		"X-Auth-Request-Redirect", "Remote-User", "Remote-Name", "Remote-Email", "Remote-Groups", "X-Remote-User", "X-Remote-Name", "X-Remote-Email",
@@ -45,7 +46,7 @@ func identityHeaders() []string {
 		"X-Consumer-Username", "X-Consumer-Groups", "X-Credential-Identifier", "CF-Access-Authenticated-User-Email", "X-Goog-Authenticated-User-Email",
 		"X-Goog-Authenticated-User-ID", "X-Amzn-Oidc-Identity", "X-MS-Client-Principal", "X-MS-Client-Principal-ID", "X-MS-Client-Principal-Name",
 		"X-MS-Client-Principal-IDP", "Tailscale-User-Login", "Tailscale-User-Name", "X-UserInfo", "X-Proxy-User", "SM-User", "IV-User", "IV-Groups",
-		// Who it is, by its certificate.
+		// The client certificate.
 		"X-Forwarded-Client-Cert", "X-Forwarded-TLS-Client-Cert", "X-Forwarded-TLS-Client-Cert-Info", "X-Client-Cert", "X-Client-Certificate", "X-ARR-ClientCert",
 		"Client-Cert", "Client-Cert-Chain", "SSL-Client-Cert", "SSL-Client-Verify", "SSL-Client-Subject-DN", "SSL-Client-Issuer-DN", "SSL-Client-Serial",
 		"X-SSL-Cert", "X-SSL-Client-Cert", "X-SSL-Client-Verify", "X-SSL-Client-Subject-DN", "X-SSL-Client-Issuer-DN", "X-SSL-Client-DN", "X-SSL-Client-CN",

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// ListenerID names one listener: "namespace/gateway/listener", or "namespace/set/listener/set" for one of a ListenerSet.
+// ListenerID identifies a Gateway API listener, as "NAMESPACE/NAME/LISTENER". If a ListenerSet defines it, the ID ends in "/set".
 type ListenerID string
 
 // NewListenerID names a listener of an object of kind Gateway or ListenerSet.
@@ -17,7 +17,7 @@ func NewListenerID(kind, namespace, name, listener string) ListenerID {
 	return id
 }
 
-// Owner undoes NewListenerID.
+// Owner returns the object that defines the listener, and the listener's name.
 func (id ListenerID) Owner() (owner Source, listener string) {
 	var rest string
 	owner.Namespace, rest, _ = strings.Cut(string(id), "/")
@@ -35,9 +35,9 @@ func (id ListenerID) Describe() string {
 	return "listener " + listener + " of " + owner.Kind + " " + owner.Namespace + "/" + owner.Name
 }
 
-// Gateways is where the proxy serves the listeners of Gateways. Those of the protocols TCP and UDP are Streams.
+// Gateways describes the HTTP, HTTPS and TLS listeners of all Gateways. TCP and UDP listeners are in Model.Streams instead.
 type Gateways struct {
-	// Addresses belong to Gateways alone: nothing but Ports is served on them. Sorted.
+	// Addresses are the sorted IP addresses that only Gateways use. Only the entries of Ports are served on them.
 	Addresses []netip.Addr
 	// Ports are sorted by address, and Listeners by ID.
 	Ports     []*Port
@@ -46,14 +46,15 @@ type Gateways struct {
 
 // Port is one address and port with the listeners that share it.
 type Port struct {
-	// Address is unspecified for all addresses of the family that have no Port of this number and are not among Gateways.Addresses.
+	// Address may be unspecified, such as 0.0.0.0:80. It then covers every address of that family that has no Port with this number
+	// and is not in Gateways.Addresses.
 	Address netip.AddrPort
 	Scheme  Scheme
-	// Shared is true if a listener of the configuration serves its hosts here, too. They go first.
+	// Shared is true if Ingresses are served on this port too. Their hosts take precedence.
 	Shared bool
 	// Listeners has each listener under its host name. A wildcard stands for one or more labels.
 	Listeners map[HostName]ListenerID
-	// Kept are host names of routes that stay with their listener, unless an Ingress or a listener has a more specific one.
+	// Kept pins the hostnames of routes to their listener. An Ingress or a listener can take such a name only with a more specific hostname.
 	Kept map[HostName]ListenerID `json:",omitempty"`
 }
 
@@ -61,20 +62,21 @@ type Port struct {
 type PortListener struct {
 	ID     ListenerID
 	Source Source
-	// Closed keeps the host name from less specific listeners, and serves nothing.
+	// Closed is set if the listener serves nothing. It still reserves its hostname, so that a less specific listener does not serve it.
 	Closed bool
-	// Stream hands connections to the stream process: the protocol is TLS.
+	// Stream is set for the protocol TLS, whose connections are handed to the headgate-stream process.
 	Stream bool
-	// Certificates are in the order of the object, after those that ACME has brought for routes.
+	// Certificates first lists the ACME certificates for the routes, and then the listener's own certificates in their original order.
 	Certificates []NamedCertificate
 	// Waiting lists the host names that wait for their first certificate from ACME. Their handshakes get the generated certificate
 	// instead of an error, because a CDN in front of the gateway may fetch the CA's token over HTTPS.
 	Waiting []HostName `json:",omitempty"`
-	// Clients is nil if they are not asked for a certificate.
+	// Clients configures mutual TLS. It is nil if clients are not asked for a certificate.
 	Clients *ClientAuthorities
 }
 
-// NamedCertificate is a certificate and what it is chosen by. That is left out if the listener has no other.
+// NamedCertificate is a certificate with the names and key type by which a handshake selects it.
+// Names and Key are empty if the listener has only one certificate.
 type NamedCertificate struct {
 	ID    CertificateID
 	Names []HostName
@@ -84,7 +86,7 @@ type NamedCertificate struct {
 	Only bool `json:",omitempty"`
 }
 
-// ClientAuthorities verify the clients of a listener.
+// ClientAuthorities are the CAs that verify the client certificates of a listener.
 type ClientAuthorities struct {
 	// ID is a hash of PEM: 32 hex digits.
 	ID  string

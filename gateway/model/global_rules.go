@@ -8,18 +8,18 @@ import (
 	"unicode"
 )
 
-// GlobalRules apply to the requests of all hosts. They are pushed; nginx.conf only says whether there are any.
+// GlobalRules apply to the requests of all hosts. Lua code enforces them, and nginx.conf only says whether there are any.
 type GlobalRules struct {
-	// Clients are admitted; nil admits everybody. Requests with one of UserAgents or Referers get 403, too.
+	// Clients is the IP allow-list; nil allows everyone. Requests that match UserAgents or Referers also get 403.
 	Clients    *Clients      `json:"Clients"`
 	UserAgents []TextPattern `json:"UserAgents"`
 	Referers   []TextPattern `json:"Referers"`
 	// Unlogged are the request targets that the access log leaves out.
 	Unlogged []TextPattern `json:"Unlogged"`
-	// ResponseHeaders are set on every response; an empty value removes one. HiddenHeaders are removed from those of peers.
+	// ResponseHeaders are set on every response, and an empty value removes the header. HiddenHeaders are removed from backend responses.
 	ResponseHeaders []FormatHeader `json:"ResponseHeaders"`
 	HiddenHeaders   []string       `json:"HiddenHeaders"`
-	// RejectUnknownNames ends TLS handshakes for names that no host has.
+	// RejectUnknownNames aborts a TLS handshake whose server name matches no host.
 	RejectUnknownNames bool `json:"RejectUnknownNames"`
 }
 
@@ -33,17 +33,17 @@ func (r *GlobalRules) SeesResponses() bool {
 	return r != nil && len(r.ResponseHeaders)+len(r.HiddenHeaders) > 0
 }
 
-// TextPattern is written like a key of nginx's map: "~" and a regular expression, "~*" and one that ignores case, or a whole text
-// in any case. It never reaches nginx.conf.
+// TextPattern uses the syntax of a key in nginx's map directive: "~regex", "~*regex" to ignore case, or plain text, which must match
+// completely but ignores case. It is never written into nginx.conf.
 type TextPattern string
 
-// Regex returns the regular expression of a pattern that is one.
+// Regex returns the pattern's regular expression, and false if the pattern is plain text.
 func (p TextPattern) Regex() (string, bool) {
 	regex, found := strings.CutPrefix(string(p), "~")
 	return strings.TrimPrefix(regex, "*"), found
 }
 
-// pcreGroup matches the groups that PCRE has and Go lacks.
+// pcreGroup matches the start of lookaround and atomic groups, which PCRE supports and Go does not.
 var pcreGroup = regexp.MustCompile(`\(\?(<?[=!]|>)`)
 
 // ParseTextPattern checks a pattern as far as that is possible without PCRE.

@@ -1,12 +1,13 @@
 package model
 
-// HostTLS holds the hosts whose TLS handshake differs from the default one. nginx must have them in its file.
+// HostTLS lists the hosts with their own TLS handshake settings, such as client certificates or ciphers.
+// These settings need a separate server block in nginx.conf.
 type HostTLS struct {
 	Servers []*TLSServer `json:"Servers,omitempty"` // sorted by ID
 	Hosts   []TLSHost    `json:"Hosts,omitempty"`   // sorted by key
 }
 
-// TLSServer is one combination of handshake settings. It contains no secrets.
+// TLSServer is one combination of handshake settings, and becomes one server block. It contains no secrets.
 type TLSServer struct {
 	// ID is a hash of the content: 32 hex digits.
 	ID string `json:"ID"`
@@ -19,7 +20,7 @@ type TLSServer struct {
 
 // Ciphers select the cipher of a connection. The zero value means the default.
 type Ciphers struct {
-	List        string `json:"List,omitempty"`        // passed ParseCiphers; applies up to TLS 1.2
+	List        string `json:"List,omitempty"`        // validated by ParseCiphers; applies up to TLS 1.2
 	ClientOrder bool   `json:"ClientOrder,omitempty"` // the client's preference counts, not the server's
 }
 
@@ -27,11 +28,11 @@ type Ciphers struct {
 type TLSHost struct {
 	Name  HostName  `json:"Name"`
 	Class ClassName `json:"Class,omitempty"`
-	// Server is "" for a host that keeps the default handshake although a wildcard above it has a server.
+	// Server is the ID of a TLSServer. It is "" if the host keeps the default handshake although a matching wildcard host does not.
 	Server string `json:"Server,omitempty"`
-	// Authority is the Authority of the client certificate filter of the host's routes, or "".
+	// Authority identifies the CA that the client certificate filter of the host's routes expects, or is "".
 	Authority string `json:"Authority,omitempty"`
-	// Source is the object that asks for the server.
+	// Source is the Kubernetes object that requests these settings.
 	Source Source `json:"Source"`
 }
 
@@ -43,9 +44,9 @@ type ClientVerification string
 
 // The modes, named as in nginx's ssl_verify_client.
 const (
-	VerifyAlways  ClientVerification = "on"             // those with a valid certificate
-	VerifyIfSent  ClientVerification = "optional"       // also those without any
-	VerifyAnyCA   ClientVerification = "optional_no_ca" // also those whose issuer is unknown
+	VerifyAlways  ClientVerification = "on"             // only clients with a valid certificate
+	VerifyIfSent  ClientVerification = "optional"       // also clients without a certificate
+	VerifyAnyCA   ClientVerification = "optional_no_ca" // also clients whose certificate has an unknown issuer
 	VerifyNothing ClientVerification = "off"
 )
 

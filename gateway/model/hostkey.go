@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// HostKey identifies a host. Listener is "" for a host of Ingresses, which the configured listeners serve. Class is set if they do so
-// only on the addresses of one class. A key never has both.
+// HostKey identifies a virtual host. Listener is set for a Gateway API host. Class is set for an Ingress host whose Ingress class has
+// its own IP addresses. Both are empty for an ordinary Ingress host, and they are never both set.
 type HostKey struct {
 	Name     HostName
 	Listener ListenerID
 	Class    ClassName `json:",omitempty"`
 }
 
-// classMark begins the name of a class in the text of a key. No listener's ID begins with it.
+// classMark is the prefix of a class name in HostKey.Text. No listener ID starts with it.
 const classMark = "@"
 
 // Key identifies the host.
@@ -26,11 +26,11 @@ func (h HostName) On(listener ListenerID) HostKey { return HostKey{Name: h, List
 // In gives the key of the host of that name among the Ingresses of a class.
 func (h HostName) In(class ClassName) HostKey { return HostKey{Name: h, Class: class} }
 
-// BeforeListeners is where a search for the hosts of that name on all listeners begins.
+// BeforeListeners returns a key that sorts before the keys of this name on all listeners. Use it to start a range scan.
 func (h HostName) BeforeListeners() HostKey { return h.On("\x00") }
 
-// Text is how the proxy and the stored state name the host: "name", "name/listener" or "name/@class". No request can ask for the last
-// two, because nginx refuses a Host with a slash.
+// Text returns the host's name in the proxy and in the stored state: "name", "name/listener" or "name/@class".
+// A client cannot request the last two forms directly, because nginx rejects a Host header with a slash.
 func (k HostKey) Text() string {
 	if k.Class != "" {
 		return string(k.Name) + "/" + classMark + string(k.Class)
@@ -50,7 +50,7 @@ func ParseHostKey(text string) HostKey {
 	return HostName(name).On(ListenerID(rest))
 }
 
-// String gives the key for people.
+// String formats the key for messages.
 func (k HostKey) String() string {
 	if k.Class != "" {
 		return k.Name.String() + " of class " + string(k.Class)
@@ -61,7 +61,7 @@ func (k HostKey) String() string {
 	return k.Name.String() + " on " + string(k.Listener)
 }
 
-// Compare orders keys like their texts, so that a sorted model gives a sorted state.
+// Compare orders keys by their Text, so that a sorted model encodes to a sorted state. It avoids building the texts where it can.
 func (k HostKey) Compare(o HostKey) int {
 	if k.Name == o.Name && k.Class == o.Class {
 		return cmp.Compare(k.Listener, o.Listener)

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// AnyHost is the name of the host that serves every name that nobody else claims.
+// AnyHost is the catch-all host, which serves every name that matches no other host.
 const AnyHost HostName = ""
 
-// ErrHostName is what every error of ParseHostName wraps.
+// ErrHostName is wrapped by every error of ParseHostName.
 var ErrHostName = errors.New("not a host name")
 
 // The limits of a DNS name in its text form (RFC 1035 section 2.3.4, RFC 1123 section 2.1).
@@ -86,11 +86,10 @@ func asciiLower(s string) string {
 	return string(b)
 }
 
-// Wildcard reports whether the name stands for every name with one more label.
+// Wildcard reports whether the name starts with "*.".
 func (h HostName) Wildcard() bool { return strings.HasPrefix(string(h), "*.") }
 
-// Covers reports whether requests for name, which is exact and in lower case, may be served by h:
-// the same name, a wildcard one label up, or any host.
+// Covers reports whether h matches a concrete, lower-case name. "*.example.org" covers "a.example.org", but not "a.b.example.org".
 func (h HostName) Covers(name string) bool {
 	switch {
 	case h == AnyHost:
@@ -102,7 +101,7 @@ func (h HostName) Covers(name string) bool {
 	return string(h) == name
 }
 
-// String gives the name for people: "(any host)" for AnyHost.
+// String formats the name for messages. AnyHost becomes "(any host)".
 func (h HostName) String() string {
 	if h == AnyHost {
 		return "(any host)"
@@ -110,10 +109,11 @@ func (h HostName) String() string {
 	return string(h)
 }
 
-// writtenHost finds a name among a scheme, a port, quotes and spaces.
+// sloppyHostName extracts a hostname from text that may also have a scheme, a port, a path, quotes or spaces.
 var writtenHost = regexp.MustCompile(`^[^\w*]*(?:\w+://)?((?:\*\.)?[\w.-]*\w)\.?(?::\d*)?(?:/.*)?[^\w*]*$`)
 
-// MeantHostName guesses the name that a text stands for which ParseHostName refuses. It is only good for closing paths.
+// GuessHostName guesses the intended name in a text that ParseHostName rejects, such as "https://shop.example/".
+// Use the result only to block requests (fail closed), never to serve them.
 func MeantHostName(text string) (HostName, bool) {
 	found := writtenHost.FindStringSubmatch(text)
 	if found == nil {

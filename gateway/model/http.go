@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// HTTPSettings are the native settings of all HTTP listeners. A change costs a reload.
+// HTTPSettings are the nginx directives that apply to all HTTP listeners. Changing them reloads nginx.
 type HTTPSettings struct {
 	HeaderBufferBytes      int64         `json:"HeaderBufferBytes"`
 	LargeHeaderBufferBytes int64         `json:"LargeHeaderBufferBytes"`
@@ -15,18 +15,18 @@ type HTTPSettings struct {
 	KeepAliveTimeout       time.Duration `json:"KeepAliveTimeout"`
 	KeepAliveRequests      int           `json:"KeepAliveRequests"`
 	MaxConcurrentStreams   int           `json:"MaxConcurrentStreams"`
-	// Underscores and InvalidHeaders pass on request headers with such names, which nginx drops by default.
+	// Underscores and InvalidHeaders forward request headers whose names have underscores or invalid characters. nginx drops them by default.
 	Underscores    bool `json:"Underscores"`
 	InvalidHeaders bool `json:"InvalidHeaders"`
-	// ServerTokens shows the version of nginx; PeerServerHeader passes on the Server header of peers.
+	// ServerTokens shows the version of nginx. PeerServerHeader forwards the backend's Server header.
 	ServerTokens     bool `json:"ServerTokens"`
 	PeerServerHeader bool `json:"PeerServerHeader"`
-	// RealIP takes the client's address from ClientHeader of Settings.TrustedProxies, and believes nothing else of them.
+	// RealIP takes the client IP from ClientHeader if a trusted proxy sent the request. It does not trust the proxy's other headers.
 	RealIP       bool   `json:"RealIP"`
 	ClientHeader string `json:"ClientHeader"`
 	// FullForwardedFor appends to the X-Forwarded-For of trusted proxies instead of replacing it.
 	FullForwardedFor bool `json:"FullForwardedFor"`
-	// NoRequestID sends peers only the X-Request-ID of the client.
+	// NoRequestID stops the gateway from generating an X-Request-ID. Backends then get the header only if the client sent it.
 	NoRequestID    bool           `json:"NoRequestID"`
 	RequestHeaders []FormatHeader `json:"RequestHeaders"`
 	// LogFormat replaces the built-in formats of the access log; LogEscape is "default", "json" or "none".
@@ -57,7 +57,7 @@ type Compression struct {
 	Types    []string `json:"Types"`
 }
 
-// PoolSettings bound the idle connections to peers. With no Connections, none is kept.
+// PoolSettings limit the idle keepalive connections to backends. If Connections is 0, no connection is kept.
 type PoolSettings struct {
 	Connections int           `json:"Connections"`
 	Requests    int           `json:"Requests"`
@@ -90,7 +90,7 @@ var (
 	curveList = regexp.MustCompile(`^[\w-]{1,40}(:[\w-]{1,40}){0,20}$`)
 )
 
-// CheckMediaType accepts an entry of Compression.Types.
+// CheckMediaType validates an entry of Compression.Types.
 func CheckMediaType(text string) error {
 	if len(text) > maxMediaTypeBytes || !mediaType.MatchString(text) {
 		return errors.New("not a media type of at most 46 characters; write one such as application/json, or * for all")
@@ -98,7 +98,7 @@ func CheckMediaType(text string) error {
 	return nil
 }
 
-// CheckCurves accepts TLSSettings.Curves. Only nginx can tell whether OpenSSL knows the names.
+// CheckCurves validates the syntax of TLSSettings.Curves. It cannot tell whether nginx's OpenSSL knows the names.
 func CheckCurves(text string) error {
 	if !curveList.MatchString(text) {
 		return errors.New("not a list of curves; write auto, or names with \":\" between them, such as X25519:prime256v1")

@@ -2,10 +2,10 @@ package model
 
 import "strings"
 
-// inCase stands before a pattern that regards case, where the proxy compares without.
+// caseSensitivePrefix makes a PCRE pattern case-sensitive. The proxy ignores case in path regexes by default.
 const inCase = "(?-i)"
 
-// Lower changes letters of ASCII alone, as the proxy does.
+// Lower converts only ASCII letters to lower case, as the proxy does.
 func Lower(s string) string {
 	b := []byte(s)
 	for i, c := range b {
@@ -16,9 +16,9 @@ func Lower(s string) string {
 	return string(b)
 }
 
-// LiteralStart gives the text that every path begins with that a pattern of a PathRegex matches, in lower case, and how many bytes
-// of the pattern write it. Whoever looks for the one of many patterns that matches can pass over all whose text is another one. It is
-// "" where there is no such text, and where the pattern is not simple enough to be sure.
+// LiteralStart returns the lower-case literal prefix of every path that a regex matches, and the number of pattern bytes that spell it.
+// For example, `/API/v\d+` gives "/api/v". The router uses the prefix to skip regexes that cannot match.
+// The result is "" if there is no such prefix, or if the pattern is too complex to be sure.
 func LiteralStart(pattern string) (text string, length int) {
 	rest, _ := strings.CutPrefix(pattern, inCase)
 	if s := shapeOf(rest); !s.plain || s.alternatives {
@@ -42,7 +42,7 @@ func LiteralStart(pattern string) (text string, length int) {
 			after = rest[length+size]
 		}
 		if c >= 0x80 || after == '?' || after == '*' || after == '{' {
-			break // what may be missing begins nothing; what letters beyond ASCII equal is the proxy's business
+			break // the character may be optional, or is not ASCII, whose case folding only PCRE knows
 		}
 		b.WriteByte(c)
 		length += size
@@ -56,19 +56,19 @@ func LiteralStart(pattern string) (text string, length int) {
 	return Lower(b.String()), length + len(pattern) - len(rest)
 }
 
-// Joins reports whether a pattern means the same when it is one of several alternatives of a larger one, and takes little room there: it
-// names no groups, and repeats none a number of times. The proxy reports on dozens of such patterns at once that none of them matches.
+// Joins reports whether a pattern can safely be joined with others by "|". It must have no named groups or back references, whose meaning
+// would change, and no group with a {n} count, which compiles to a large size. The proxy rules out dozens of joined patterns in one match.
 func Joins(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, inCase)
 	s := shapeOf(rest)
 	return s.plain && !s.refers
 }
 
-// shape is what can be said about a pattern without being a PCRE.
+// regexShape holds the facts about a PCRE pattern that a simple scan can establish.
 type shape struct {
-	plain        bool // false where quotes, comments, options or classes within classes would have to be understood
+	plain        bool // false if it has syntax that the scan does not parse: \Q quoting, comments, options or nested classes
 	alternatives bool // there is a "|" outside of all groups
-	refers       bool // something in it refers to groups, or repeats one a number of times
+	refers       bool // it has a named group, a back reference, or a group with a {n} count
 }
 
 func shapeOf(pattern string) shape {
@@ -109,20 +109,21 @@ func shapeOf(pattern string) shape {
 	return s
 }
 
-// escapable reports whether a backslash before c means c itself: so it is for all of ASCII but letters and digits.
+// escapable reports whether a backslash followed by c means the literal c. That holds for all ASCII except letters and digits.
 func escapable(c byte) bool {
 	letter := 'a' <= c|0x20 && c|0x20 <= 'z'
 	return c < 0x80 && !letter && (c < '0' || c > '9')
 }
 
-// classLength is how long the class at the start of s is; 0 where it has no end, or holds what looks like another one.
+// classLength returns the length of the character class, such as [a-z], at the start of s. It is 0 if the class is unterminated,
+// or has a nested "[" or an unsupported escape.
 func classLength(s string) int {
 	i := 1
 	if strings.HasPrefix(s[i:], "^") {
 		i++
 	}
 	if strings.HasPrefix(s[i:], "]") {
-		i++ // the first one is a member
+		i++ // a leading "]" is a literal member of the class
 	}
 	for ; i < len(s); i++ {
 		switch s[i] {
@@ -140,8 +141,8 @@ func classLength(s string) int {
 	return 0
 }
 
-// groupKind reports whether the parenthesis at the start of s opens a group that changes nothing of how the rest is read, and whether
-// the group has a name.
+// groupKind inspects the group at the start of s. plain is false for verbs and option groups such as (?x), which can change
+// how the rest is parsed. named is true for (?<name>...).
 func groupKind(s string) (plain, named bool) {
 	if strings.HasPrefix(s, "(*") {
 		return false, false

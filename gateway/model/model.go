@@ -24,34 +24,34 @@ type Model struct {
 	Hosts        []*Host
 	Upstreams    sorted.List[*Upstream]
 	Certificates []*Certificate
-	// Identities are how the proxy shows itself to, and verifies, upstreams over TLS; profiles name them.
+	// Identities are the TLS settings for connections to backends. Profiles reference them by ID.
 	Identities []*Identity
-	// FastCGI are the parameter sets that profiles of protocol FastCGI name.
+	// FastCGI has the parameter sets that FastCGI profiles reference.
 	FastCGI []*FastCGI
-	// Clients are the lists of client addresses that routes name, sorted by ID.
+	// Clients are the IP allow-lists that routes reference, sorted by ID.
 	Clients []*Clients
 	// HostTLS are the hosts with client certificates or ciphers of their own.
 	HostTLS HostTLS
-	// Shared are the values that filters name, sorted by name.
+	// Shared are the values that filters reference, sorted by name.
 	Shared []*Shared `json:",omitempty"`
 	// LoginDomains are the domains for which a login sets its session cookie, sorted. No backend of a host in them may get that cookie.
 	LoginDomains []HostName `json:",omitempty"`
 	// Streams are sorted by address, transport and server name.
 	Streams []*Stream `json:",omitempty"`
-	// Gateways is nil without any. It keeps its pointer while it stays the same.
+	// Gateways is nil if there is no Gateway. It keeps its pointer as long as it is unchanged.
 	Gateways *Gateways `json:",omitempty"`
 	// ServiceAddresses are sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
 	// Peering announces the pools of MetalLB by BGP. It may hold passwords.
 	Peering bgpconfig.Plan `json:"-"`
-	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted
-	// them; the routes show that.
+	// Profiles lists the distinct profiles (sets of nginx directives) of all routes, except Settings.DefaultProfile, sorted by name.
+	// If it is nil, the list has not been computed, and must be derived from the routes.
 	Profiles []Profile
 }
 
 // Settings hold for the whole proxy. They come from the administrator's configuration.
 type Settings struct {
-	// WorkerProcesses is the number of nginx workers; 0 means one a core ("auto").
+	// WorkerProcesses is the number of nginx workers; 0 means one per CPU core ("auto").
 	WorkerProcesses int `json:"WorkerProcesses"`
 	// WorkerConnections is nginx's worker_connections.
 	WorkerConnections int `json:"WorkerConnections"`
@@ -61,31 +61,32 @@ type Settings struct {
 	BodySpaceBytes int64 `json:"BodySpaceBytes"`
 	// CacheSpaceBytes is how much disk the response cache may take; 0 means 4 GiB.
 	CacheSpaceBytes int64 `json:"CacheSpaceBytes,omitzero"`
-	// TrustedProxies are the networks whose X-Forwarded-* headers are believed; empty trusts nobody.
+	// TrustedProxies are the networks whose X-Forwarded-* headers are trusted. If it is empty, no client is trusted.
 	TrustedProxies []netip.Prefix `json:"TrustedProxies"`
-	// UseForwardedHeaders turns on belief in X-Forwarded-* of TrustedProxies.
+	// UseForwardedHeaders enables the use of X-Forwarded-* headers from TrustedProxies.
 	UseForwardedHeaders bool `json:"UseForwardedHeaders"`
 	HSTS                HSTS `json:"HSTS"`
-	// ClientBodyTimeout is how long a client may send nothing of a body that it has begun; 0 means 60 s.
+	// ClientBodyTimeout is the longest pause that a client may make while sending a body; 0 means 60 s.
 	ClientBodyTimeout time.Duration `json:"ClientBodyTimeout"`
-	// RedirectPort is the port that clients use for https: it stands in redirects, where 443 is left out, and peers get
-	// it. 0: that of the listener.
+	// RedirectPort is the public HTTPS port. It is reported to backends, and appears in redirects unless it is 443.
+	// 0 means the listener's port.
 	RedirectPort uint16 `json:"RedirectPort"`
-	// HTTPPort is the port that clients use for http where it is not that of a listener; 0: it is.
+	// HTTPPort is the public HTTP port. 0 means the listener's port.
 	HTTPPort uint16 `json:"HTTPPort"`
 	// NoTLSRedirectPrefixes are path prefixes that are never redirected to https
 	// (ingress-nginx: no-tls-redirect-locations).
 	NoTLSRedirectPrefixes []string `json:"NoTLSRedirectPrefixes"`
-	// GuardLoosePaths counts other letter case and a trailing slash among the readings of a path that must not escape a check.
+	// GuardLoosePaths keeps "/Admin" and "/admin/" from bypassing the checks of "/admin", for backends that treat these paths as equal.
 	GuardLoosePaths bool `json:"GuardLoosePaths,omitempty"`
-	// DefaultCertificate serves names that have none of their own; "" means the generated one.
+	// DefaultCertificate is served for names without their own certificate. "" means a generated certificate.
 	DefaultCertificate CertificateID `json:"DefaultCertificate"`
 	// Classes are the Ingress classes that have addresses of their own.
 	Classes Classes `json:"Classes,omitempty"`
-	// ReservedHost is served only by routes of ReservedFor, a namespace, whatever wildcards others have; "" reserves none.
+	// ReservedHost may be served only by routes in the namespace ReservedFor, even if another namespace has a matching wildcard.
+	// "" reserves no host.
 	ReservedHost HostName `json:"ReservedHost,omitempty"`
 	ReservedFor  string   `json:"ReservedFor,omitempty"`
-	// DefaultProfile is the profile of routes that ask for nothing else; it is inlined.
+	// DefaultProfile applies to routes without special proxy settings. Its directives are written directly into "location /".
 	DefaultProfile Profile `json:"DefaultProfile"`
 	// HTTP is nil for DefaultHTTP; Rules is nil if there are none.
 	HTTP  *HTTPSettings `json:"HTTP,omitempty"`
@@ -93,21 +94,21 @@ type Settings struct {
 	// RequestMetrics counts requests in the data plane, for which each one enters one more phase (log_by_lua).
 	RequestMetrics bool    `json:"RequestMetrics"`
 	Tracing        Tracing `json:"Tracing"`
-	// ACME has the proxy answer the tokens of HTTP-01, and ACMEByTLS hand the connections of TLS-ALPN-01 to the daemon.
+	// ACME makes the proxy respond to HTTP-01 challenges. ACMEByTLS makes it hand TLS-ALPN-01 connections to the daemon.
 	ACME      bool `json:"ACME,omitzero"`
 	ACMEByTLS bool `json:"ACMEByTLS,omitzero"`
-	// StrictAnswers refuses what a peer answers below 200 without being asked for it, and what is not HTTP: nginx passes both on
-	// without framing. Each answer enters one more phase for it (header_filter_by_lua).
+	// StrictAnswers rejects unexpected 1xx responses and non-HTTP responses from backends, which nginx would forward without framing.
+	// It adds a Lua phase (header_filter_by_lua) to every response.
 	StrictAnswers bool `json:"StrictAnswers"`
 }
 
-// LogPhase reports whether the proxy must see the end of each request: to count or trace it, or because an
-// upstream's balancing or health needs it. nginx.conf depends on it, so it changes rarely, and never with the routes of a Gateway.
+// LogPhase reports whether Lua must run at the end of each request, for metrics, tracing, load balancing or health checks.
+// A change reloads nginx. So the result is always true if there is a Gateway, and never depends on a Gateway's routes.
 func (m *Model) LogPhase() bool {
 	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).SeesEnds)
 }
 
-// HSTS is the Strict-Transport-Security header of https answers of hosts with Host.HSTS (RFC 6797).
+// HSTS configures the Strict-Transport-Security header (RFC 6797) in the HTTPS responses of hosts that have Host.HSTS set.
 type HSTS struct {
 	Enabled           bool          `json:"Enabled"`
 	MaxAge            time.Duration `json:"MaxAge"` // whole seconds
@@ -130,20 +131,21 @@ type Listener struct {
 	Scheme  Scheme         `json:"Scheme"`
 	HTTP2   bool           `json:"HTTP2"` // beside HTTP/1.1
 	HTTP3   bool           `json:"HTTP3"` // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
-	// ProxyProtocol expects a header of the PROXY protocol on each TCP connection. That of Settings.TrustedProxies names the client.
+	// ProxyProtocol expects a PROXY protocol header on each TCP connection. Its client IP is used only if it comes from a trusted proxy.
 	ProxyProtocol bool `json:"ProxyProtocol,omitempty"`
-	// OpenedBy is "" for a listener of the configuration. Any other serves only Gateways, and has the namespace that asked first.
+	// OpenedBy is "" for a listener from headgate.yaml. Otherwise the listener serves only Gateways, and this is the namespace
+	// that requested it first.
 	OpenedBy string `json:"OpenedBy,omitempty"`
 }
 
-// HostName is a lower-case DNS name, "*." and a DNS name (one label), or "" for any host that
-// nobody else claims. ParseHostName is the only way to make one.
+// HostName is a lower-case DNS name, a one-label wildcard such as "*.example.org", or "" for the catch-all host.
+// Create it with ParseHostName.
 type HostName string
 
 // Host is everything served for one host name.
 type Host struct {
 	Name HostName
-	// Listener is set for a host of routes. They are matched as Gateway API specifies; other hosts as ingress-nginx does it.
+	// Listener is set for a Gateway API host, whose routes match as Gateway API specifies. Other hosts match as in ingress-nginx.
 	Listener ListenerID `json:",omitempty"`
 	// Class is set for a host of Ingresses that is served only on the addresses of that class.
 	Class ClassName `json:",omitempty"`
@@ -155,15 +157,13 @@ type Host struct {
 	HSTS bool
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
-	// Regex is true when paths of the host are matched as regular expressions, as ingress-nginx does with
-	// all of them once one of its Ingresses asks for it. Routes of the types PathExact and PathPrefix are then
-	// older ones that it changes nothing for: a regex may take from them only what lies under its Match.Path.Under.
+	// Regex is true if the host's paths are matched as regular expressions. As in ingress-nginx, one Ingress can turn this on for the host.
+	// Older routes keep the types PathExact and PathPrefix, and a regex outranks them only as PathMatch.Under describes.
 	Regex bool
-	// Routes are in matching order: the first that matches wins. Exact before longer prefix before
-	// shorter; regexes in ingress-nginx's order (longer pattern first). On a Gateway's listener: by the precedence of Gateway API.
+	// Routes are sorted by precedence, and the first match wins. For Ingresses, exact paths come first, then prefixes from long to short.
+	// Regexes follow ingress-nginx's order, with longer patterns first. A Gateway API host uses the precedence of Gateway API.
 	Routes []*Route
-	// Rest gets the requests that no route matches, and may be nil. It has no match and no backend: what it does not redirect or
-	// answer gets 404.
+	// Rest handles the requests that match no route, and may be nil. It has no backend, so a request gets 404 unless a filter responds.
 	Rest *Route `json:",omitempty"`
 }
 
@@ -171,37 +171,37 @@ type Host struct {
 type PathType string
 
 // The path types. Prefix compares whole path elements: /a matches /a, /a/ and /a/b, not /ab.
-// Regex is a PCRE, anchored at the start, case-insensitive; in a host of a Gateway's listener it is run as WholeRegex writes it.
+// Regex is a PCRE, anchored at the start, case-insensitive; on a Gateway API host, it is case-sensitive and matches the whole path.
 const (
 	PathExact  PathType = "exact"
 	PathPrefix PathType = "prefix"
 	PathRegex  PathType = "regex"
 )
 
-// PathMatch is a condition on the path. Any byte may stand in Value: it is data, never syntax of nginx.
+// PathMatch is a condition on the path. Value may contain any byte, because it is never written into nginx.conf.
 type PathMatch struct {
 	Type  PathType
 	Value string
-	// Under is for a PathRegex beside routes of other types: it goes before a PathPrefix that is shorter than this text, for
-	// paths that begin with it. In lower case; a "/" at its end also stands for the end of the path.
+	// Under is the lower-case literal prefix of a PathRegex, on a host that also has other path types. For paths that start with it,
+	// the regex outranks any shorter PathPrefix. A trailing "/" also matches the end of the path.
 	Under string
 }
 
 // Match is the condition of a route. Compare two with Equal.
 type Match struct {
 	Path PathMatch
-	// When is nil if the path is all.
+	// When holds conditions on the method, headers and query. It is nil if only the path counts.
 	When *Conditions `json:",omitempty"`
-	// Vague marks the stand-in for a rule whose match cannot be run. It covers all that the rule may have meant, but takes no
-	// request from a route of another namespace.
+	// Vague marks the placeholder for a rule with an invalid match. It covers every request that the rule may have meant,
+	// but never overrides a route of another namespace.
 	Vague bool `json:",omitzero"`
 }
 
-// Route sends the requests that match to its backends, through its filters, in a profile.
+// Route sends matching requests through its filters to its backends. "Not pushed" below means that nginx never receives the field.
 type Route struct {
 	Match   Match
 	Variant Variant `json:",omitzero"`
-	// Rule counts the rules of an HTTPRoute or GRPCRoute from 1. It is for people, and is not pushed.
+	// Rule is the number of the rule in its HTTPRoute or GRPCRoute, starting at 1. It is only for display, and is not pushed.
 	Rule uint16 `json:",omitzero"`
 	// Invalid makes an Unavailable route answer 500, as Gateway API demands for a backend or filter that is not resolved.
 	Invalid bool `json:",omitzero"`
@@ -217,33 +217,33 @@ type Route struct {
 	Filters []Filter
 	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.
 	Backends []Backend
-	// Unavailable answers 503 without a look at Backends: the object behind it is broken and has no
-	// last good version. The text is for people (explain, status), never for the client.
+	// Unavailable makes the route respond with 503, because its object is invalid and has no earlier valid version.
+	// The text appears in `headgate explain` and `headgate status`, and is never sent to the client.
 	Unavailable string
 	Timeouts    Timeouts
 	Retry       Retry
 	// MaxBodyBytes caps the request body (413 above); 0 means no limit.
 	MaxBodyBytes int64
 	Profile      Profile
-	// CookiePath is the Path of a sticky cookie whose upstream names none (the path of the rule); "" means "/".
+	// CookiePath is the path of the rule. It becomes the Path of a sticky cookie, unless the upstream sets its own. "" means "/".
 	CookiePath string
-	// PeerHost is the Host that peers are asked for, with Profile.PeerHost; it passed ParsePeerHost. HostOfRequest may stand in it.
+	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It needs Profile.PeerHost, and may contain HostOfRequest.
 	PeerHost string
 	// Trace is nil if the route follows Settings.Tracing.
 	Trace *RouteTrace `json:",omitempty"`
-	// Clients names the only addresses that the route is open to; "" is open to all.
+	// Clients references the route's IP allow-list. "" allows all clients.
 	Clients ClientsID
 	Source  Source
-	// Policies are the EdgePolicies that apply, or would if the route were not closed: "namespace/name", the nearest last. They are for
-	// people, and are not pushed.
+	// Policies lists the route's EdgePolicies as "namespace/name", the most specific last, even if the route is unavailable.
+	// The list is only for display, and is not pushed.
 	Policies []string `json:",omitempty"`
 	// Yields lists the prefixes within the match that a policy delegates to other namespaces. Their rules for those prefixes go
 	// first, even if they are on a less specific host name of the listener.
 	Yields *Prefixes `json:",omitempty"`
-	// Closings name the requests that the route must not serve.
+	// Closings describe requests that the route must reject, because another rule protects them.
 	Closings []Closing `json:",omitempty"`
-	// Checks identifies the access control that the newest version of the object asks for, and is "" without any. Withdrawn is set if
-	// only its last good version has the route. Neither is pushed.
+	// Checks is a fingerprint of the access control in the newest version of the object, or "" if it has none. Withdrawn is set if the
+	// route exists only in an older version, which is served because the newest is invalid. Neither field is pushed.
 	Checks    string `json:"-"`
 	Withdrawn bool   `json:"-"`
 	// SkipsLogin is set if noAuthLocations exempts the route from a login that is part of Checks. It is not pushed.
@@ -253,7 +253,7 @@ type Route struct {
 // HostOfRequest stands in Route.PeerHost for the host that the client asked for, in lower case and without its port.
 const HostOfRequest = "$host"
 
-// Source is what a route came from, for metrics, logs and explain.
+// Source names the Kubernetes object and Service of a route, for metrics, logs and `headgate explain`.
 type Source struct {
 	Kind      string `json:"Kind"` // "Ingress"
 	Namespace string `json:"Namespace"`
@@ -276,7 +276,7 @@ type Backend struct {
 	Weight   uint32 // 0 gets nothing
 }
 
-// Timeouts towards the peer; zero means nginx's meaning of the default (5 s, 60 s, 60 s are filled in by build).
+// Timeouts apply to the connection to the backend. Zero means the default: 5 s to connect, and 60 s to send or read.
 type Timeouts struct {
 	Connect time.Duration `json:"Connect"`
 	Send    time.Duration `json:"Send"`
@@ -292,7 +292,7 @@ type Retry struct {
 	NonIdempotent bool `json:"NonIdempotent"`
 }
 
-// Inline changes or answers a request in the router itself, so it needs no profile. The set is closed.
+// Inline is a simple action that the router applies itself, without an extra nginx location. Only the two types below implement it.
 type Inline interface{ inline() }
 
 // RedirectHTTPS answers a request of scheme http with a redirect to https on the same host and URI.
@@ -304,11 +304,9 @@ type RedirectHTTPS struct {
 	WithPort bool
 }
 
-// RewritePath replaces the path (and, when Target holds a "?", starts the query) before proxying.
-// Parts are joined; a part is a literal or, when Group > 0, the capture group of the route's regex.
+// RewritePath replaces the path with the concatenated Parts before proxying. A "?" in a literal part starts the query.
 type RewritePath struct {
-	// Origin is set where clients are redirected (302) and nothing is sent to a backend: "https://shop.example". The parts are the
-	// path there.
+	// Origin, such as "https://shop.example", turns the rewrite into a 302 redirect to that site. Parts then form the path of the new URL.
 	Origin string
 	Parts  []RewritePart
 }
@@ -319,7 +317,7 @@ type RewritePart struct {
 	Group   int
 }
 
-// Elsewhere reports whether the route needs no backend: it redirects or answers every client that it is open to.
+// RespondsItself reports whether the route needs no backend, because it sends a redirect or another response to every allowed client.
 func (r *Route) Elsewhere() bool {
 	return slices.ContainsFunc(r.Filters, answersAll) || slices.ContainsFunc(r.Inline, func(f Inline) bool {
 		rewrite, ok := f.(RewritePath)
@@ -341,8 +339,8 @@ type Certificate struct {
 	NotAfter time.Time
 	// NotBefore is when the certificate's lifetime begins.
 	NotBefore time.Time
-	// Keep stands for a Secret whose newest version is broken: the certificate that is being served
-	// under this ID stays; where there is none, the default certificate is served. Chain and Key are empty.
+	// Keep is set if the newest version of the Secret is invalid. The proxy then keeps its current certificate for this ID,
+	// or serves the default certificate if it has none. Chain and Key are empty.
 	Keep bool
 }
 

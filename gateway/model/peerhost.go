@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// ErrPeerHost is what every error of ParsePeerHost wraps.
+// ErrPeerHost is wrapped by every error of ParsePeerHost.
 var ErrPeerHost = errors.New("not a valid Host header")
 
-// ParsePeerHost reads a Host header that the proxy sends (RFC 9110 section 7.2): a name of letters, digits, "-", "_" and ".",
-// or an IPv4 address, with or without ":" and a port from 1 to 65535. It gives it as it was: peers may compare it byte by
-// byte. Every error wraps ErrPeerHost and says what to write instead.
+// ParsePeerHost validates a Host header for requests to a backend (RFC 9110 section 7.2). It accepts an IPv4 address or a name of letters,
+// digits, "-", "_" and ".", with an optional port. It returns s unchanged, because backends may compare the header byte by byte.
+// Every error wraps ErrPeerHost and suggests a fix.
 func ParsePeerHost(s string) (string, error) {
 	name, port, hasPort := strings.Cut(s, ":")
 	if n, err := strconv.ParseUint(port, 10, 16); hasPort && (err != nil || n == 0) {

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// Prefixes returns the fewest networks that hold the same addresses, sorted. It is nil only for nil.
+// Prefixes converts the allow-list to the shortest sorted list of CIDRs. A nil allow-list, which allows everyone, gives nil.
+// An allow-list that allows no one gives an empty, non-nil slice.
 func (c *Clients) Prefixes() []netip.Prefix {
 	if c == nil {
 		return nil
@@ -17,5 +18,5 @@ func (c *Clients) Prefixes() []netip.Prefix {
 	return prefixes
 }
 
-// Prefixes returns the fewest networks that hold the same addresses, sorted.
+// Prefixes converts the range to the shortest sorted list of CIDRs.
 func (r AddressRange) Prefixes() []netip.Prefix { return r.IPRange().Prefixes() }

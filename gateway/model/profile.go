@@ -9,21 +9,22 @@ import (
 	"strconv"
 )
 
-// Profile is a combination of native nginx directives that Lua cannot set per request. Equal profiles
-// are one named location; its name is a hash of this content. The zero value of a field means nginx's
-// (or ingress-nginx's) default as documented beside it. It is small and comparable: each route holds one.
+// Profile is a combination of nginx directives that Lua cannot set per request, such as buffer sizes. All routes with equal profiles
+// share one named location in nginx.conf. A zero field means the default that its comment gives.
+//
+// Every route holds a Profile, so the struct must stay small and comparable. Name hashes its Go field and type names, so do not rename
+// them.
 type Profile struct {
 	Protocol          Protocol `json:"Protocol"`          // "" means ProtocolHTTP
 	HTTP10            bool     `json:"HTTP10"`            // proxy_http_version 1.0; default 1.1
 	Buffering         bool     `json:"Buffering"`         // proxy_buffering; default off, as ingress-nginx
 	RequestUnbuffered bool     `json:"RequestUnbuffered"` // proxy_request_buffering off; default on
-	// RetryNonIdempotent is Retry.NonIdempotent of the routes of this profile: nginx has it as a
-	// native condition only (proxy_next_upstream non_idempotent).
+	// RetryNonIdempotent repeats the routes' Retry.NonIdempotent, because only a directive can set it (proxy_next_upstream non_idempotent).
 	RetryNonIdempotent bool      `json:"RetryNonIdempotent"`
 	BodyClass          BodyClass `json:"BodyClass"` // cap of chunked bodies
 	// BodyBuffer is client_body_buffer_size in KiB; 0 means 8.
 	BodyBuffer uint16 `json:"BodyBuffer"`
-	// PeerHost sends Route.PeerHost to peers in place of the Host of the request.
+	// PeerHost sends Route.PeerHost to the backend instead of the request's Host header.
 	PeerHost bool    `json:"PeerHost"`
 	RetryOn  RetryOn `json:"RetryOn"` // proxy_next_upstream; 0 means RetryError|RetryTimeout
 	// BufferSize is proxy_buffer_size, and the size of each of Buffers, in KiB. Read it with BufferKiB.
@@ -33,40 +34,40 @@ type Profile struct {
 	BusyBuffers uint16 `json:"BusyBuffers"`
 	// MaxTempFile is proxy_max_temp_file_size in MiB; 0 means 1024, -1 none at all.
 	MaxTempFile int32 `json:"MaxTempFile"`
-	// Identity is how peers are spoken to over TLS; "" means no verification, no name, no certificate.
+	// Identity references the TLS settings for the backend. "" means no verification, no SNI and no client certificate.
 	Identity IdentityID `json:"Identity"`
 	FastCGI  FastCGIID  `json:"FastCGI"` // "" means no parameters beside nginx's usual ones
-	// BodyMinutes is client_body_timeout where bodies are passed on as they come (Streams): a client may be silent for as long as a
-	// peer may. 0 means a minute.
+	// BodyMinutes is client_body_timeout for streamed request bodies, so that a client may pause as long as the backend may. 0 means 1.
 	BodyMinutes uint16 `json:"BodyMinutes"`
-	// Steps adds the phases that run Route.Filters.
+	// Steps adds the Lua phases that run Route.Filters.
 	Steps bool `json:"Steps"`
-	// ErrorPages are the statuses that go to the filter of that name: those of the gateway, and with InterceptErrors those of peers.
+	// ErrorPages lists the statuses that get a custom error page. This covers the gateway's own errors, and with InterceptErrors
+	// also the backend's.
 	ErrorPages      Statuses `json:"ErrorPages"`
 	InterceptErrors bool     `json:"InterceptErrors"`
 	// AutoHTTP, with ProtocolHTTPS, speaks TLS to the peer only if the request came over TLS.
 	AutoHTTP bool     `json:"AutoHTTP"`
 	Firewall Firewall `json:"Firewall"`
 	Tuning   Tuning   `json:"Tuning"`
-	// NoBrotli turns off what the configuration has turned on for all routes. gzip is part of Tuning.
+	// NoBrotli turns off Brotli compression even if it is enabled globally. Tuning has the same switch for gzip.
 	NoBrotli bool `json:"NoBrotli,omitzero"`
-	// Calls marks the profile of a Callee. It serves no clients.
+	// Calls marks a profile for the requests that filters send themselves. It serves no clients.
 	Calls bool `json:"Calls,omitzero"`
-	// Supervised leaves retries and TLS to the filter of package delivery. Without that filter, every handshake fails.
+	// Supervised leaves retries and backend TLS to the Lua filter "delivery". Without that filter, every TLS handshake fails.
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters marks a profile whose filters are those of Gateway API. None of them hashes passwords.
+	// Filters marks a profile for routes with Gateway API filters. Those filters never hash passwords.
 	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
-	// Cache lets the filter of that name store answers. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
+	// Cache lets the cache filter store responses. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
 	Cache bool `json:"Cache,omitzero"`
 }
 
-// DefaultBufferKiB is the size of a buffer for answers. With 4 KiB, an answer of 128 KiB costs 70 system calls and 2.5 times the CPU.
+// DefaultBufferKiB is the size of a response buffer. With only 4 KiB, a 128 KiB response costs 70 system calls and 2.5 times the CPU.
 const DefaultBufferKiB = 32
 
-// BufferKiB is the size of the buffer for the header of an answer, and of each of Buffers. A size such as 8 or 16 KiB was written to raise
-// the 4 KiB of ingress-nginx, and must not lower the default. Up to 4 KiB is taken as written, which saves memory with many WebSockets.
+// BufferKiB returns the effective size of each response buffer. Users who set 8 or 16 KiB meant to raise ingress-nginx's default of 4 KiB,
+// so they get our larger default. Sizes up to 4 KiB are used as they are, which saves memory with many WebSockets.
 func (p Profile) BufferKiB() uint16 {
 	const ingressNginx = 4
 	if p.BufferSize > 0 && p.BufferSize <= ingressNginx {
@@ -75,12 +76,12 @@ func (p Profile) BufferKiB() uint16 {
 	return max(p.BufferSize, DefaultBufferKiB)
 }
 
-// Streams reports that the peer gets a body as it comes, and not when it is whole.
+// Streams reports whether a request body is forwarded as it arrives, instead of being buffered first.
 func (p Profile) Streams() bool {
 	return p.RequestUnbuffered || p.Protocol == ProtocolGRPC || p.Protocol == ProtocolGRPCS
 }
 
-// Protocol is what peers speak.
+// Protocol is the protocol between the proxy and a backend.
 type Protocol string
 
 // The protocols. GRPC is HTTP/2 in the clear (h2c), GRPCS HTTP/2 over TLS. TCP is for health checks only.
@@ -111,14 +112,14 @@ const (
 	RetryNever
 )
 
-// IdentityID is a hash of an Identity's content: 32 hex digits, the first 128 bits of a SHA-256: users choose the content.
+// IdentityID is the first 128 bits of the SHA-256 of an Identity, in hex. The hash is cryptographic because users control the content.
 type IdentityID string
 
-// Identity is how the proxy shows itself to peers over TLS, and what it asks of them (proxy_ssl_*). Two
-// identities never share a kept connection.
+// Identity holds the TLS settings for connections to a backend (proxy_ssl_*): the proxy's client certificate, and how it verifies the
+// backend (peer). Two identities never share a keepalive connection.
 type Identity struct {
 	ID IdentityID `json:"ID"`
-	// Certificate and Key (PEM) are shown to the peer; empty shows none.
+	// Certificate and Key (PEM) are the client certificate. If they are empty, the proxy presents none.
 	Certificate []byte `json:"Certificate"`
 	Key         Secret `json:"Key"`
 	// CA (PEM) is what the peer's certificate is verified against when Verify is set.
@@ -128,13 +129,13 @@ type Identity struct {
 	// Name is compared with the peer's certificate and, with ServerName, sent as SNI; "" means the name of the pool.
 	Name       HostName `json:"Name"`
 	ServerName bool     `json:"ServerName"`
-	// Protocols are of TLSv1, TLSv1.1, TLSv1.2, TLSv1.3; none means the last two.
+	// Protocols is a subset of TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3. Empty means TLSv1.2 and TLSv1.3.
 	Protocols []string `json:"Protocols"`
 	// Ciphers is an OpenSSL cipher list that passed ParseCiphers; "" means DEFAULT.
 	Ciphers string `json:"Ciphers"`
 }
 
-// FastCGIID is a hash of a FastCGI's content: 32 hex digits, the first 128 bits of a SHA-256: users choose the content.
+// FastCGIID is the first 128 bits of the SHA-256 of a FastCGI value, in hex.
 type FastCGIID string
 
 // FastCGI is the fastcgi_index and the parameters of a route. Names are of [A-Z0-9_]; values are text
@@ -148,13 +149,12 @@ type FastCGI struct {
 // FastCGIParam is one fastcgi_param.
 type FastCGIParam struct {
 	Name     string `json:"Name"`
-	Variable string `json:"Variable"` // of nginx, without "$"; "" means Value
+	Variable string `json:"Variable"` // an nginx variable, without "$"; if it is "", Value is used
 	Value    string `json:"Value"`    // a "$" occurs only in "${name}" of FastCGIVariables
 }
 
-// Name is the name of the profile's location in nginx.conf, without the "@" that starts it: a hash
-// of the content, so that equal profiles share a name and a changed one never keeps it. It holds
-// letters, digits and "_" only.
+// Name returns the name of the profile's location in nginx.conf, without the leading "@". It contains a hash of the profile,
+// so equal profiles share a name and every change gives a new name. It has only letters, digits and "_".
 func (p Profile) Name() string {
 	text := fmt.Appendf(nil, "%#v", p)
 	// Later fields count only if they are set, so that the names that older releases stored and pushed stay valid.
@@ -169,26 +169,28 @@ func (p Profile) Name() string {
 	return "headgate_profile_" + hex.EncodeToString(sum[:16])
 }
 
-// Pool says which keepalive pools (upstream{} of nginx.conf) the profile may use: "" is the common ones of HTTP in
-// the clear; "_grpc" are 64, whose names begin as those of the common ones do ("07_grpc");
-// "headgate_https_" and 32 hex digits is the one of an identity. Connections of another protocol or identity are never
-// handed to one another: nginx compares the address only.
+// Pool names the keepalive pools (upstream blocks in nginx.conf) that the profile may use. nginx reuses connections by address alone,
+// so each protocol and TLS identity needs separate pools. The result is one of:
+//
+//   - "" for the shared pools of plain HTTP;
+//   - a suffix such as "_grpc", which selects 64 numbered pools with names such as "07_grpc";
+//   - the full name of one pool, such as "headgate_https_" followed by an IdentityID.
 func (p Profile) Pool() string {
 	switch {
 	case p.Protocol == "" || p.Protocol == ProtocolHTTP:
 		return ""
 	case p.Protocol == ProtocolFastCGI:
-		return "headgate_fastcgi" // whose connections are not kept
+		return "headgate_fastcgi" // this pool has no keepalive
 	case p.Supervised && p.Protocol != ProtocolGRPC:
-		return "headgate_" + string(p.Protocol) + "_unkept" // until the filter has chosen one
+		return "headgate_" + string(p.Protocol) + "_unkept" // without keepalive, until the delivery filter picks a pool
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)
 	}
 	return "_" + string(p.Protocol)
 }
 
-// BodyClass is the native cap for request bodies of unknown length: a class that is not below Route.MaxBodyBytes,
-// or a number of bytes (see ExactBody).
+// BodyClass is the size limit that nginx itself enforces on request bodies of unknown length. It is usually Route.MaxBodyBytes rounded up
+// to one of the constants below, so that routes can share a profile. It can also be an exact number of bytes (see ExactBody).
 type BodyClass string
 
 // The body classes.
@@ -224,7 +226,7 @@ func ExactBody(bytes int64) BodyClass {
 	return BodyClass(strconv.FormatInt(bytes, 10))
 }
 
-// Shared reports whether c is one of the four classes that serve many limits.
+// Shared reports whether c is one of the four constants, as opposed to an exact number of bytes.
 func (c BodyClass) Shared() bool {
 	return c == Body1M || c == Body16M || c == Body256M || c == BodyUnlimited
 }

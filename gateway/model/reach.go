@@ -5,7 +5,7 @@ type ReachMode string
 
 // The modes. The zero value means ReachAuto.
 const (
-	ReachAuto     ReachMode = "auto"     // pods where they answer, otherwise the NodePort
+	ReachAuto     ReachMode = "auto"     // pod IPs if they are reachable, otherwise the NodePort
 	ReachPod      ReachMode = "pod"      // always pods
 	ReachNodePort ReachMode = "nodeport" // the NodePort of nodes
 	ReachService  ReachMode = "service"  // the ClusterIP

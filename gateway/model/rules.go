@@ -2,32 +2,33 @@ package model
 
 import "encoding/json"
 
-// Rules are what snippets and the headgate.io annotations of an Ingress become (docs/design/0012-snippets.md).
+// Rules is the compiled form of an Ingress's nginx snippets and headgate.io annotations. headgate never copies a snippet into nginx.conf.
+// It translates the snippet into a Program, which Lua code interprets. See docs/design/0012-snippets.md.
 type Rules struct {
-	// Program is shared by the routes of an object. It may hold tokens.
+	// Program is shared by all routes of the Ingress. It may contain secrets.
 	Program *Program
-	// Summary says in words, and without tokens, what Program and the settings beside it do.
+	// Summary describes the Program and its related settings for users, without secrets.
 	Summary []string
-	// Restricts is set if some requests are refused, and Everywhere if the object's own rules do so outside of a Location.
+	// Restricts is set if the rules reject some requests. Everywhere is set if the Ingress's own rules do so outside of any Location.
 	Restricts, Everywhere bool
-	// Routes is set if some requests are answered or get another path.
+	// Routes is set if the rules respond to some requests directly, or rewrite their path.
 	Routes bool
 }
 
 // Program is data for lua/headgate/filter/snippet, which reads it by these JSON names.
 type Program struct {
-	// Each of these three inherits from the one before it.
+	// As in nginx.conf, Server inherits from HTTP, and Paths (the Ingress's locations) inherits from Server.
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// OwnAdd and OwnErrorPages keep Paths from inheriting these fields.
+	// OwnAdd and OwnErrorPages keep Paths from inheriting Scope.Add and Scope.ErrorPages.
 	OwnAdd        bool `json:"ownAdd,omitempty"`
 	OwnErrorPages bool `json:"ownErrorPages,omitempty"`
-	// Relative leaves redirects to a path without scheme and host.
+	// Relative keeps a redirect to a path relative, instead of adding the scheme and host.
 	Relative bool `json:"relative,omitempty"`
-	// Variables are those that actions and named groups set. They start empty.
+	// Variables lists the variables that actions and named regex groups set. They start empty.
 	Variables []string `json:"variables,omitempty"`
-	// Tables and FromAuth define further variables. In FromAuth, "upstream" means the authentication server.
+	// Tables and FromAuth define further variables. In FromAuth, $upstream_* variables refer to the authentication server's response.
 	Tables   map[string]*Table   `json:"tables,omitempty"`
 	FromAuth map[string]Template `json:"fromAuth,omitempty"`
 }
@@ -36,7 +37,7 @@ type Program struct {
 func (p *Program) JSON() []byte {
 	text, err := json.Marshal(p)
 	if err != nil {
-		panic("model: a program cannot be written: " + err.Error()) // every field of it can
+		panic("model: a program cannot be written: " + err.Error()) // unreachable, because all fields can be marshalled
 	}
 	return text
 }
@@ -45,30 +46,31 @@ func (p *Program) JSON() []byte {
 type Scope struct {
 	Actions   []Action   `json:"actions,omitempty"`
 	Locations []Location `json:"locations,omitempty"`
-	// Internal gives 404 to requests that no rewrite or error page brought here.
+	// Internal responds with 404 unless a rewrite or an error page has led the request here.
 	Internal bool `json:"internal,omitempty"`
 	// OtherMethods replaces Access for requests whose method is not in Methods.
 	Methods      []string      `json:"methods,omitempty"`
 	OtherMethods []AddressRule `json:"otherMethods,omitempty"`
 
-	// These add to those of the outer scope. Input changes the request before authentication, Send after it, Set the response.
+	// These rules add to the rules of the outer scope. Input changes request headers before authentication, and Send changes them after it.
+	// Set changes response headers.
 	Input []HeaderRule `json:"input,omitempty"`
 	Send  []HeaderRule `json:"send,omitempty"`
 	Set   []HeaderRule `json:"set,omitempty"`
 
-	// Each of the rest is inherited if it is empty.
+	// Each of the following fields is inherited from the outer scope if it is empty.
 	Access         []AddressRule `json:"access,omitempty"`
 	Rates          []Limit       `json:"rates,omitempty"`
 	InFlight       []Limit       `json:"inFlight,omitempty"`
 	RateStatus     int           `json:"rateStatus,omitempty"`
 	InFlightStatus int           `json:"inFlightStatus,omitempty"`
-	Target         Template      `json:"target,omitempty"` // for the peer, encoded
-	Hide           []string      `json:"hide,omitempty"`   // headers of the peer
+	Target         Template      `json:"target,omitempty"` // the encoded path and query for the backend
+	Hide           []string      `json:"hide,omitempty"`   // backend response headers to remove
 	Add            []HeaderRule  `json:"add,omitempty"`
 	Expires        Template      `json:"expires,omitempty"`
-	ContentType    string        `json:"contentType,omitempty"` // of answers
+	ContentType    string        `json:"contentType,omitempty"` // for responses that the gateway generates
 	Cookies        []CookieRule  `json:"cookies,omitempty"`
-	Replace        [][2]Template `json:"replace,omitempty"` // in the body; at most MaxReplacements
+	Replace        [][2]Template `json:"replace,omitempty"` // substitutions in the response body; at most MaxReplacements
 	ReplaceTypes   []string      `json:"replaceTypes,omitempty"`
 	ErrorPages     []ErrorRule   `json:"errorPages,omitempty"`
 	NoLog          bool          `json:"noLog,omitempty"`
@@ -76,10 +78,10 @@ type Scope struct {
 
 // Location is a Scope for some paths.
 type Location struct {
-	// Match is "" or "^~" for a prefix, "=", "~" for a regex, or "@" for the name of an error page.
+	// Match is nginx's location modifier: "" or "^~" for a prefix, "=" for an exact path, "~" for a regex, or "@" for a named error page.
 	Match string `json:"match"`
 	Path  string `json:"path"`
-	// Proxies lets requests that the scope does not answer go on. Otherwise they get 404.
+	// Proxies forwards a request to the backend if the scope sends no response. Otherwise that request gets 404.
 	Proxies bool `json:"proxies,omitempty"`
 	Scope
 }
@@ -97,7 +99,7 @@ const (
 	DoBreak    Verb = "break"
 )
 
-// Action is one of the things that happen, in their order, before access is checked.
+// Action is one directive such as set, if, return or rewrite. Actions run in order, before the access checks.
 type Action struct {
 	Verb    Verb      `json:"verb"`
 	Name    string    `json:"name,omitempty"`
@@ -106,7 +108,7 @@ type Action struct {
 	Pattern string    `json:"pattern,omitempty"`
 	Equals  *Template `json:"equals,omitempty"`
 	Negated bool      `json:"negated,omitempty"`
-	// Normalized tries the condition on the decoded path too, so that no other spelling gets past a ban.
+	// Normalized also tests the condition on the decoded path, so that percent-encoding cannot bypass a deny rule.
 	Normalized bool     `json:"normalized,omitempty"`
 	Then       *Scope   `json:"scope,omitempty"`
 	Status     int      `json:"status,omitempty"`
@@ -115,13 +117,13 @@ type Action struct {
 	Stop       string   `json:"stop,omitempty"` // "last" or "break"
 }
 
-// HeaderRule sets or adds a header. To set an empty value removes it; Name may then end in "*".
+// HeaderRule sets or adds a header. Setting an empty value removes the header, and Name may then end in "*".
 type HeaderRule struct {
 	Name  string   `json:"name"`
 	Value Template `json:"value"`
-	// Variable is the HeaderVariable of a request header.
+	// Variable is the nginx variable from which the gateway fills this request header, if any (see HeaderVariable).
 	Variable string `json:"variable,omitempty"`
-	// Always, in Scope.Add, adds the header to errors too. Append, in Scope.Set, keeps the lines that are there.
+	// In Scope.Add, Always adds the header to error responses too. In Scope.Set, Append keeps the header's existing values.
 	Always bool `json:"always,omitempty"`
 	Append bool `json:"append,omitempty"`
 	// IfPresent, Statuses and Types narrow the rule.
@@ -138,34 +140,34 @@ type AddressRule struct {
 	Value string `json:"value"`
 }
 
-// Limit bounds the requests with the same Key: Requests in Seconds, or in flight. An empty key is not counted.
+// Limit allows Requests per Seconds for each Key. If Seconds is 0, it limits concurrent requests. Requests with an empty key are exempt.
 type Limit struct {
 	Zone     string   `json:"zone"`
 	Key      Template `json:"key"`
 	Requests int      `json:"requests"`
 	Seconds  int      `json:"seconds,omitempty"`
-	// Burst requests may come early. Undelayed of them are served at once, and the others wait.
+	// Up to Burst requests may exceed the rate. The first Undelayed of them are served at once, and the others are delayed.
 	Burst     int `json:"burst"`
 	Undelayed int `json:"undelayed"`
 }
 
-// CookieRule changes attributes of the peer's cookies whose name matches.
+// CookieRule changes the attributes of the backend's cookies whose name matches Pattern.
 type CookieRule struct {
 	Pattern string   `json:"pattern"`
 	Remove  []string `json:"remove"` // in lower case
 	Append  string   `json:"append"` // "; Secure"
 }
 
-// ErrorRule answers some errors with a path, a named location or a redirect.
+// ErrorRule is nginx's error_page directive. Value is a path, a named location or a redirect URL.
 type ErrorRule struct {
 	Statuses []int    `json:"statuses"`
 	Value    Template `json:"value"`
-	// Status replaces that of the error. With OfPage, the page decides.
+	// Status replaces the status of the error. If OfPage is set, the error page's own status is used.
 	Status int  `json:"status,omitempty"`
 	OfPage bool `json:"ofPage,omitempty"`
 }
 
-// Table derives a variable from Key, or from the client's address if it has Networks.
+// Table is nginx's map or geo directive. It derives a variable from Key, or from the client IP if Networks is set.
 type Table struct {
 	Key      Template            `json:"key"`
 	Exact    map[string]Template `json:"exact,omitempty"` // by the key in lower case

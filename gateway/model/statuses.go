@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Statuses is a set of HTTP error statuses. It is a string, such as "404,500", so that profiles can be compared.
+// Statuses is a set of HTTP error statuses. It is a string, such as "404,500", so that structs that contain it stay comparable.
 type Statuses string
 
 // IsErrorStatus reports whether a status can have an error page. nginx reserves 499 for clients that have left.

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Stream is a TCP or UDP service: what arrives at one address and port goes to the peers of an upstream.
+// Stream is a TCP or UDP service. It forwards the traffic for one address and port to the peers (endpoints) of an upstream.
 type Stream struct {
-	// Kind, Namespace and Name are those of the object that asks for it.
+	// Kind, Namespace and Name identify the Kubernetes object that defines the stream.
 	Kind      string `json:"Kind"`
 	Namespace string `json:"Namespace"`
 	Name      string `json:"Name"`
@@ -31,27 +31,27 @@ type Stream struct {
 	Retry     bool `json:"Retry"`
 	AccessLog bool `json:"AccessLog"`
 
-	// Listener is set for the route of a Gateway. That has Backends in place of Upstream and SendProxy.
+	// Listener is set for a Gateway API route, which uses Backends instead of Upstream and SendProxy.
 	Listener ListenerID      `json:"Listener,omitempty"`
 	Backends []StreamBackend `json:"Backends,omitempty"`
-	// ServerNames are all that a route has on a TLS listener, sorted; see ServerNamePatterns. ServerName is the first.
+	// ServerNames are the sorted hostnames of a route on a TLS listener; see ServerNamePatterns. ServerName is the first of them.
 	ServerNames []HostName `json:"ServerNames,omitempty"`
-	// Certificates are in Model.Certificates. With any, TLS ends at the gateway.
+	// Certificates reference Model.Certificates. If there are any, the gateway terminates TLS.
 	Certificates []CertificateID `json:"Certificates,omitempty"`
 }
 
 // StreamBackend gets a share of the connections of a stream. A stream names each upstream once.
 type StreamBackend struct {
-	// Upstream is "" for a share that is refused. That of an upstream without peers is refused, too.
+	// If Upstream is "" or has no peers, this share of the connections is refused.
 	Upstream  UpstreamID `json:"Upstream"`
 	Weight    uint32     `json:"Weight"` // ≥ 1
 	SendProxy uint8      `json:"SendProxy,omitzero"`
-	// TLS is nil if the gateway speaks none to the peers. Only its ID leaves the daemon, as Identity.
+	// TLS is nil if the gateway does not use TLS to the peers. It is never serialized; Identity carries its ID instead.
 	TLS      *BackendTLS  `json:"-"`
 	Identity BackendTLSID `json:"Identity,omitzero"`
 }
 
-// AllBackends returns Backends, or else the one that Upstream stands for.
+// AllBackends returns Backends, or a single backend for Upstream if Backends is empty.
 func (s *Stream) AllBackends() []StreamBackend {
 	if len(s.Backends) > 0 {
 		return s.Backends
@@ -62,7 +62,7 @@ func (s *Stream) AllBackends() []StreamBackend {
 // AnyServerName matches every TLS connection, also one without SNI.
 const AnyServerName HostName = "*"
 
-// ServerNamePatterns yields what matches a name on a TLS listener, the most specific first: "a.b.c", "*.b.c", "*.c", "*".
+// ServerNamePatterns yields the patterns that match a TLS server name, the most specific first: "a.b.c", "*.b.c", "*.c", "*".
 func ServerNamePatterns(name string) iter.Seq[HostName] {
 	return func(yield func(HostName) bool) {
 		rest := asciiLower(name)
@@ -81,7 +81,7 @@ func ServerNamePatterns(name string) iter.Seq[HostName] {
 	}
 }
 
-// UpstreamNamed returns an empty upstream if the model has none of that ID.
+// UpstreamNamed returns the upstream with that ID, or an empty upstream if there is none.
 func (m *Model) UpstreamNamed(id UpstreamID) *Upstream {
 	if u := m.Upstreams.Find(id.SortKey()); u != nil {
 		return u
@@ -98,22 +98,23 @@ const (
 	UDP Transport = "udp"
 )
 
-// InKernel reports whether the kernel can forward the stream, because nothing has to see its bytes. It forwards nothing from loopback.
+// InKernel reports whether the kernel alone can forward the stream. It cannot if a feature must inspect the connection,
+// or if the address is a loopback address.
 func (s *Stream) InKernel() bool {
 	return s.ServerName == "" && !s.AcceptProxy && s.SendProxy == 0 && !s.Retry && !s.AccessLog && !s.Address.Addr().IsLoopback() &&
 		!slices.ContainsFunc(s.Backends, func(b StreamBackend) bool { return b.SendProxy != 0 || b.Identity != "" })
 }
 
-// ServiceAddress is an address from a pool, which the edge hosts share like a VIP of the configuration.
+// ServiceAddress is an IP address that was allocated from a pool. The edge hosts share it as a virtual IP (VIP).
 type ServiceAddress struct {
 	Address netip.Addr `json:"Address"`
 	Pool    string     `json:"Pool"`
-	// Interface is "" for the one whose network holds the address.
+	// Interface names the network interface. "" means the interface whose subnet contains the address.
 	Interface string `json:"Interface"`
 }
 
-// BypassedNodePorts returns the NodePorts on the nodes of a UDP stream's healthy pods, as far as those pods are reached directly. They get
-// no new flows, but keep those from the time when the pods were reached through them. The result is sorted.
+// BypassedNodePorts returns the sorted NodePorts that lead to the healthy pods of a UDP stream, for pods that are now reached directly.
+// These NodePorts get no new flows. They keep the flows that began while the pods were still reached through them.
 func (m *Model) BypassedNodePorts(s *Stream) []netip.AddrPort {
 	if s.Transport != UDP {
 		return nil

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Template is a text with values of the request in it. Each variable is written as "${name}", and no other "$" occurs. It is data for
-// lua/headgate/pdk/template.lua and never reaches nginx.conf, unless it passed ParseTransactionID.
-// ParseTemplate is the only way to make one.
+// Template is text with request variables, such as "https://${host}${request_uri}". Every "$" starts a "${name}".
+// Lua code expands it (pdk/template.lua). It is never written into nginx.conf, unless ParseTransactionID has validated it.
+// Create it with ParseTemplate.
 type Template string
 
 // Captures lists the variables of a Template that stand for the groups of the route's regular expression.
@@ -26,7 +26,8 @@ var (
 	usualVariable    = regexp.MustCompile(`^\$\{?[a-z_]{0,40}\d?\}?$`)
 )
 
-// QuoteVariable names an unknown variable in a message, unless it looks like the rest of a password with a "$" in it.
+// QuoteVariable quotes an unknown variable for an error message. If the text does not look like a variable name, it may be part of
+// a password that contains "$", so it is not revealed.
 func QuoteVariable(written string) string {
 	if usualVariable.MatchString(written) {
 		return strconv.Quote(written)
@@ -44,7 +45,7 @@ func TemplateVariables() []string {
 	}
 }
 
-// ParseTemplate reads printable ASCII with variables in nginx's syntax. more names further variables that the caller can fill.
+// ParseTemplate parses printable ASCII with variables in nginx's syntax. extraVariables lists further variables that the caller supports.
 func ParseTemplate(text string, more ...string) (Template, error) {
 	if len(text) > MaxTemplateBytes {
 		return "", fmt.Errorf("the value is %d bytes long; write at most %d", len(text), MaxTemplateBytes)
@@ -73,7 +74,7 @@ type TemplateHeader struct {
 	Value Template
 }
 
-// ParseTemplateHeader refuses the headers that say where a request ends.
+// ParseTemplateHeader validates a header whose value is a Template. It rejects headers that control framing or the connection.
 func ParseTemplateHeader(name, value string) (TemplateHeader, error) {
 	h, err := ParseHeader(name, value)
 	if err != nil {
