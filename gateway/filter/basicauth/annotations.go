@@ -19,13 +19,14 @@ const (
 	maxRealmBytes = 256
 )
 
-// anyOne is the annotation satisfy.
+// anyOne is the value of the annotation satisfy: true for "any", and false for "all".
 type anyOne bool
 
-// SatisfiesAny reports whether the annotations let a request pass by one of their checks.
+// SatisfiesAny reports whether a request only needs to pass one of the Ingress's access checks (`satisfy: any`).
 func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[anyOne](v)) }
 
-// fromIngress makes whatever decides who is admitted a part of Claim.Guards.
+// fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.Guards,
+// a fingerprint that must change whenever the set of admitted clients does.
 func fromIngress(in *filter.Ingress) {
 	f := Filter{Any: SatisfiesAny(in.Values), External: forwardauth.FromIngress(in), Except: in.NoAuthLocations}
 	if password, asked := annotations.Lookup[Password](in.Values); asked {
@@ -36,7 +37,7 @@ func fromIngress(in *filter.Ingress) {
 	}
 	if f.Any {
 		in.Guards += " any"
-		// Not to be on a deny-list is not enough to skip authentication.
+		// Only an allow-list lets clients skip authentication. Merely not being on a deny-list is not enough.
 		if s := in.Values.SourceRanges; s != nil && (s.Allow != nil || s.Whitelist != nil) {
 			f.ByAddress = true
 			in.Guards += " of " + string(in.Clients.ID)
@@ -45,6 +46,7 @@ func fromIngress(in *filter.Ingress) {
 	in.Add(f)
 }
 
+// family declares the annotations for password authentication, and the annotation satisfy.
 func family() []annotations.Annotation {
 	types := []string{"basic", "digest"}
 	formats := []string{"auth-file", "auth-map"}

@@ -30,15 +30,15 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter has at least one of Password and External.
+// Filter authenticates by password, by an external server, or by both.
 type Filter struct {
-	// Any admits a request that passes one check. Otherwise it must pass all, and Route.Clients too.
+	// Any admits a request that passes any one check. Otherwise it must pass all of them, including the route's IP allow-list.
 	Any bool `json:"any"`
-	// ByAddress, with Any, admits Route.Clients without another check.
+	// ByAddress, together with Any, admits clients on the route's IP allow-list without authentication.
 	ByAddress bool                `json:"byAddress"`
 	Password  *Password           `json:"password,omitzero"`
 	External  *forwardauth.Server `json:"external,omitzero"`
-	// Except are the beginnings of paths, as rules write them, that need no authentication.
+	// Except lists path prefixes that need no authentication. They are compared with the paths of the Ingress rules, not of requests.
 	Except []string `json:"-"`
 }
 
@@ -49,6 +49,7 @@ func (f Filter) Exempts(p *claim.Path) bool {
 	return slices.ContainsFunc(f.Except, func(prefix string) bool { return strings.HasPrefix(p.Value, prefix) })
 }
 
+// Resolve looks up the users and the external server. It omits the filter for an exempt path.
 func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	if f.Exempts(env.Path) {
 		return nil, nil

@@ -8,6 +8,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{
 		Any: true, ByAddress: true, Password: &Password{Digest: true, Realm: "staff", Users: "users-abc", Namespace: "shop"},
@@ -22,6 +23,7 @@ func TestPushed(t *testing.T) {
 		`"signIn":"/login","alwaysCookie":true,"keepalive":[1,2,1000],"cache":{"key":"${http_cookie}","scope":"abc","times":[[200,60000]]}}}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"auth-realm":       filtertest.Spaced(`\PC*|.*\p{Cf}.*`),

@@ -12,16 +12,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Password is basic (RFC 7617) or digest (RFC 7616) authentication.
+// Password holds the settings for basic (RFC 7617) or digest (RFC 7616) authentication.
 type Password struct {
 	Digest bool   `json:"digest"`
 	Realm  string `json:"realm" show:"plain"` // without control characters
-	// Users is the name under which they are shared.
+	// Users is the name under which the user list is pushed to the proxy.
 	Users string `json:"users"`
-	// Namespace is whose turn a slow hash takes.
+	// Namespace lets the proxy share its capacity for slow password hashes fairly between namespaces.
 	Namespace string `json:"namespace" show:"plain"`
 
-	// Secret holds the users. With Map, each of its keys is one. Otherwise Key, or by default auth, has a line for each.
+	// Secret holds the users. If Map is set, each entry of the Secret is one user. Otherwise the entry Key
+	// ("auth" by default) is a file with one line per user.
 	Secret  claim.Ref     `json:"-"`
 	Setting claim.Setting `json:"-"`
 	Map     bool          `json:"-"`
@@ -40,7 +41,7 @@ func (u Users) Describe() filter.Settings {
 	return filter.Settings{}.Secret("users of auth-secret", filter.HashPrefix+string(u.Lines))
 }
 
-// userFile is what was read from a Secret.
+// userFile is the result of parsing a Secret with users.
 type userFile struct {
 	name  string
 	users Users
@@ -60,7 +61,8 @@ func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error
 	return userFile{usersPrefix + filter.Hash(lines), Users{filter.Secret(lines)}, err}, nil
 }
 
-// Resolve looks up the users. There is no last good version of them: it could admit somebody who was removed.
+// Resolve reads the users from the Secret and pushes them. If the Secret is unusable, it fails closed instead of using
+// the last good version, which could admit a removed user.
 func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	secret, err := env.Secret(p.Secret, p.Setting, "the users")
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package blocktest reads and resolves one block of a policy, for the tests of its filter. The policy is shop/p.
+// Package blocktest helps to test a filter's EdgePolicy block, such as "cache". It parses the block from YAML,
+// and resolves it against a fake cluster. The policy is always named "p", in the namespace "shop".
 package blocktest
 
 import (
@@ -51,19 +52,20 @@ func Texts(problems []problem.Problem) (lines string) {
 	return lines
 }
 
-// World has the objects of namespace shop by name, and records what filters do. The zero value is empty.
+// World is a fake filter.World. It holds the objects of the namespace "shop" by name, and records the values that filters
+// share and the problems that they report. The zero value is ready to use.
 type World struct {
-	// World may supply the methods that this type lacks.
+	// A test can set the embedded World to supply methods that this fake does not implement.
 	filter.World
 	Secrets, ConfigMaps map[string]map[string]string
-	// Fetched stands for every identity provider.
+	// Fetched is returned for every identity provider.
 	Fetched *snapshot.Provider
 
 	Shared   map[string]any
 	Problems []problem.Problem
 }
 
-// Env is that of the policy. For Fit, set its Path and Route.
+// Env returns the environment for resolving the policy's filters. To call Fit, also set its Path and Route.
 func (w *World) Env() *filter.Env {
 	return &filter.Env{World: w, Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: policy()}, Memo: filter.Memo{}}
 }
@@ -130,7 +132,7 @@ func (w *World) LargeConfigMap(ref claim.Ref, s claim.Setting) (*snapshot.Config
 	return w.ConfigMap(ref, s)
 }
 
-// Remote names the upstream "HOST:PORT". It refuses the host refused.test.
+// Remote returns an upstream named "HOST:PORT" for any URL, except that it fails for the host refused.test.
 func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem.Problem, error) {
 	if url.Host == "refused.test" {
 		return model.Remote{}, nil, errors.New("the host has no address that may be used")
@@ -147,7 +149,7 @@ func (w *World) Server(url *claim.URL, s claim.Setting) (model.UpstreamID, []pro
 	return to.Upstream, nil
 }
 
-// OwnListener finds none, because every host of this World resolves.
+// OwnListener always returns "", because it only applies to hostnames that do not resolve.
 func (w *World) OwnListener(*claim.URL) model.UpstreamID { return "" }
 
 func (w *World) Provider(string) *snapshot.Provider { return w.Fetched }

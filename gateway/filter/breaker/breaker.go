@@ -43,6 +43,7 @@ const (
 	maxMinRequests      = 1_000_000
 )
 
+// read validates the block, and adds its filter to b.
 func read(b *filter.Block, s *Spec) {
 	digits, isShare := strings.CutSuffix(s.Failures, "%")
 	percent, err := strconv.Atoi(digits)

@@ -39,7 +39,8 @@ func (Spec) Doc() string {
 	return "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, and each authenticated user has separate answers."
 }
 
-// Filter needs Profile.Cache. Its times are seconds.
+// Filter holds a route's cache settings as they are pushed to the proxy. Durations are in seconds.
+// It only works on a route with Profile.Cache, which Fit sets.
 type Filter struct {
 	Policy        string   `json:"policy" show:"plain"`
 	TTL           int64    `json:"ttl,omitzero"`
@@ -48,7 +49,8 @@ type Filter struct {
 	KeyHeaders    []string `json:"keyHeaders,omitzero" show:"plain"`
 	IgnoreCookies []string `json:"ignoreCookies,omitzero" show:"plain"`
 	Version       int64    `json:"version,omitzero"`
-	// Match is a hash of the conditions of the rule, which keeps the rules of one route apart. Their values may be secret.
+	// Match is a hash of the rule's match conditions, so that different rules of one route do not share cache entries.
+	// It is hashed because the conditions may contain secret values.
 	Match string `json:"match,omitzero"`
 	// Buffered means that the route itself asks for response buffering. Otherwise only the responses that are stored get it.
 	Buffered bool `json:"buffered,omitzero"`
@@ -58,7 +60,7 @@ const (
 	longest     = 365 * 24 * time.Hour
 	mostNames   = 16
 	longestName = 64
-	mostVersion = 1e14 - 1 // Lua writes no more digits
+	mostVersion = 1e14 - 1 // Lua formats numbers with at most 14 digits
 	matchDigits = 32
 )
 
@@ -100,7 +102,7 @@ func seconds(b *filter.Block, field, text string) int64 {
 	return int64(d / time.Second)
 }
 
-// names reads a list whose order does not matter.
+// names validates a list of header or cookie names with parse, and returns it sorted and without duplicates.
 func names(b *filter.Block, written []string, parse func(*filter.Block, string) string) (list []string) {
 	b.AtMost("", len(written), mostNames)
 	for i, name := range written {
@@ -115,7 +117,8 @@ func names(b *filter.Block, written []string, parse func(*filter.Block, string) 
 func (Filter) Kind() string   { return "cache" }
 func (Filter) Optional() bool { return true }
 
-// Fit gives the route a profile that can store answers. nginx has no such cache for other protocols than HTTP/1.
+// Fit enables caching in the route's profile, which is its set of nginx proxy settings. It omits the filter for backends
+// that do not speak HTTP/1, because nginx's proxy cache does not support them.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	r := env.Route
 	p := &r.Profile
@@ -129,10 +132,10 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	}
 	f.Buffered = p.Buffering
 	if !p.Buffering {
-		p.Buffering, p.MaxTempFile = true, -1 // answers that are not stored still stay off the disk
+		p.Buffering, p.MaxTempFile = true, -1 // caching needs buffering; -1 keeps uncached responses off the disk
 	}
 	if p.BufferKiB() < model.DefaultBufferKiB {
-		p.BufferSize, p.BusyBuffers = 0, 0 // the key shares the buffer with the head of the answer
+		p.BufferSize, p.BusyBuffers = 0, 0 // use the default: the cache key shares this buffer with the response headers
 	}
 	p.Cache = true
 	if when := r.Match.When; when != nil {

@@ -11,6 +11,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// Each case is a cache block in YAML, with the JSON that the proxy receives.
 func TestPushes(t *testing.T) {
 	for text, want := range map[string]string{
 		"{}": `{"policy":"shop/p"}`,
@@ -37,6 +38,8 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
+// fit applies the cache filter to a route. It returns the resulting filter, the route's new profile (its nginx proxy settings),
+// and the reported problems.
 func fit(t *testing.T, route model.Route, grpc bool) (filter.Filter, model.Profile, string) {
 	t.Helper()
 	w := new(blocktest.World)
@@ -61,6 +64,7 @@ func TestFitGivesAProfileThatStores(t *testing.T) {
 	}
 }
 
+// A gRPC backend is never cached. That causes a warning, except on a GRPCRoute.
 func TestFitLeavesOutOtherProtocols(t *testing.T) {
 	for _, grpcRoute := range []bool{false, true} {
 		f, p, problems := fit(t, model.Route{Profile: model.Profile{Protocol: model.ProtocolGRPC}}, grpcRoute)

@@ -18,17 +18,18 @@ import (
 	"headgate/gateway/pki"
 )
 
-// Call says which backend gets to see a request, and how far that has been changed by then.
+// Call describes a request that a filter sends to another backend. It is a copy of the client's request,
+// including the changes that the rule's earlier filters have made.
 type Call struct {
 	To Target `json:"to"`
-	// After is how many edits of the request's headers come first.
+	// After is the number of the route's request header edits that apply before this call.
 	After int `json:"after"`
-	// Path is nil for the path of the client.
+	// Path is the rewritten path, or nil to use the client's path.
 	Path   *rewrite.Path `json:"path,omitzero"`
 	Callee claim.Callee  `json:"-"`
 }
 
-// Target is a resolved backend. HTTP/1.1 in the clear needs only Upstream.
+// Target is a resolved backend. For HTTP/1.1 without TLS, only Upstream is set.
 type Target struct {
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
 	Profile  string           `json:"profile,omitzero" show:"plain"`
@@ -42,7 +43,7 @@ func FromRule(r *filter.Rule, ref gatewayv1.BackendObjectReference) Call {
 	return Call{Callee: r.Callee(ref)}
 }
 
-// Follow puts the call behind other filters.
+// Follow records the header edits and the path rewrite of the filters that precede this call.
 func (c *Call) Follow(before []model.Filter) {
 	edited, _ := model.FilterOf[headers.Request](before)
 	c.After += len(edited.List)
@@ -51,7 +52,7 @@ func (c *Call) Follow(before []model.Filter) {
 	}
 }
 
-// Resolve sets To.
+// Resolve looks up the backend, and stores its upstream, protocol and TLS settings in To.
 func (c *Call) Resolve(env *filter.Env) (err error) {
 	if c.To.Upstream, err = env.Backend(c.Callee); err != nil {
 		return err
@@ -75,8 +76,8 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	return nil
 }
 
-// Verified returns the Target of an upstream whose certificate must be for a host, which is a name or an address. It must come from ca
-// (PEM), or for nil from an authority that this host trusts.
+// Verified returns a Target that connects over TLS and verifies that the certificate is valid for host, a DNS name or IP address.
+// The certificate must be issued by ca (PEM), or by one of the system's CAs if ca is nil.
 func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Target {
 	tls := model.BackendTLS{CA: ca, SystemCA: ca == nil, DNSNames: []string{host}}
 	if _, err := netip.ParseAddr(host); err != nil {
@@ -85,7 +86,7 @@ func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Targ
 	return Target{Upstream: id, Profile: VerifiedProfile().Name(), TLS: delivery.ShareTLS(env, model.NewBackendTLS(tls))}
 }
 
-// Authorities reads the ca of Verified from a ConfigMap. It returns nil if none is named.
+// Authorities reads the CA certificates for Verified from a ConfigMap's key ca.crt. It returns nil if ref is empty.
 func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte, error) {
 	const key = "ca.crt"
 	if ref.Name == "" {
@@ -102,10 +103,10 @@ func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte,
 	return bundle, nil
 }
 
-// VerifiedProfile is the one of Verified.
+// VerifiedProfile returns the profile that the targets from Verified use.
 func VerifiedProfile() model.Profile { return profile(model.ProtocolHTTPS) }
 
-// Profiles are those through which nginx passes on the calls that need HTTP/2 or TLS.
+// Profiles returns the profiles (sets of nginx proxy settings) through which nginx forwards calls that need HTTP/2 or TLS.
 func Profiles() []model.Profile {
 	return []model.Profile{profile(model.ProtocolGRPC), profile(model.ProtocolHTTPS), profile(model.ProtocolGRPCS)}
 }
@@ -115,7 +116,7 @@ func profile(p model.Protocol) model.Profile {
 	return model.Profile{Calls: true, Protocol: p, Supervised: p != model.ProtocolGRPC, RequestUnbuffered: true, BodyClass: model.BodyUnlimited, BufferSize: headKiB}
 }
 
-// Describe begins each setting with the name of the filter.
+// Describe lists the call's settings, each prefixed with the filter's name.
 func (c Call) Describe(name string) filter.Settings {
 	return filter.Settings{}.
 		Add(name+".backendRef", string(c.To.Upstream), "").

@@ -14,15 +14,16 @@ const (
 	maxWeight          = 1_000_000_000
 )
 
-// settings hold the annotations of a canary Ingress.
+// settings holds the annotations of a canary Ingress, which takes a share of another Ingress's traffic.
 type settings struct {
 	Enabled bool
 	claim.Canary
 }
 
-// Mark makes an Ingress a canary. Only the annotations of Reader.OfCanary count then.
+// Mark turns an Ingress into a canary, by setting in.Canary from its annotations. It drops settings that have no effect.
+// On a canary, only the annotations that annotations.Reader.OfCanary returns apply.
 func Mark(in *filter.Ingress) {
-	const nameBytes = 1024 // of the upstream, the object and the cookies
+	const nameBytes = 1024 // room for the names of the upstream, the object and the cookies
 	c := annotations.Get[settings](in.Values).Canary
 	c.Total = max(c.Total, defaultWeightTotal)
 	c.Weight = min(c.Weight, c.Total)
@@ -98,6 +99,7 @@ func family() []annotations.Annotation {
 	}})
 }
 
+// withoutCanary explains that an annotation has no effect because the Ingress is not a canary. Otherwise it returns "".
 func withoutCanary(v *settings) string {
 	if !v.Enabled {
 		return `there is no canary: "true"; write it, or remove this one`

@@ -1,5 +1,5 @@
-// Package canary sends some requests of a route to the backends of other Ingresses. gateway/compose matches those with their main
-// paths, and makes the filter.
+// Package canary sends a share of a route's requests to the backends of canary Ingresses. gateway/compose pairs each canary
+// with the same path of its main Ingress, and builds the filter.
 package canary
 
 import (
@@ -22,10 +22,11 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter lets a sticky session decide first, then the header and the cookie of each canary in order, then the weights. A canary
-// without peers is skipped.
+// Filter chooses between a route's own backend and its canaries. An existing sticky session decides first, then each canary's
+// header and cookie in order, and then the weights. A canary without endpoints is skipped.
 type Filter struct {
-	// Session is the name of the route's sticky cookie, or "". A value without a mark keeps the client on the route's own backend.
+	// Session is the name of the route's sticky cookie, or "". A cookie value without a canary's Mark keeps the client
+	// on the route's own backend.
 	Session string   `json:"session,omitzero" show:"plain"`
 	List    []Canary `json:"list"`
 }
@@ -34,14 +35,15 @@ type Filter struct {
 type Canary struct {
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
 	claim.CanaryRule
-	// Session is the name of the upstream's sticky cookie, and Mark its Cookie.Mark. Both are "" if sessions do not stay.
+	// Session is the name of the canary's sticky cookie, and Mark is the tag in its values that identifies this canary.
+	// Both are "" if sessions do not stick to the canary.
 	Session string `json:"session,omitzero" show:"plain"`
 	Mark    string `json:"mark,omitzero" show:"plain"`
-	// From has the fields of a model.Source.
+	// From holds the kind, namespace, name, Service and port of the canary's source. Use Source to read it.
 	From [5]string `json:"source" show:"plain"`
 }
 
-// Source is what the canary came from.
+// Source returns the object and Service that define the canary.
 func (c Canary) Source() model.Source {
 	return model.Source{Kind: c.From[0], Namespace: c.From[1], Name: c.From[2], Service: c.From[3], Port: c.From[4]}
 }

@@ -8,6 +8,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{Session: "route", List: []Canary{{
 		CanaryRule: claim.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},
@@ -17,6 +18,7 @@ func TestPushed(t *testing.T) {
 		`"mark":"ab","source":["Ingress","shop","new","",""]}]}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"canary":                   filtertest.Boolean,

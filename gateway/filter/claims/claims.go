@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// MaxNames bounds the claims of one mapping.
+	// MaxNames is the maximum number of claims in one field of a policy.
 	MaxNames      = 16
 	maxValues     = 256
 	maxValueBytes = 256
@@ -54,10 +54,11 @@ func Names[V any](b *filter.Block, field string, written map[string]V) []string 
 	})
 }
 
-// Conditions hold if each claim has one of its values. Each is the name of a claim, followed by the values.
+// Conditions match a user if every listed claim has one of its allowed values. Each element is a claim's name followed by
+// those values, such as {"groups", "staff", "admins"}.
 type Conditions [][]string
 
-// Read checks conditions as users write them. It returns nil for a field that is not written.
+// Read validates and converts the conditions in a policy's field. It returns nil if the field is not set.
 func Read(b *filter.Block, field string, written map[string][]string) (list Conditions) {
 	if written != nil && len(written) == 0 {
 		b.Refuse(field, "no claim is named; write one such as {groups: [staff]}, or remove the field")
@@ -88,7 +89,7 @@ func checkValues(b *filter.Block, name string, values []string) {
 	}
 }
 
-// String writes the conditions for people: "groups: a or b; plan: free".
+// String formats the conditions for display, such as "groups: a or b; plan: free".
 func (c Conditions) String() string {
 	var texts []string
 	for _, condition := range c {

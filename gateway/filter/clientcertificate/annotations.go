@@ -17,7 +17,7 @@ import (
 
 const secretName, matchCNName = "auth-tls-secret", "auth-tls-match-cn"
 
-// fromIngress asks the handshake of the hosts for certificates.
+// fromIngress makes the Ingress's hosts request client certificates in the TLS handshake, if auth-tls-secret is set.
 func fromIngress(in *filter.Ingress) {
 	if _, set := in.Written(secretName); !set {
 		return
@@ -27,18 +27,22 @@ func fromIngress(in *filter.Ingress) {
 	asked.Depth = max(asked.Depth, 1)
 	off := asked.Verify == model.VerifyNothing
 	if _, matches := in.Written(matchCNName); matches && (asked.Subject == "" || off) {
-		// Nobody knows whom it admits. It still closes the other paths of the host.
+		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate without
+		// naming a CA, so that the host's other paths fail closed too.
 		asked = claim.ClientCertificates{Verify: model.VerifyAlways}
 	} else if off {
 		return
 	}
 	in.Listener.ClientCertificates = &asked
-	in.Guards += fmt.Sprint(asked.Verify, asked.Depth) // a last good version may be more permissive
+	// Add these settings to the fingerprint of the access rules. Otherwise an older, more permissive version of the Ingress could
+	// stay in use after an invalid edit.
+	in.Guards += fmt.Sprint(asked.Verify, asked.Depth)
 	in.Filters.Bytes += filter.Size(Filter{Authority: filter.Hash(nil), Verify: asked.Verify, Subjects: []string{asked.Subject}, ErrorPage: asked.ErrorPage, Pass: true, Cleartext: true})
 }
 
 type settings = claim.ClientCertificates
 
+// family declares the annotations for client certificates (mutual TLS).
 func family() []annotations.Annotation {
 	words := []string{"on", "optional", "optional_no_ca", "off"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
@@ -94,6 +98,7 @@ func family() []annotations.Annotation {
 	}})
 }
 
+// withoutClientCA explains that an annotation has no effect because auth-tls-secret is missing. Otherwise it returns "".
 func withoutClientCA(v *settings) string {
 	if v.Secret.Name == "" {
 		return "there is no auth-tls-secret, so clients are not asked for a certificate; name a Secret with ca.crt"

@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file reaches a provider whose public name the edge hosts cannot resolve. Browsers and tokens keep using the public name.
+// This file supports identity providers whose public hostname the edge hosts cannot resolve. The edge hosts then connect to
+// the field internalURL, or to their own HTTPS listener. Browsers and tokens keep using the public hostname.
 
 func checkInternalURL(b *filter.Block, spec Spec) {
 	if spec.InternalURL == "" {
@@ -46,10 +47,11 @@ func (f *Fetch) ServerOf(u URL) claim.URL {
 	return internal.Server
 }
 
-// addFirst puts the server of the first request into the Fetch, and returns the problems to report about it.
+// addFirst resolves the server for the first request to the provider (discovery or jwksURL), adds it to the Fetch,
+// and returns the problems to report.
 //
-// If DNS says that the name of an issuer does not exist, this gateway may be the one that serves it, so its own listener is tried.
-// The name of a jwksURL gets no such try, because a tenant could then send requests for any path to hosts that are private on purpose.
+// If the issuer's hostname does not exist in DNS, this gateway may be serving it, so the gateway's own listener is tried.
+// There is no such fallback for a jwksURL, because a tenant could then request any path from hosts that are deliberately private.
 func (s Source) addFirst(r resolver, first URL, known snapshot.Provider) []problem.Problem {
 	if s.spec.InternalURL != "" {
 		r.setting = s.internal

@@ -1,5 +1,6 @@
-// Package provider holds what the methods jwt and oidc share: an identity provider with its keys and endpoints. It does no I/O.
-// sync/backend/idp fetches what a Provider asks for, and the answers come back in the next snapshot.
+// Package provider describes an identity provider, with its keys and endpoints, for the authentication methods jwt and oidc.
+// It does no I/O. Instead, a Provider contains a Fetch, which tells sync/backend/idp what to download. The results arrive
+// with the next snapshot of the cluster's state.
 package provider
 
 import (
@@ -16,14 +17,15 @@ import (
 
 const prefix = "provider-"
 
-// Shared describes the Provider. Its name is hidden, because a secret for HMAC could be guessed from it.
+// Shared registers Provider as a type of value that is pushed once for all routes. Its name is a hash of its content,
+// and is not shown, because an HMAC secret could be guessed from it.
 func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Zero: Provider{}} }
 
-// Provider is pushed once for all routes that accept its tokens.
+// Provider is pushed to the proxy once for all routes that accept its tokens.
 type Provider struct {
 	Issuer string `json:"issuer" show:"plain"`
-	// Keys is empty until the first fetch has succeeded. KeysID names what workers fetch themselves. It changes with the keys,
-	// and never returns to an earlier value: workers would take what they fetched back then for newer.
+	// Keys is empty until the first fetch has succeeded. nginx workers can also fetch newer keys themselves, and cache them under
+	// KeysID. KeysID changes with the keys and never repeats, or workers would mistake an old cache entry for newer keys.
 	Keys   []jwk.Key `json:"keys"`
 	KeysID string    `json:"keysID"`
 	// JWKS is nil for keys from a Secret.
@@ -44,7 +46,7 @@ type Provider struct {
 	Pending bool `json:"-"`
 }
 
-// Endpoint is a URL that workers call.
+// Endpoint is a URL of the provider that nginx workers call.
 type Endpoint struct {
 	To     call.Target `json:"to"`
 	Host   string      `json:"host" show:"plain"`
@@ -53,9 +55,9 @@ type Endpoint struct {
 	Internal bool `json:"internal,omitzero"`
 }
 
-// Fetch is what the daemon is asked to keep current.
+// Fetch tells the daemon which keys and endpoints to download and keep up to date.
 type Fetch struct {
-	// ID stays the same while known keys may be kept.
+	// ID identifies the download. Keys that were already fetched stay in use as long as it does not change.
 	ID     string
 	Issuer string
 	// KeysURL is "" if discovery is to find it.
@@ -64,13 +66,13 @@ type Fetch struct {
 	InternalURL string
 	// Login asks for the endpoints of a login.
 	Login bool
-	// CA (PEM) is empty for the authorities of the host.
+	// CA holds the trusted CAs as PEM. If it is empty, the system's CAs are used.
 	CA []byte
-	// Servers are the only ones that may be contacted, by URL.Origin.
+	// Servers lists the only servers that may be contacted, keyed by URL.Origin.
 	Servers map[string]Server
 }
 
-// Server has an upstream, whose peers have passed the deny-list, or says why it has none.
+// Server has either an Upstream, whose addresses have passed the deny-list, or the reason why it is Refused.
 type Server struct {
 	Upstream model.UpstreamID
 	Refused  string
@@ -81,7 +83,7 @@ func Pending(providers []*model.Shared) bool {
 	return slices.ContainsFunc(providers, func(s *model.Shared) bool { return s.Value.(Provider).Pending })
 }
 
-// share has the provider pushed, and returns its name.
+// share pushes the provider to the proxy, and returns the name by which routes refer to it.
 func (p Provider) share(env *filter.Env) string {
 	name := prefix + filter.Hash(fmt.Append(filter.Encode(p), filter.Or(p.Fetch, Fetch{}), p.Pending))
 	env.Share(name, func() any { return p })

@@ -14,7 +14,8 @@ import (
 
 const secretContent = "keys whose names end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret)"
 
-// storedKeys reads the keys of the Secret. The name of an entry says what it is, so that a public key is never taken for a secret.
+// storedKeys reads the keys that verify tokens from the Secret. The file extension of each entry determines its type,
+// so that a public key is never mistaken for an HMAC secret.
 func (s Source) storedKeys(env *filter.Env) ([]jwk.Key, error) {
 	secret, err := env.Secret(claim.Ref{Namespace: s.namespace, Name: s.spec.Secret}, s.from, secretContent)
 	if err != nil {

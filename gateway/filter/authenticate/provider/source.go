@@ -17,7 +17,7 @@ const (
 	maxIssuerBytes = 512
 )
 
-// Spec holds the fields issuer, jwksURL, secret and ca of a method.
+// Spec holds the policy fields that the methods jwt and oidc have in common: issuer, jwksURL, secret and ca.
 type Spec struct {
 	Issuer, KeysURL, Secret, CA string
 	// InternalURL names the server that gets the requests for the issuer's origin. It is "" if DNS is to find that server.
@@ -26,15 +26,15 @@ type Spec struct {
 	Login bool
 }
 
-// Source says where the keys of an issuer come from.
+// Source says where an issuer's keys come from: a Secret, a JWKS URL, or OpenID discovery.
 type Source struct {
 	spec      Spec
 	namespace string
-	// from is the field that names the keys or the provider.
+	// These are the policy fields about which problems are reported. keysField is secret, jwksURL or issuer.
 	from, ca, internal claim.Setting
 }
 
-// Read checks the fields of the method at b.
+// Read validates the spec, and reports its problems to b.
 func Read(b *filter.Block, spec Spec) Source {
 	from := ".issuer"
 	switch {
@@ -60,7 +60,8 @@ func Read(b *filter.Block, spec Spec) Source {
 	return Source{spec: spec, namespace: b.Policy.Namespace, from: b.Setting(from), ca: b.Setting(".ca"), internal: b.Setting(".internalURL")}
 }
 
-// Resolve has the Provider pushed, and returns its name. A provider that cannot be reached is no error: its known keys stay in use.
+// Resolve pushes the Provider to the proxy, and returns its name. An unreachable provider is not an error,
+// because its known keys stay in use.
 func (s Source) Resolve(env *filter.Env) (string, error) {
 	p := Provider{Issuer: s.spec.Issuer}
 	var err error
@@ -81,7 +82,7 @@ func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
 	return filter.Or(env.Provider(s.id()), snapshot.Provider{}).Endpoints
 }
 
-// id is Fetch.ID. Only the name of the ConfigMap counts, so known keys stay in use when an authority is added.
+// id returns Fetch.ID. It depends on the name of the CA's ConfigMap and not on its content, so adding a CA keeps the known keys.
 func (s Source) id() string {
 	text := fmt.Appendf(nil, "%q %q %q %q %t", s.namespace, s.spec.Issuer, s.spec.KeysURL, s.spec.CA, s.spec.Login)
 	if s.spec.InternalURL != "" { // without it, the ID stays the one under which earlier releases have stored the keys
@@ -90,7 +91,7 @@ func (s Source) id() string {
 	return filter.Hash(text)
 }
 
-// fetched completes p with what the daemon knows, and with the Fetch that keeps it current.
+// fetched fills p with the keys and endpoints that the daemon has fetched so far, and with the Fetch that keeps them current.
 func (s Source) fetched(env *filter.Env, p *Provider) error {
 	ca, err := call.Authorities(env, claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.ca)
 	if err != nil {
@@ -109,7 +110,7 @@ func (s Source) fetched(env *filter.Env, p *Provider) error {
 	}
 	for _, origin := range known.Origins {
 		if u, err := ParseURL(origin); err == nil {
-			r.add(u) // the fetch reports a refusal
+			r.add(u) // if the server is refused, the daemon's fetch reports that
 		}
 	}
 	at := known.Endpoints
@@ -140,7 +141,7 @@ type resolver struct {
 	setting claim.Setting
 }
 
-// add puts the server of a URL into the Fetch.
+// add resolves the server of a URL, and records the result in Fetch.Servers.
 func (r resolver) add(u URL) []problem.Problem {
 	if _, known := r.fetch.Servers[u.Origin()]; known {
 		return nil

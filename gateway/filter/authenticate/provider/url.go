@@ -14,15 +14,16 @@ import (
 
 const maxURLBytes = 2048
 
-// URL is one of a provider.
+// URL is a validated URL of an identity provider, such as its JWKS or token endpoint.
 type URL struct {
-	// Server has no Target.
+	// Server holds the scheme, host and port. Its own Target is empty.
 	Server claim.URL
 	// Authority is the Host header, and Target the path with the query.
 	Authority, Target string
 }
 
-// ParseURL accepts https, and http only where no other network is crossed. Errors quote at most the host.
+// ParseURL accepts https URLs. It accepts http only for a loopback address or a Service of the cluster.
+// Errors never quote the path or query, which may contain a secret.
 func ParseURL(text string) (URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || len(text) > maxURLBytes || u.User != nil || strings.Contains(u.Host, "$") || u.Host == "" ||
@@ -47,7 +48,7 @@ func isNear(host string) bool {
 	return len(labels) == 3 && labels[2] == "svc"
 }
 
-// Origin is scheme, host and port. URLs of one server have the same.
+// Origin returns the scheme, host and port, such as "https://id.example.com:443".
 func (u URL) Origin() string {
 	scheme := "http://"
 	host := u.Server.Host

@@ -18,14 +18,15 @@ import (
 // FileKey is the key of a Secret that holds a whole file.
 const FileKey = "auth"
 
-// maxBytes bounds the users of one Secret: 3,000 with bcrypt.
+// maxBytes limits the size of the users in one Secret. It is enough for about 3,000 users with bcrypt.
 const maxBytes = 256 << 10
 
 var (
+	// basicHash matches the supported hashes. In the pattern, "@" stands for one character of crypt's base64 alphabet.
 	basicHash = regexp.MustCompile(strings.ReplaceAll(`^(`+
 		`\$2[abxy]\$(0[4-9]|1[0-4])\$@{53}|`+ // bcrypt
-		`\$(apr1|1)\$[^$]{0,8}\$@{22}|`+
-		`\$[56]\$(rounds=([1-9][0-9]{3,5}|1000000)\$)?[^$=]{0,16}\$(@{43}|@{86})|`+
+		`\$(apr1|1)\$[^$]{0,8}\$@{22}|`+ // MD5
+		`\$[56]\$(rounds=([1-9][0-9]{3,5}|1000000)\$)?[^$=]{0,16}\$(@{43}|@{86})|`+ // SHA-256 and SHA-512
 		`\$y\$j9T\$@{1,86}\$@{43}|`+ // yescrypt with its default cost
 		`@{13}|`+ // DES
 		`\{S?SHA\}[A-Za-z0-9+/]{27,120}={0,2}|`+
@@ -35,24 +36,24 @@ var (
 
 // Format says how a Secret holds its users.
 type Format struct {
-	// Map means that each key is a user. Otherwise Key has a line for each.
+	// Map means that each key of the Secret is a user, whose value is the hash. Otherwise the entry Key has a line for each user.
 	Map bool
 	// Key is "" for FileKey.
 	Key string
-	// Digest means "realm:hash" behind the user. Only the users of Realm count.
+	// Digest means that entries have the form "user:realm:hash". Only the users of Realm are read.
 	Digest bool
 	Realm  string
 }
 
-// IsEntry reports whether a value of a Secret could belong to a user in a Format with Map.
+// IsEntry reports whether a value of a Secret looks like one user's hash, as in a Format with Map.
 func IsEntry(value []byte) bool {
 	text := strings.TrimSpace(decode(value))
 	hash, _, _ := strings.Cut(text, ":")
 	return basicHash.MatchString(hash) || digestHash.MatchString(text)
 }
 
-// IsFile reports whether a value of a Secret begins like a file of htpasswd. A hash of DES does not count, because any word of 13
-// letters is one.
+// IsFile reports whether a value of a Secret begins like an htpasswd file. A DES hash does not count,
+// because any word of 13 letters looks like one.
 func IsFile(value []byte) bool {
 	if len(value) > maxBytes {
 		return false
@@ -83,7 +84,7 @@ func Detect(data map[string][]byte) Format {
 	return Format{Map: true}
 }
 
-// decode leaves what is not text to the check of each line.
+// decode converts the data to UTF-8. It ignores errors, because invalid text is reported later, line by line.
 func decode(data []byte) string {
 	text, _ := textfile.Decode(data)
 	return string(text)
@@ -143,7 +144,7 @@ func (f Format) lines(data map[string][]byte) ([]string, error) {
 	return lines, nil
 }
 
-// entry reads a line. The hash is "" if it is invalid.
+// entry parses one line. The hash is "" if the line is invalid.
 func (f Format) entry(line string) (name, hash string) {
 	name, rest, _ := strings.Cut(line, ":")
 	if name == "" || !utf8.ValidString(line) || strings.ContainsFunc(line, unicode.IsControl) || strings.Contains(line, textfile.BOM) {

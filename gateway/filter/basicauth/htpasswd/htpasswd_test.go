@@ -14,8 +14,8 @@ func TestRead(t *testing.T) {
 	for name, c := range map[string]struct {
 		file   string
 		format Format
-		want   map[string]string
-		err    string
+		want   map[string]string // hashes by user
+		err    string            // a part of the expected error, which may accompany valid users
 	}{
 		"comments and CRLF":         {file: "# staff\r\n\r\nann:{PLAIN}x:Ann\r\n", want: map[string]string{"ann": "{PLAIN}x"}},
 		"the first entry counts":    {file: "ann:!\nann:{PLAIN}x", err: "line 1"},
@@ -41,7 +41,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// The proxy gets users as lines with a tab in them.
+// The proxy receives the users as "name<TAB>hash" lines. So no accepted name or hash may be empty or contain a control character.
 func FuzzRead(f *testing.F) {
 	f.Add("ann:{PLAIN}x\ty\nbob\t:{PLAIN}x\neve:{PLAIN}\x00", false, false)
 	f.Add("{PLAIN}x\nbob:{PLAIN}y", true, false)

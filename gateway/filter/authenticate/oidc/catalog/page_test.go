@@ -44,6 +44,7 @@ Some providers, such as 'oidc-provider', ignore 'offline_access' unless the user
 Add 'parameters: {prompt: consent}' to get a refresh token from them.
 `
 
+// TestPageIsCurrent checks that the manual's page about login providers matches the catalog. With -update, it regenerates the page.
 func TestPageIsCurrent(t *testing.T) {
 	const file = "../../../../../docs/reference/login-providers.md"
 	want := page()
