@@ -17,15 +17,15 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxRuleBytes bounds the filters of all backends of a rule, which must fit into one record of the proxy beside the match.
+// maxRuleBytes limits the filters of all backends of a rule. Together with the match, they must fit into one record of the proxy's state.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
-// ruleBuild is the work on one object with rules, for one of its hosts after the other.
+// ruleBuild builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time.
 type ruleBuild struct {
 	routing.Builder
 	stage *Stage
 	hosts []claim.Host
-	named bool // servedName was asked for
+	named bool // ServedName was called, so other hosts cannot share the routes.
 }
 
 func (h *ruleBuild) ServedName() model.HostName {
@@ -33,13 +33,15 @@ func (h *ruleBuild) ServedName() model.HostName {
 	return h.Name
 }
 
-// HasName gives the same answer for all hosts of an object that has no such host, so they still share their routes.
+// HasName reports whether name is the hostname being built. It calls ServedName only if the object has that hostname at all, so that
+// in the common case all hosts can still share their routes.
 func (h *ruleBuild) HasName(name model.HostName) bool {
 	at, _ := claim.FindHost(h.hosts, name.BeforeListeners())
 	return at < len(h.hosts) && h.hosts[at].Name == name && name == h.ServedName()
 }
 
-// Finish gives a route with filters one of the standingProfiles, unless it checks passwords.
+// Finish gives a route with filters an nginx profile that is always loaded, so that it needs no reload. A route that verifies
+// passwords needs a separate profile.
 func (h *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) > 0 {
 		r.Profile = routing.ForFilters(r.Profile)
@@ -51,8 +53,8 @@ func (h *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	return ""
 }
 
-// ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it. It also returns the size
-// of their filters.
+// buildMatchRoutes builds the routes of one match: one for each backend (variant), or a single failing route if the match is unusable.
+// It also returns the size of their filters.
 func (h *ruleBuild) ruleRoutes(e *core.Entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
 	p := &variants[0]
 	h.warnOfDroppedHeaders(e.Served, p)
@@ -74,7 +76,7 @@ func (h *ruleBuild) ruleRoutes(e *core.Entry, variants []claim.Path) (routes []*
 	return routes, size
 }
 
-// closedRule answers 500, or for gRPC 503, which clients take for UNAVAILABLE.
+// failingRoute returns a route that responds with 500, or with 503 for gRPC, which clients report as UNAVAILABLE.
 func (st *Stage) closedRule(v *versions.Version, p *claim.Path, match model.Match, why string) *model.Route {
 	return &model.Route{
 		Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: st.DefaultProfile, Source: v.Source(), Policies: p.Filters.OfPolicies().Names,
@@ -99,7 +101,8 @@ func (h *ruleBuild) ruleRoute(e *core.Entry, p claim.Path, match model.Match) *m
 	return r
 }
 
-// ruleMatch gives the match of a path. If a part of it cannot be run, it says why, and gives a vague match that does without that part.
+// buildMatch converts the match of a path. If part of it cannot be run, such as an invalid regex, it returns the reason, and a broader
+// ("vague") match without that part, so that the affected requests can be rejected.
 func (h *ruleBuild) ruleMatch(v *versions.Version, p *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: p.Value}, When: p.When}
 	why = p.Unreadable
@@ -147,6 +150,7 @@ func (h *ruleBuild) warnOfDroppedHeaders(v *versions.Version, p *claim.Path) {
 	}
 }
 
+// relaxUnusableRegexes replaces each unusable regex by a condition that the header or parameter is present.
 func withoutRefused(values []model.ValueMatch, refused func(pattern string) bool) []model.ValueMatch {
 	values = slices.Clone(values)
 	for i, v := range values {
@@ -157,7 +161,7 @@ func withoutRefused(values []model.ValueMatch, refused func(pattern string) bool
 	return values
 }
 
-// judgeRegex says why a pattern of a match cannot be run, or returns "".
+// validateRegex explains why a pattern cannot be run, or returns "". It records a problem if the proxy has rejected the pattern.
 func (h *ruleBuild) judgeRegex(v *versions.Version, p *claim.Path, pattern string) string {
 	why, known := h.RegexVerdict(pattern)
 	if known && why != "" {

@@ -11,13 +11,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// Stage holds the hosts of all listeners.
+// Stage is the build stage that turns HTTPRoutes and GRPCRoutes into the virtual hosts of Gateway listeners.
 type Stage struct {
 	*core.State
 	routing *routing.Stage
 
 	Hosts map[model.HostKey]*Host
-	// ruleParts has what each route contributes to its hosts, and Outputs what that was made from.
+	// ruleParts holds the rules that each route object contributes to each of its hosts. Outputs holds each object's dependencies.
 	ruleParts map[versions.ObjectName][]*Part
 	Outputs   map[versions.ObjectName]*routing.Output
 }
@@ -33,7 +33,7 @@ func New(state *core.State, routes *routing.Stage) *Stage {
 	}
 }
 
-// Build builds the marked routes, and joins their hosts again. It returns those hosts.
+// Build rebuilds the route objects that are marked as dirty, and merges their rules into their hosts. It returns those hosts.
 func (st *Stage) Build(shares routing.BackendCache) iter.Seq[model.HostKey] {
 	toJoin := map[model.HostKey]struct{}{}
 	for name := range st.Inputs.DirtyObjects {

@@ -14,17 +14,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// balancing is how one upstream is balanced and watched, and where its peers come from.
+// balancing holds the effective load-balancing and health-check settings of one upstream, and says where its endpoints come from.
 type balancing struct {
 	upstream model.Upstream // without ID and Peers
-	// service takes the address of the Service for the only peer.
+	// useClusterIP sends traffic to the Service's cluster IP instead of its pods.
 	service  bool
 	mode     model.ReachMode
 	clusters claim.ClusterScope
 }
 
-// balancingOf joins what the configuration, the Service and the object say; the later wins. service may be nil, and so
-// may each of overs.
+// balancingOf merges the configured defaults, the Service's annotations and the overrides of an Ingress or route. Later settings win.
+// service and each override may be nil.
 func (st *Stage) balancingOf(service *snapshot.Service, overs ...*claim.Balancing) balancing {
 	d := &st.Options.Defaults
 	p := balancing{
@@ -42,7 +42,8 @@ func (st *Stage) balancingOf(service *snapshot.Service, overs ...*claim.Balancin
 	if c := p.upstream.Cookie; c != nil && c.Persistent && service != nil {
 		c.Key = cookieKey(&service.Meta)
 	}
-	// ingress-nginx forms subsets in the order of the EndpointSlices, which differs between its own pods.
+	// SameEndpoints makes the proxy choose the same endpoints as ingress-nginx. That is impossible with hash subsets, because
+	// ingress-nginx forms them in the order of the EndpointSlices, which differs even between its own pods.
 	u := &p.upstream
 	u.SameEndpoints = d.SameEndpoints && (u.Cookie != nil || len(u.Hash) > 0 && u.Subset == 0)
 	if !u.SameEndpoints {
@@ -62,15 +63,15 @@ func addressAsText(parts []model.HashPart) []model.HashPart {
 	return parts
 }
 
-// cookieKey is what every host that reads the same cluster knows, and no client: made of the UID of the Service.
-// A manifest without one has only its name to give.
+// cookieKey derives the secret key for sticky cookies from the Service's UID, which all edge hosts know and clients do not. A Service
+// from a manifest file has no UID, so its name is used.
 func cookieKey(m *snapshot.Meta) string {
 	secret := cmp.Or(m.FormerUID, m.UID, m.String())
 	sum := sha256.Sum256([]byte("headgate sticky cookie " + secret))
 	return hex.EncodeToString(sum[:16])
 }
 
-// apply lays what annotations say over a policy.
+// apply overrides the settings with the values that annotations set.
 func (p *balancing) apply(a *claim.Balancing) {
 	if a == nil {
 		return
@@ -83,7 +84,7 @@ func (p *balancing) apply(a *claim.Balancing) {
 		u.Algorithm = model.ConsistentHash
 		u.Hash = a.Hash
 		u.Subset = a.Subset()
-		u.ClientIP = 0 // a client that is bound by its address would never be hashed
+		u.ClientIP = 0 // Affinity by client IP would take precedence over the hash.
 	}
 	if a.Affinity {
 		cookie := a.Cookie
@@ -118,7 +119,7 @@ func (p *balancing) apply(a *claim.Balancing) {
 	u.Ejection = applyEjection(u.Ejection, a)
 }
 
-// usefulLimits leaves out a queue that nobody could stand in.
+// normalizeLimits clears the queue settings that have no effect. Without a concurrency limit, no request is ever queued.
 func usefulLimits(l model.Limits) model.Limits {
 	if l.PeerRequests == 0 {
 		l.Queue = 0
@@ -129,7 +130,7 @@ func usefulLimits(l model.Limits) model.Limits {
 	return l
 }
 
-// defaultEjectMax is what a zero model.Ejection.Max means.
+// defaultEjectMax is used when model.Ejection.Max is zero.
 const defaultEjectMax = 300 * time.Second
 
 func applyEjection(e model.Ejection, a *claim.Balancing) model.Ejection {
@@ -148,7 +149,7 @@ func applyEjection(e model.Ejection, a *claim.Balancing) model.Ejection {
 	if a.EjectMaxTime > 0 {
 		e.Max = a.EjectMaxTime
 	}
-	// Either may come from another place than the other: what the annotation says holds.
+	// Base and Max can come from different sources. If Base exceeds Max, the value from this annotation wins.
 	if most := cmp.Or(e.Max, defaultEjectMax); e.Base > most {
 		if a.EjectTime > 0 {
 			e.Max = e.Base
@@ -162,13 +163,13 @@ func applyEjection(e model.Ejection, a *claim.Balancing) model.Ejection {
 	return e
 }
 
-// variantName tells the policies of one service apart: "", or a hash of what the object says where that changes
-// anything. What configuration and Service say is not part of it: the upstream keeps its name, and the proxy the
-// state of its peers, when that changes.
+// variantName returns a hash of an object's overrides, which distinguishes its upstream from the other upstreams of the same Service.
+// The defaults and the Service's annotations are not hashed. When they change, the upstream therefore keeps its name, and the proxy
+// keeps the state of its endpoints.
 func variantName(over *claim.Balancing) string {
 	text, err := json.Marshal(over)
 	if err != nil {
-		panic("compose: a policy cannot be written: " + err.Error()) // every field of it can
+		panic("compose: a policy cannot be written: " + err.Error()) // All its fields can be marshalled.
 	}
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:4])

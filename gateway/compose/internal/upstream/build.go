@@ -17,19 +17,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// upstreamOutput is one upstream of the model, and what it was made from.
+// upstreamOutput is one upstream of the model and its dependencies. An upstream is a Service port with its "peers", the addresses that
+// get its traffic. Peers are usually pod endpoints, but can also be NodePorts, a cluster IP or external servers.
 type upstreamOutput struct {
 	ref      Ref
-	over     *claim.Balancing // what the objects say, where ref.policy is set
+	over     *claim.Balancing // the balancing settings that ref.Variant stands for
 	users    int              // hosts that send requests to it
 	upstream *model.Upstream
 	backends []*reach.Backend // one for each cluster; none where the peers are not endpoints
-	names    []string         // to be resolved
+	names    []string         // DNS names to resolve
 	followed []snapshot.Key   // the Services that ExternalNames have led to, existing or not
-	peers    int              // that it asks for
+	peers    int              // the number of peers before the quota is applied
 }
 
-// buildMarked makes the upstreams again that changed inputs reach, and drops those that no host uses.
+// buildMarked rebuilds the upstreams whose inputs have changed, and drops those that no host uses.
 func (st *Stage) buildMarked() {
 	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)
 	for key := range st.Inputs.DirtyEndpoints {
@@ -93,12 +94,12 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	for _, key := range out.followed {
 		st.upstreamsOfService.Add(key, id)
 	}
-	if out.ref.Variant != core.ByURL { // those are reported on the objects with the URL
+	if out.ref.Variant != core.ByURL { // Problems of a URL are reported on the objects that contain it.
 		st.AllProblems.Set("upstream", string(id), u.problems)
 	}
 }
 
-// replaceBackends keeps the pointers of the backends that have not changed.
+// replaceBackends records the changed backends of an upstream. Unchanged backends keep their pointers.
 func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 	for _, old := range out.backends {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
@@ -115,22 +116,22 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 	out.backends = next
 }
 
-// upstreamBuild is the work on one upstream.
+// upstreamBuild holds the temporary state while one upstream is built.
 type upstreamBuild struct {
 	*Stage
 	cluster   clusterIndex
-	service   *snapshot.Service // nil while a host still refers to it that is about to change
+	service   *snapshot.Service // nil if the Service is gone, and a host that uses it has not been rebuilt yet
 	ref       Ref
 	balancing balancing
 	id        model.UpstreamID
 	endpoints []reach.Endpoint
 	backends  []*reach.Backend
 	peers     []model.Peer // an address may occur more than once
-	reserve   bool         // the endpoints stand in for the address of the Service
-	outside   bool         // some peers need not be pods
+	reserve   bool         // traffic goes to the cluster IP, and the endpoints are only a fallback
+	outside   bool         // some peers may be outside the cluster
 	names     []string
 	followed  []snapshot.Key
-	aliases   []*claim.Balancing // annotations of the Services that have led to this one, the first of them last
+	aliases   []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
 	problems  []problem.Problem
 	// unreachable is set if the probes of all peers fail.
 	unreachable bool
@@ -154,8 +155,9 @@ func (u *upstreamBuild) build() {
 	}
 }
 
+// addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
 func (u *upstreamBuild) fromHome() {
-	// Clusters with the same pod network usually have the same ClusterIPs, too, so the wrong one might answer.
+	// Avoid the cluster IP if another cluster has the same pod network. It probably has the same cluster IPs too, and might get the traffic.
 	if u.usesClusterIP() && u.Ways.PodNetworks[""].Overlaps == "" {
 		u.fromService()
 	}
@@ -166,8 +168,8 @@ func (u *upstreamBuild) usesClusterIP() bool {
 	return u.balancing.service && (!u.ref.ofStream() || u.balancing.mode == model.ReachService)
 }
 
-// fromService takes the address of the Service itself for a peer. The endpoints serve where it has none, as in ingress-nginx, and
-// where nobody answers there: a host that is not a node of the cluster seldom reaches it.
+// addClusterIP adds the Service's cluster IP as a peer. The endpoints are used instead if there is no cluster IP, as in ingress-nginx,
+// or if it does not respond, which is common on a host that is not a node.
 func (u *upstreamBuild) fromService() {
 	asker := "service-upstream"
 	if u.balancing.mode == model.ReachService {
@@ -196,7 +198,7 @@ func (u *upstreamBuild) fromService() {
 	u.reserve = true
 }
 
-// fromSlices merges all slices of the service; the port is found by its name (KEP-752).
+// addEndpointSlices adds the endpoints of all the Service's EndpointSlices. Their ports are matched by name (KEP-752).
 func (u *upstreamBuild) fromSlices() {
 	port := servicePort(u.service, u.ref.Port, u.ref.protocol())
 	if port == nil {
@@ -231,8 +233,8 @@ func (u *upstreamBuild) fromSlices() {
 	u.choosePeers(port)
 }
 
-// endpointSlices returns the slices of the Service. The cluster cannot add to the endpoints of a load balancer that the administrator has
-// applied together with its own slices.
+// endpointSlices returns the slices of the Service. If the administrator has created a load balancer and its slices with `headgate
+// apply`, slices from the cluster are ignored, so that tenants cannot add endpoints to it.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slices[u.ref.Service]
 	if !u.ref.ofAppliedService() || !slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied) {
@@ -241,8 +243,7 @@ func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	return slices.DeleteFunc(slices.Clone(all), func(slice *snapshot.EndpointSlice) bool { return !slice.Applied() })
 }
 
-// addEndpoint takes ready endpoints, and those that still serve while they end. Of several addresses only the first has a
-// meaning (discovery/v1).
+// addEndpoint adds an endpoint if it is ready, or terminating but still serving. As discovery/v1 specifies, only its first address counts.
 func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused Refusals) {
 	ready := e.Ready || u.service.PublishNotReady && u.ref.ofStream() && !e.Terminating
 	draining := !ready && e.Serving && e.Terminating
@@ -264,7 +265,7 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 	u.endpoints = append(u.endpoints, reach.Endpoint{
 		Address: netip.AddrPortFrom(address.Unmap(), port), Pod: e.Pod, Draining: draining,
 		Node:   snapshot.QualifiedNode(u.cluster.qualifier, e.Node),
-		ByHand: slice.ByHand || !u.service.HasSelector, // anybody can write the controller's label
+		ByHand: slice.ByHand || !u.service.HasSelector, // Without a selector, the controller's managed-by label proves nothing.
 	})
 }
 
@@ -295,7 +296,7 @@ func (u *upstreamBuild) fromDashboard() {
 	}
 }
 
-// serviceOf returns the Service behind an upstream, or nil. The host of a URL is treated as one of type ExternalName.
+// serviceOf returns the Service behind an upstream, or nil. For a URL, it makes up an ExternalName Service with the URL's host.
 func (st *Stage) serviceOf(ref Ref) *snapshot.Service {
 	if ref.Variant != core.ByURL {
 		return st.Inputs.Services[ref.Service]

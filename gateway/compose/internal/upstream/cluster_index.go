@@ -9,9 +9,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// clusterIndex finds the Services and EndpointSlices of one cluster.
+// clusterIndex holds the Services and EndpointSlices of one cluster. With several clusters, the "home" cluster defines the routes, and
+// the others only contribute endpoints.
 type clusterIndex struct {
-	qualifier string // "" for the home
+	qualifier string // the cluster's name, or "" for the home cluster
 	objects   *snapshot.Snapshot
 	services  map[snapshot.Key]*snapshot.Service
 	slices    map[snapshot.Key][]*snapshot.EndpointSlice // by Service
@@ -65,7 +66,8 @@ func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
 	index.objects = next
 }
 
-// MarkOriginals marks the upstreams of the Services whose companions have changed. It skips nil, and Services that are no companions.
+// MarkOriginals handles changed companions. A companion is a Service that headgate creates to provide a NodePort for another, original
+// Service. It marks the original's upstreams for rebuilding, and ignores nil and all other Services.
 func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 	for _, s := range changed {
 		if s != nil && s.CompanionOf != "" {
@@ -74,7 +76,8 @@ func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 	}
 }
 
-// CountCallers notes that a host has begun (1) or stopped (-1) to send requests of the gateway's own to upstreams.
+// CountCallers counts the hosts whose filters call a Service, for example to authenticate clients. delta is 1 or -1. Such a Service
+// uses only the home cluster by default, so it is rebuilt when it gains its first caller or loses its last.
 func (st *Stage) CountCallers(refs []Ref, change int) {
 	for _, ref := range refs {
 		if ref.Variant == core.ByURL {

@@ -12,8 +12,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file builds an upstream from several clusters. Each cluster gets an upstreamBuild of its own, called a part, which finds peers as it
-// would for a single cluster. The parts are then joined.
+// This file builds an upstream from several clusters. The "home" cluster defines the routes, and the others only contribute endpoints
+// (peers). Each cluster gets its own upstreamBuild, called a part, which works as it would for a single cluster. The parts are then
+// merged.
 
 const clustersAnnotation = snapshot.ServicePrefix + "clusters"
 
@@ -29,9 +30,9 @@ func (u *upstreamBuild) coveringClusters() []*snapshot.Cluster {
 	return covering
 }
 
-// whyHomeOnly says why no other cluster serves the upstream, or returns "".
+// whyHomeOnly explains why only the home cluster may serve the upstream, or returns "".
 func (u *upstreamBuild) whyHomeOnly() string {
-	// The Service's own annotation is read as written, so that a mistake in it or beside it does not undo an opt-out.
+	// Read the raw annotation, so that a typo in it, or in another annotation, does not undo an opt-out.
 	written, annotated := u.service.Annotations[clustersAnnotation]
 	switch {
 	case annotated && written != string(claim.AllClusters), u.balancing.clusters == claim.HomeCluster:
@@ -60,12 +61,13 @@ func (u *upstreamBuild) fromClusters(covering []*snapshot.Cluster) {
 		parts[i] = u.buildPart(c)
 		u.joinPart(parts[i], uint8(i), share) //nolint:gosec // there are at most eight clusters
 	}
-	// Two clusters may list the same server outside them. distinctPeers keeps the first mention, so the busier cluster goes first.
+	// Two clusters may list the same external server. distinctPeers keeps the first, so put the cluster with the higher weight first.
 	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {
 		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
 	})
 	u.balancing.upstream.Clusters = clusters
-	if cookie := u.balancing.upstream.Cookie; cookie != nil && cookie.Key == "" { // a balanced cookie names its cluster by a keyed hash
+	// A sticky cookie identifies its cluster by a keyed hash, so it needs a key.
+	if cookie := u.balancing.upstream.Cookie; cookie != nil && cookie.Key == "" {
 		keyed := *cookie
 		keyed.Key = cookieKey(&u.service.Meta)
 		u.balancing.upstream.Cookie = &keyed
@@ -73,6 +75,7 @@ func (u *upstreamBuild) fromClusters(covering []*snapshot.Cluster) {
 	u.balancing.upstream.Check = commonCheck(parts)
 }
 
+// precedence ranks clusters by weight. A standby cluster ranks above weight 0, and below any positive weight.
 func precedence(share model.ClusterShare) int {
 	if share.Standby {
 		return 1
@@ -119,19 +122,21 @@ func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapsho
 		p.Down = part.unreachable
 		u.addPeer(p)
 	}
-	if !share.InUse() { // it may be half built or half removed; `headgate clusters` shows what it lacks
+	// Report no problems for a cluster without traffic, which may be only partly deployed. `headgate clusters` shows what it lacks.
+	if !share.InUse() {
 		return
 	}
 	u.balancing.upstream.Reconnect = max(u.balancing.upstream.Reconnect, part.balancing.upstream.Reconnect)
 	for _, p := range part.problems {
-		if name := part.cluster.qualifier; name != "" { // only the home gets Events
+		if name := part.cluster.qualifier; name != "" { // Events are written only in the home cluster, so report on its Service.
 			p = problem.New(problem.ObjectOf("Service", &u.service.Meta), "", p.Reason, "in cluster "+name+": "+p.Message).AsWarning()
 		}
 		u.problems = append(u.problems, p)
 	}
 }
 
-// commonCheck returns the health check of the clusters that have peers. It is nil if they differ, as checks of a healthCheckNodePort do.
+// commonCheck returns the health check that all clusters with peers share. It returns nil if they differ, for example in their
+// healthCheckNodePort.
 func commonCheck(parts []*upstreamBuild) *model.HealthCheck {
 	var checks []*model.HealthCheck
 	for _, part := range parts {

@@ -1,5 +1,6 @@
-// Package upstream is the stage that turns Services and their endpoints into upstreams: a list of peers, and how to balance over them.
+// Package upstream is the build stage that turns Services and EndpointSlices into upstreams. An upstream is a list of addresses to
+// send traffic to (peers), with its load-balancing settings.
 //
-// Routes and streams only name an upstream, with a Ref, and call Use and Release. Build then fills in the peers. That is why a changed
-// endpoint, the most frequent change in a cluster, builds one upstream again and no host.
+// Routes and streams refer to an upstream only by a Ref, and call Use and Release. Build then fills in the peers. A changed endpoint,
+// the most frequent change in a cluster, therefore rebuilds one upstream and no host.
 package upstream

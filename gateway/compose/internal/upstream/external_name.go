@@ -15,13 +15,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ServiceMeantBy is snapshot.ServiceMeantBy with the latest response from DNS.
+// ServiceMeantBy returns the cluster Service that a DNS name refers to, if any. An ambiguous name, such as "web.shop", counts only if
+// DNS has reported that it does not exist.
 func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 	return snapshot.ServiceMeantBy(name, st.Inputs.Resolutions[name])
 }
 
-// followAliases replaces a Service of type ExternalName by the Service of the cluster that it names, which the DNS of the host does not
-// know. The upstream keeps its ID, and so counts for the namespace that asked for it. If the way is barred, no Service is left.
+// followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS
+// cannot resolve such names. The upstream keeps its ID, and so counts towards the original namespace. If the target may not be used,
+// u.service becomes nil.
 func (u *upstreamBuild) followAliases() {
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.Variant != core.ByURL {
 		name := u.service.ExternalHost()
@@ -31,7 +33,7 @@ func (u *upstreamBuild) followAliases() {
 		}
 		if !u.mayFollow(key) {
 			if _, certain := snapshot.ServiceOfName(name); !certain {
-				u.names = append(u.names, name)
+				u.names = append(u.names, name) // Keep resolving an ambiguous name, because DNS may learn it later.
 			}
 			u.service = nil
 			return
@@ -71,7 +73,7 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 	return false
 }
 
-// portAt gives the port of the Service that an alias leads to, or says why it cannot be used.
+// targetPort returns the port of the Service that an alias points to, or the reason why that Service cannot be used.
 func (u *upstreamBuild) portAt(target *snapshot.Service) (uint16, problem.Reason, string) {
 	if len(u.aliases) == snapshot.MaxAliases {
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
@@ -85,7 +87,7 @@ func (u *upstreamBuild) portAt(target *snapshot.Service) (uint16, problem.Reason
 	return port, problem.PortNotFound, why
 }
 
-// externalPort is the port at the host that the Service names.
+// externalPort returns the port to use on the external host: the targetPort if there is one, and otherwise the Service's port.
 func (u *upstreamBuild) externalPort() uint16 {
 	if p := servicePort(u.service, u.ref.Port, u.ref.protocol()); p != nil && p.TargetNumber != 0 {
 		return p.TargetNumber
@@ -113,7 +115,7 @@ func (u *upstreamBuild) fromExternalName() {
 	u.names = append(u.names, name)
 	answer := u.Inputs.Resolutions[name]
 	if answer == nil {
-		return // not asked yet: the name stands in Result.ExternalNames
+		return // The daemon has not resolved the name yet.
 	}
 	if answer.Err != "" {
 		message := fmt.Sprintf("%q does not resolve: %s; its paths return 503; "+
@@ -140,7 +142,8 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 		if !u.ref.takes(a) {
 			continue
 		}
-		// If the name is an address, it is that of a listener (OwnListener in package routing), which may be a loopback address.
+		// An upstream with ref.Own deliberately calls this gateway, so the deny-list does not apply to the gateway's addresses. If its name
+		// is an IP address, that is the address of a listener, which may be loopback.
 		own := u.ref.Own && (u.Denied.IsEdge(a) || u.ref.Service.Name == a.String())
 		if why := u.Denied.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed && !own {
 			refused[a] = why

@@ -13,10 +13,10 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Check asks for active health checks of the peers of one upstream.
+// Check tells the daemon to run active health checks on the endpoints (peers) of one upstream.
 type Check struct {
 	Upstream model.UpstreamID
-	Peers    []model.Peer // those of the model: not to be changed
+	Peers    []model.Peer // shared with the model; do not modify
 	Check    model.HealthCheck
 }
 
@@ -34,7 +34,7 @@ func (st *Stage) listChecks() {
 	}
 }
 
-// TakeHealth marks the upstreams of which a peer went down or came back.
+// UpdateHealth stores the results of the health checks, and marks the upstreams in which an endpoint has failed or recovered.
 func (st *Stage) TakeHealth(next []snapshot.Verdict) {
 	in := &st.Inputs
 	if sorted.SameSlice(in.Last.Verdicts, next) {
@@ -71,11 +71,11 @@ func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {
 	return list
 }
 
-// setDown brings the verdicts into the peers of an upstream that asks for checks. When all that could get new requests are
-// down, its Service gets a problem: the proxy uses them anyway.
+// markUnhealthy marks the endpoints that fail their health check as down. If all active endpoints fail, the proxy uses them anyway,
+// and the Service gets a warning.
 func (u *upstreamBuild) setDown(out *model.Upstream) {
 	if out.Check == nil {
-		return // a verdict from before the check was taken away
+		return // Ignore old results from a check that has been removed.
 	}
 	ill := u.Inputs.Unhealthy[out.ID]
 	candidates := 0
@@ -100,8 +100,8 @@ func (u *upstreamBuild) setDown(out *model.Upstream) {
 	})
 }
 
-// checkOverTCP moves the health check of a UDP port to a TCP port of the same peers: that of the same number, or else the first.
-// It returns nil if there is none.
+// checkOverTCP moves the health check of a UDP port to a TCP port of the same Service: the one with the same number, or else the
+// first. It returns nil if there is none, or if the peers would need different port numbers.
 func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer) *model.HealthCheck {
 	port := servicePort(u.service, u.ref.Port, "TCP")
 	for i := 0; port == nil && i < len(u.service.Ports); i++ {

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// fewPeers always fit into one record of the proxy.
+	// alwaysFittingPeers is a number of peers (endpoint addresses) that is certain to fit into one record of the proxy's state.
 	fewPeers = 8_000
-	// policyBytes is more than an upstream takes beside its peers.
+	// settingsBytes is an upper bound on the size of an upstream without its peers.
 	policyBytes = 64 << 10
 )
 
-// peerShares are the peers that upstreams ask for.
+// peerQuota tracks the total number of peers, and the limits for namespaces that exceed their fair share.
 type peerShares struct {
 	sum   int64
-	most  map[string]int64 // of an upstream, by namespace; none: as many as it has
-	moved bool             // sum has changed
+	most  map[string]int64 // by namespace; no entry means no limit
+	moved bool
 }
 
 func (p *peerShares) count(out *upstreamOutput, peers int) {
@@ -34,7 +34,8 @@ func (p *peerShares) count(out *upstreamOutput, peers int) {
 	}
 }
 
-// sharePeers gives namespaces fair shares where there are too many peers, and within a namespace the upstreams: each keeps some.
+// enforcePeerQuota applies the limit on the total number of peers. It divides the limit fairly between namespaces, and then between
+// the upstreams of each namespace. Every upstream keeps at least one peer.
 func (st *Stage) sharePeers() {
 	p := &st.peerShares
 	if !p.moved || p.sum <= fairshare.Most(st.TotalPeers) && len(p.most) == 0 {
@@ -61,10 +62,10 @@ func (st *Stage) sharePeers() {
 		}
 	}
 	p.most = next
-	st.buildMarked() // what they ask for is the same as before
+	st.buildMarked() // Rebuilding does not change the demand, so one pass is enough.
 }
 
-// limitPeers leaves peers out that the upstream has no room for: of those that get new requests, the last ones by address.
+// limitPeers drops the peers that exceed the quota or the record size: first the draining peers, then those with the highest addresses.
 func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	all := len(next.Peers)
 	most := all
@@ -88,7 +89,7 @@ func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	})
 }
 
-// rank puts those that end after the others.
+// drainingLast is a sort key that puts draining peers after active ones.
 func rank(p model.Peer) int {
 	if p.Draining {
 		return 1
@@ -96,7 +97,8 @@ func rank(p model.Peer) int {
 	return 0
 }
 
-// fitting is how many of the peers fit into one record. Where they are checked, each may stand there twice: once as one that is down.
+// countFitting returns how many peers fit into one record. With a health check, each may appear a second time, in the list of failed
+// peers.
 func fitting(next *model.Upstream) int {
 	room := luastate.MaxValueBytes - policyBytes
 	times := 1
@@ -104,7 +106,7 @@ func fitting(next *model.Upstream) int {
 		times = 2
 	}
 	for i := range next.Peers {
-		const quotes = 3
+		const quotes = 3 // two quotes and a comma
 		room -= times * (len(next.Peers[i].Address.String()) + quotes)
 		if room < 0 {
 			return i

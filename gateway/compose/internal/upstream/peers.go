@@ -11,7 +11,7 @@ func (u *upstreamBuild) addPeer(p model.Peer) { u.peers = append(u.peers, p) }
 
 func comparePeers(a, b model.Peer) int { return a.Address.Compare(b.Address) }
 
-// distinctPeers returns a sorted list that has each address once; it drains only if every mention of it does.
+// distinctPeers returns the upstream's endpoints, sorted and without duplicates. An address is draining only if all its duplicates are.
 func (u *upstreamBuild) distinctPeers() []model.Peer {
 	slices.SortStableFunc(u.peers, comparePeers)
 	peers := make([]model.Peer, 0, len(u.peers))
@@ -26,7 +26,8 @@ func (u *upstreamBuild) distinctPeers() []model.Peer {
 	return peers
 }
 
-// mostInReserve bounds the peers beside the address of a Service, which mostly is there so that these need not be known.
+// maxFallbackPeers limits the endpoints that are kept as a fallback when traffic goes to the Service's cluster IP (u.reserve). Users
+// often choose the cluster IP precisely to avoid a long list of endpoints.
 const mostInReserve = 1000
 
 func (u *upstreamBuild) sortedPeers() []model.Peer {

@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// FindPort gives the port number of a service that a backend means, or says what to write instead. As in ingress-nginx, the backend may
-// name a targetPort.
+// FindPort returns the number of the Service's TCP port that a backend refers to, or 0 and an error message. As in ingress-nginx, the
+// backend may also name a targetPort.
 func FindPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
 	return findPortOrTarget(service, b, "TCP")
 }
@@ -26,7 +26,7 @@ func findPortOrTarget(service *snapshot.Service, b claim.Backend, protocol strin
 	return 0, why
 }
 
-// FindPortOf returns the number of the Service port that a backend names, or 0 and what to write instead.
+// FindPortOf returns the number of the Service port that a backend names, or 0 and an error message. It does not accept a targetPort.
 func FindPortOf(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
 	for i := range service.Ports {
 		p := &service.Ports[i]
@@ -67,8 +67,7 @@ func servicePort(service *snapshot.Service, number uint16, protocol string) *sna
 	return nil
 }
 
-// slicePort finds the port of a slice that belongs to a service port. A slice port without a number
-// means that the slice does not say, so the service does.
+// slicePort returns the EndpointSlice's port number for a Service port. If the slice omits the number, the Service's number is used.
 func slicePort(slice *snapshot.EndpointSlice, port *snapshot.ServicePort) (uint16, bool) {
 	for _, p := range slice.Ports {
 		if p.Name == port.Name && p.Protocol == port.Protocol {

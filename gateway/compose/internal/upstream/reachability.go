@@ -13,7 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// UseWays has peers chosen by a table from the next Build on, and reports whether that Build may give another result.
+// UseWays sets the table of "ways" for the next build. A way is how this host reaches the pods of a node, for example over an IP route
+// or through a NodePort. It reports whether the result of the next build may change.
 func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 	var problems []problem.Problem
 	for _, p := range ofNodes {
@@ -39,7 +40,7 @@ func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 	return true
 }
 
-// choosePeers turns the endpoints into peers: pods or NodePorts.
+// choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts.
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	s := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
@@ -70,8 +71,10 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.reserve})
 	}
 	policy := &u.balancing.upstream
-	sticky := policy.Cookie != nil || policy.ClientIP > 0 || len(policy.Hash) > 0 // one lost SYN must not move a session
-	if nodePorts > 0 || probed && !sticky || u.reserve && len(choice.Peers) > 0 { // packets to a ClusterIP are often dropped
+	// Reconnect abandons a slow connection attempt early. Enable it where packets may get lost: on NodePorts, on probed routes, and on
+	// cluster IPs (u.reserve). Sticky sessions on probed routes do without it, because one lost SYN must not move a session.
+	sticky := policy.Cookie != nil || policy.ClientIP > 0 || len(policy.Hash) > 0
+	if nodePorts > 0 || probed && !sticky || u.reserve && len(choice.Peers) > 0 {
 		policy.Reconnect = u.Options.Reconnect
 	}
 	if policy.Check != nil && u.ref.isUDP() {
@@ -87,7 +90,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	}
 }
 
-// termsOf uses the NodePort of the Service's companion if the Service has none of its own.
+// termsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a Service
+// that headgate creates for this purpose.
 func (u *upstreamBuild) termsOf(port *snapshot.ServicePort) reach.Terms {
 	s := u.service
 	terms := reach.Terms{
@@ -152,7 +156,7 @@ func (u *upstreamBuild) unreachedMessage(b *reach.Backend, c reach.Choice) strin
 	if b.NeedsCompanion && !b.Companion {
 		advice += "; with reach.companions, headgate creates a NodePort itself"
 	}
-	if c.Rejected { // a NodePort leads to the same policy
+	if c.Rejected { // The same NetworkPolicy would block a NodePort too.
 		advice = "a NetworkPolicy or a firewall rejects the connections: allow the addresses of the edge hosts there (ipBlock)"
 	}
 	return fmt.Sprintf("the edge host does not reach the pods of port %d on %s; %s; %s; `headgate reach` shows the probes",

@@ -10,12 +10,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Ref names a port of a service and, where an object wants it balanced in another way, that way.
+// Ref identifies an upstream: a port of a Service, and a variant.
 type Ref struct {
 	Service snapshot.Key
 	Port    uint16
-	Variant string // see policyName and streamRef
-	// Own is set if the name of a URL may lead to this gateway.
+	// Variant is "" for the default HTTP upstream, a hash for custom balancing settings, or "url" for the host of a URL. For a TCP or UDP
+	// stream, it is the transport and optionally the IP family, such as "tcp" or "udp6".
+	Variant string
+	// Own is set if the URL is allowed to point to this gateway itself.
 	Own bool
 }
 
@@ -65,7 +67,8 @@ func compareOwn(a, b Ref) int {
 	return a.ID().Compare(b.ID())
 }
 
-// StreamRef names the upstream of a stream. The kernel does not translate between families, so its upstreams have only one.
+// StreamRef returns the upstream of a stream. The kernel cannot translate between IPv4 and IPv6, so a stream that it forwards gets an
+// upstream with a single IP family.
 func StreamRef(service snapshot.Key, port uint16, s *model.Stream) Ref {
 	ref := Ref{Service: service, Port: port, Variant: string(s.Transport)}
 	switch {
@@ -81,8 +84,8 @@ func StreamRef(service snapshot.Key, port uint16, s *model.Stream) Ref {
 // appliedMark follows the transport in a Variant, as in "tcp-applied4".
 const appliedMark = "-applied"
 
-// ForAppliedService turns the result of StreamRef into the upstream behind the address of an applied Service. No object of the cluster
-// can name that upstream, so it may lead to the API server.
+// ForAppliedService converts a stream's Ref for a Service that the administrator has created with `headgate apply`. No object in the
+// cluster can reference the resulting upstream, so it is allowed to point to the API server.
 func (r Ref) ForAppliedService() Ref {
 	transport := strings.TrimRight(r.Variant, "46")
 	r.Variant = transport + appliedMark + r.Variant[len(transport):]

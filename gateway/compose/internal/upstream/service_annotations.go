@@ -20,22 +20,23 @@ type KeptService struct {
 type serviceAnnotations struct {
 	kept   *KeptService
 	values *claim.Balancing
-	of     *snapshot.Service // nil: remembered
+	of     *snapshot.Service // the version that they come from, or nil if they were restored after a restart
 }
 
-// standsFor reports whether a remembered version may stand for the present Service: not for another one of its name.
+// belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name.
 func (p *serviceAnnotations) standsFor(uid string) bool {
 	return p != nil && (p.kept.UID == "" || uid == "" || p.kept.UID == uid)
 }
 
-// readService reads annotations of a Service; readable is false when one of them is broken.
+// parseAnnotations parses the annotations of a Service. valid is false if any of them is invalid.
 func (st *Stage) readService(in map[string]string) (values *claim.Balancing, readable bool, faults []annotations.Fault) {
 	all, faults := st.serviceReader.Read(in)
 	broken := slices.ContainsFunc(faults, func(f annotations.Fault) bool { return f.Kind == annotations.Invalid })
 	return all.Balancing, !broken, faults
 }
 
-// TakeService reads the annotations of a Service that is new, changed or, when it is nil, gone.
+// UpdateService reads the annotations of a new or changed Service. If they are invalid, the last good annotations stay in effect.
+// service is nil if it was deleted.
 func (st *Stage) TakeService(key snapshot.Key, service *snapshot.Service) {
 	if service == nil || len(service.Annotations) == 0 {
 		delete(st.ServiceAnnotations, key)
@@ -73,7 +74,7 @@ func (st *Stage) TakeService(key snapshot.Key, service *snapshot.Service) {
 	st.AllProblems.Set("service", key.String(), problems)
 }
 
-// LacksProxyProtocol reports whether the annotations of a Service are broken, and no last good ones say anything about the PROXY protocol.
+// LacksProxyProtocol reports whether the annotations in effect, which may be the last good ones, do not set the PROXY protocol.
 func (st *Stage) LacksProxyProtocol(service *snapshot.Service) bool {
 	last := st.lastServices[service.Key]
 	return last == nil || last.kept.Annotations[annotations.ProxyProtocol] == ""

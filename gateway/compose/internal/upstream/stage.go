@@ -14,25 +14,25 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Stage holds the upstreams that routes and streams use.
+// Stage is the build stage for upstreams. An upstream is a Service port with the addresses (peers) that get its traffic.
 type Stage struct {
 	*core.State
 
 	upstreams map[model.UpstreamID]*upstreamOutput
-	// upstreamsOfService and upstreamsOfName lead from a changed Service or DNS name to the upstreams to build again.
+	// upstreamsOfService and upstreamsOfName map a Service or DNS name to the upstreams that depend on it.
 	upstreamsOfService collection.Index[snapshot.Key, model.UpstreamID]
 	upstreamsOfName    collection.Index[string, model.UpstreamID]
 	dirtyUpstreams     map[model.UpstreamID]struct{}
 	peerShares         peerShares
-	// otherClusters has the clusters besides the home, by name.
+	// otherClusters holds the clusters besides the home (primary) cluster, by name.
 	otherClusters map[string]clusterIndex
-	// callers counts, for each Service, the hosts that send it requests of the gateway's own.
+	// callers counts, for each Service, the hosts whose filters call it, for example to authenticate clients.
 	callers map[snapshot.Key]int
 	// Ways says how the pods of each node are reached.
 	Ways *reach.Table
 
 	serviceReader *annotations.Reader
-	// ServiceAnnotations has the annotations that are in force for each Service that has some.
+	// ServiceAnnotations holds the annotations in effect for each Service. lastServices holds their last good versions.
 	ServiceAnnotations map[snapshot.Key]*claim.Balancing
 	lastServices       map[snapshot.Key]*serviceAnnotations
 
@@ -82,7 +82,7 @@ func (st *Stage) Build() {
 // AddTo sets the upstreams of a model.
 func (st *Stage) AddTo(m *model.Model) { m.Upstreams = st.upstreamList }
 
-// Backends returns the endpoints that the daemon must find a way to, sorted by upstream.
+// Backends returns the endpoints for which the daemon must plan a network path, sorted by upstream.
 func (st *Stage) Backends() sorted.List[*reach.Backend] { return st.backendList }
 
 // HealthChecks returns the active health checks that the daemon must run, sorted by upstream.
@@ -91,7 +91,8 @@ func (st *Stage) HealthChecks() sorted.List[*Check] { return st.checkList }
 // ExternalNames returns the DNS names that the daemon must resolve, sorted.
 func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.upstreamsOfName)) }
 
-// Use adds a user to an upstream, which the next Build creates if it is new. over has the settings of ref.Variant.
+// Use increments the reference count of an upstream, which the next Build creates if it is new. overrides are the balancing settings
+// that ref.Variant stands for.
 func (st *Stage) Use(ref Ref, over *claim.Balancing) {
 	id := ref.ID()
 	up := st.upstreams[id]
@@ -104,7 +105,7 @@ func (st *Stage) Use(ref Ref, over *claim.Balancing) {
 	up.users++
 }
 
-// Release removes a user. The next Build drops an upstream without users.
+// Release decrements the reference count. The next Build drops an unreferenced upstream.
 func (st *Stage) Release(ref Ref) {
 	up := st.upstreams[ref.ID()]
 	up.users--
@@ -113,7 +114,7 @@ func (st *Stage) Release(ref Ref) {
 	}
 }
 
-// MarkAll has all upstreams built again, and the routes that call a URL.
+// MarkAll marks all upstreams for rebuilding, and also the routes that call a URL.
 func (st *Stage) MarkAll() {
 	for id, out := range st.upstreams {
 		if out.ref.Variant == core.ByURL {

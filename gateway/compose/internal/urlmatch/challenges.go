@@ -7,13 +7,14 @@ import (
 	"headgate/gateway/claim"
 )
 
-// ACMEChallenges are fetched over plain HTTP. The Ingresses that cert-manager adds for them must not disturb passthrough.
+// ACMEChallenges is the path prefix of ACME HTTP-01 challenges. They use plain HTTP, so the Ingresses that cert-manager adds for them
+// must not affect TLS passthrough.
 const ACMEChallenges = "/.well-known/acme-challenge/"
 
-// A solver is the path of an Ingress that answers one HTTP-01 challenge, as cert-manager makes it. Its host may be served by the routes of
-// a Gateway. The path is then added to the listener, and the Ingress takes nothing else from the routes.
+// A solver is an Ingress path that cert-manager creates to respond to one challenge. If a Gateway serves the same hostname, only that
+// path is added to the Gateway's listener, and the Gateway's routes keep all other requests.
 
-// challengePath has a token as in RFC 8555 section 8.3.
+// challengePath matches the prefix followed by a token, as defined in RFC 8555 section 8.3.
 var challengePath = regexp.MustCompile(`^` + regexp.QuoteMeta(ACMEChallenges) + `[A-Za-z0-9_-]+$`)
 
 // IsSolver reports whether a path answers one ACME HTTP-01 challenge, like those that cert-manager creates.

@@ -6,7 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// WildcardOf gives the wildcard that stands for a name, unless that is one itself.
+// WildcardOf returns the wildcard that matches a hostname, such as "*.example.com" for "shop.example.com". It returns false if the
+// name has no dot, or is already a wildcard.
 func WildcardOf(name model.HostName) (model.HostName, bool) {
 	_, parent, found := strings.Cut(string(name), ".")
 	return model.HostName("*." + parent), found && !name.Wildcard()

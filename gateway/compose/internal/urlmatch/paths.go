@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// WithoutSlash cuts slashes off the end: Kubernetes ignores them in a prefix.
+// WithoutSlash removes trailing slashes, which Kubernetes ignores in a Prefix path. "/" stays as it is.
 func WithoutSlash(p string) string {
 	if cut := strings.TrimRight(p, "/"); cut != "" {
 		return cut
@@ -18,8 +18,8 @@ func WithoutSlash(p string) string {
 // MatchCase makes the rest of a regular expression case-sensitive.
 const MatchCase = `(?-i)`
 
-// LiteralPrefix is the text before the first character of a regular expression that could mean something else than
-// itself; at least "/".
+// LiteralPrefix returns the text before the first metacharacter of a regex, such as "/api/v" for "/api/v[0-9]+". It returns "/" if
+// there is no such text.
 func LiteralPrefix(pattern string) string {
 	var text []byte
 scan:
@@ -29,7 +29,7 @@ scan:
 		case c == '\\' && i+1 < len(pattern) && !isWordByte(pattern[i+1]):
 			i++
 			c = pattern[i]
-		case c == '?' || c == '*' || c == '{': // the character before may be missing
+		case c == '?' || c == '*' || c == '{': // The preceding character is optional.
 			text = text[:max(0, len(text)-1)]
 			break scan
 		case strings.IndexByte(`\.+()[]|^$`, c) >= 0:
@@ -44,10 +44,11 @@ scan:
 }
 
 func isWordByte(c byte) bool {
-	return c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_' || c >= 0x80
+	return c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_' || c >= 0x80 // c|0x20 converts a letter to lower case.
 }
 
-// CertainPrefix is what all paths begin with that a pattern, valid or not, may be meant for.
+// IntendedPrefix returns the prefix of all paths that a regex is apparently meant to match. It also works for an invalid regex. A
+// top-level alternative, as in "/a|/b", gives "/".
 func CertainPrefix(pattern string) string {
 	pattern = strings.TrimPrefix(pattern, "^")
 	depth := 0
@@ -71,8 +72,8 @@ func CertainPrefix(pattern string) string {
 	return "/"
 }
 
-// ProvenPrefix is what every path begins with that a pattern matches. CertainPrefix alone is a guess that an author can mislead,
-// as with "/a/[(]|/b". So a parser must agree, which accepts only what PCRE and RE2 have in common.
+// ProvenPrefix returns a prefix that every matching path is guaranteed to have. IntendedPrefix is only a guess, which a pattern such
+// as "/a/[(]|/b" can mislead. Go's parser must therefore agree with it. For syntax that only PCRE supports, the result is "/".
 func ProvenPrefix(pattern string) string {
 	re, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
@@ -97,5 +98,6 @@ func ProvenPrefix(pattern string) string {
 	return "/"
 }
 
-// RegexForms must both compile: "a)(b" does only within a group, and "\Qa" only without.
+// RegexForms returns a pattern as written, and wrapped in a group. Both forms must compile: "a)(b" compiles only when wrapped, and
+// "\Qa" only as written.
 func RegexForms(pattern string) []string { return []string{pattern, model.WholeRegex(pattern)} }

@@ -1,5 +1,6 @@
-// Package versions represents one version of an Ingress, route, Gateway or Service: its claim, and what follows from that claim alone.
+// Package versions represents one version of an Ingress, route, Gateway or Service. A version consists of the object's claim (the
+// hosts, paths and ports that it asks for) and of data derived from it.
 //
-// When the newest version of an object is broken, the last good one may be served instead. This package decides whether that is
-// safe, and closes the paths that only the newest version protects. The stage intake keeps the versions and chooses between them.
+// When the newest version of an object is invalid, the last good version may be served instead. This package decides whether that is
+// safe, and blocks the paths that only the newest version protects. The intake package stores the versions and chooses between them.
 package versions

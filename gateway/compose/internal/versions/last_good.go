@@ -8,8 +8,9 @@ import (
 	"headgate/gateway/compose/internal/protection"
 )
 
-// StandsInFor reports whether v, for the clients of both, admits nobody on its paths whom the newer version refuses. Guards can replace
-// a list of clients (satisfy: any), so a list that comes in their place counts as a change.
+// StandsInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer
+// version would reject. The caller intersects their IP allow-lists. "Guards" are the other access checks, such as a login. With
+// "satisfy: any", passing a guard bypasses the allow-list, so replacing the guards by an allow-list counts as a change.
 func (v *Version) StandsInFor(newer *Version) bool {
 	switch {
 	case v.ListedClass != newer.ListedClass: // the other class may be public, or lack a policy
@@ -20,10 +21,11 @@ func (v *Version) StandsInFor(newer *Version) bool {
 	return v.NamedGuards() == newer.NamedGuards() || newer.NamedGuards() == "" && newer.Clients == nil
 }
 
-// Covering returns v with a closed path for each that the newest version protects and v does not, and those paths. It marks what the
-// newest version has withdrawn.
+// WithProtectionOf returns the last good version v, adjusted to the access control of the newest version. Each path that only the
+// newest version protects becomes a closed path, which rejects all requests; those paths are also returned. Paths and aliases that the
+// newest version has removed are marked as Withdrawn.
 func (v *Version) Covering(newest *Version) (*Version, []claim.Path) {
-	if v.Canary != nil { // it gets the checks of its main paths
+	if v.Canary != nil { // A canary inherits the access checks of its main Ingress.
 		return v, nil
 	}
 	c := cover{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
@@ -50,10 +52,10 @@ func (v *Version) Covering(newest *Version) (*Version, []claim.Path) {
 	return v.changedTo(&both), c.closed
 }
 
-// cover is the work of covering.
+// versionMerger holds the state of WithProtectionOf.
 type cover struct {
 	newest *claim.Claim
-	// lists are the results so far, by the first paths of both versions. The hosts of a route share one list.
+	// lists caches the merged paths, because the hosts of a route share one list. The key is the address of each input's first element.
 	lists   map[[2]*claim.Path][]claim.Path
 	closed  []claim.Path
 	changed bool
@@ -113,7 +115,7 @@ func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
 			c.changed = true
 		case lacksCheck(next):
 			continue
-		case next.Regex && !p.Regex && c.newest.Protects(next): // it matches more now
+		case next.Regex && !p.Regex && c.newest.Protects(next): // The protected path has become a regex, which matches more requests.
 			p.Match = next.Match
 			c.changed = true
 		}
@@ -123,7 +125,7 @@ func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
 	return append(both, closed...)
 }
 
-// closedPath keeps of a path only where it is, and that it is protected.
+// closedPath returns a copy of a path that rejects all requests. It keeps only the match, the position, and the names of the checks.
 func closedPath(p claim.Path, why string) claim.Path {
 	filters := &claim.Filters{Unserved: p.Filters.Unserved}
 	if attached := p.Filters.Attached; attached != nil {
@@ -135,7 +137,7 @@ func closedPath(p claim.Path, why string) claim.Path {
 	}
 }
 
-// WithPathsOf adds some paths of an earlier version to one that is closed.
+// WithPathsOf returns v with the wanted paths of an earlier version added as closed paths.
 func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *Version {
 	if before.Canary != nil {
 		return v
@@ -162,7 +164,7 @@ func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *V
 	return v.changedTo(&both)
 }
 
-// changedTo returns a version with other paths, and the same policies.
+// withClaim returns a version with the hosts and paths of c, and the policies of v.
 func (v *Version) changedTo(c *claim.Claim) *Version {
 	next := New(c)
 	next.PolicyGuards = v.PolicyGuards
@@ -171,8 +173,8 @@ func (v *Version) changedTo(c *claim.Claim) *Version {
 	return next
 }
 
-// UnservedVersion is why a path is closed that only a broken version protects.
+// UnservedVersion is the reason for closing a path that only an invalid version protects.
 const UnservedVersion = "the newest version of its object restricts access to it, and has a mistake"
 
-// EarlierPath is why a path is closed that WithPathsOf has added.
+// EarlierPath is the reason for closing a path that WithPathsOf has added.
 const EarlierPath = "an earlier version of the object had the path"
