@@ -16,14 +16,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxAddresses is how many the status of a Gateway holds.
+// maxAddresses is Gateway API's limit for status.addresses.
 const maxAddresses = 16
 
-// addressWish is an entry of spec.addresses. Without ip, name and fault, it asks for any address.
+// addressWish is a parsed entry of a Gateway's spec.addresses. The zero value requests any free address.
 type addressWish struct {
 	ip    netip.Addr
-	name  model.HostName // published, never resolved
-	fault *fault
+	name  model.HostName // a DNS name, which is only copied to the status and never resolved
+	fault *fault         // set if the entry is invalid
 }
 
 func readAddress(field string, a gatewayv1.GatewaySpecAddress) addressWish {
@@ -51,11 +51,13 @@ func readAddress(field string, a gatewayv1.GatewaySpecAddress) addressWish {
 	return wish
 }
 
-// readAddresses also reads the annotations by which Services choose theirs, from spec.infrastructure or from the Gateway itself.
+// readAddresses returns the addresses that a Gateway requests. Besides spec.addresses, it reads the annotations with which
+// LoadBalancer Services choose an address or a pool. They may be in spec.infrastructure or on the Gateway itself.
 func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 	o := g.gateway
 	out = &claim.Addresses{Field: "spec.addresses", Labels: o.Labels, Status: o.Status}
-	out.Status.Named = false // the class says whose Gateway it is, and names in the status come from its spec
+	// On a Service, a host name in the status points to another load balancer. On a Gateway, it was only copied from the spec.
+	out.Status.Named = false
 	if inner := infrastructureOf(o).Labels; len(inner) > 0 {
 		out.Labels = overlaid(o.Labels, inner)
 	}
@@ -72,6 +74,7 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 	out.AddressWish = values.Addresses
 	for i, a := range o.Spec.Addresses {
 		wish := readAddress(fmt.Sprintf("spec.addresses[%d]", i), a)
+		// Only one error is returned, so report any further errors here.
 		if unsupported != nil {
 			addProblems(g.claim, wish.fault)
 		}
@@ -85,15 +88,16 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 	return out, unsupported
 }
 
-// addressSetting finds an annotation of OfAddresses under our name, and else under those of MetalLB and Cilium: a Gateway that was
-// private there must not get a public address here. Cilium selects pools by labels, so these count for the pool, too.
+// addressSetting returns the field path and the value of an address annotation. It prefers headgate's annotation, and falls back to the
+// MetalLB and Cilium equivalents, so that a migrated private Gateway does not get a public address.
+// For the address pool it also checks labels, because Cilium selects pools by label.
 func addressSetting(o *snapshot.Gateway, name string) (field, text string) {
 	names := snapshot.AddressAnnotations(name)
 	namesAddress := func(a gatewayv1.GatewaySpecAddress) bool {
 		return a.Value != "" && value(a.Type, gatewayv1.IPAddressType) == gatewayv1.IPAddressType
 	}
 	if name == "loadBalancerIPs" && slices.ContainsFunc(o.Spec.Addresses, namesAddress) {
-		names = names[:1] // spec.addresses replaces what was written for others
+		names = names[:1] // spec.addresses overrides the annotations of other products
 	}
 	type place struct {
 		field string
@@ -114,10 +118,10 @@ func addressSetting(o *snapshot.Gateway, name string) (field, text string) {
 	return "", ""
 }
 
-// AddressVerdict is what became of one entry of spec.addresses.
+// AddressVerdict says whether a Gateway got the address that one entry of spec.addresses requests.
 type AddressVerdict struct {
 	Value string // as written
-	// Refused says why the Gateway does not have it, or is "".
+	// Refused is the reason why the Gateway did not get the address, or "" if it did.
 	Refused string
 }
 
@@ -151,7 +155,8 @@ func (g *gateway) statusAddresses(at *claim.Placement) []gatewayv1.GatewayStatus
 	return list[:min(len(list), maxAddresses)]
 }
 
-// addressFault says why the addresses keep the Gateway from being programmed.
+// addressFault returns the address problem that makes the Gateway's Programmed condition false, or nil.
+// placement is the result of the address allocation.
 func (g *gateway) addressFault(at *claim.Placement) *fault {
 	switch {
 	case g.claim.Gateway == nil:

@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// index is the newest snapshot, with the lookups that its sorted lists do not offer.
+// index holds the latest snapshot of the Kubernetes objects, together with reverse lookups and caches for it.
+// It also tracks which objects are stale, meaning that they must be translated again.
 type index struct {
 	dependencies
 	acme     claim.ACME
@@ -16,10 +17,10 @@ type index struct {
 	grants   relation[string, *snapshot.ReferenceGrant]         // by namespace
 	targeted relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
 	sets     relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
-	keyPairs map[snapshot.Key]error                             // by Secret: why its certificate and key cannot be used, or nil
+	keyPairs map[snapshot.Key]error                             // by Secret: the cached result of parsing its certificate and key
 
 	readPolicies map[*snapshot.BackendTLSPolicy]*readPolicy
-	foreign      foreignIndex
+	foreign      foreignIndex // policies and annotations for other gateway products
 }
 
 func newIndex(s Source) *index {
@@ -37,12 +38,13 @@ func newIndex(s Source) *index {
 	}
 }
 
-// listed is a pointer to an object of a snapshot.
+// listed is the type constraint for a pointer to a snapshot object, such as *snapshot.Gateway.
 type listed[T any] interface {
 	*T
 	Metadata() *snapshot.Meta
 }
 
+// find returns the object with the given key from a sorted list, or nil.
 func find[T any, P listed[T]](list []*T, key snapshot.Key) *T {
 	at, found := slices.BinarySearchFunc(list, key, func(o *T, key snapshot.Key) int { return P(o).Metadata().Compare(key) })
 	if !found {
@@ -51,6 +53,7 @@ func find[T any, P listed[T]](list []*T, key snapshot.Key) *T {
 	return list[at]
 }
 
+// eachChange calls change for each object that differs between two sorted lists. old is nil for a new object, and next for a deleted one.
 func eachChange[T any, P listed[T]](old, next []*T, change func(key snapshot.Key, old, next *T)) {
 	snapshot.EachChange(old, next, func(o *T) snapshot.Key { return P(o).Metadata().Key }, change)
 }
@@ -59,7 +62,7 @@ func eachKey[T any, P listed[T]](kind string, old, next []*T, change func(kind s
 	eachChange[T, P](old, next, func(key snapshot.Key, _, _ *T) { change(kind, key) })
 }
 
-// takeIn marks what a snapshot makes stale.
+// takeIn replaces the snapshot, and marks as stale all objects that have changed or that depend on a changed object.
 func (x *index) takeIn(s *snapshot.Snapshot) {
 	last := x.last
 	x.last = s
@@ -89,7 +92,7 @@ func (x *index) takeIn(s *snapshot.Snapshot) {
 		delete(x.keyPairs, key)
 		x.changed(kindSecret, key)
 		x.changed(listedSecret, key)
-		if key.Namespace == claim.IssuedNamespace && (old == nil || next == nil) {
+		if key.Namespace == claim.IssuedNamespace && (old == nil || next == nil) { // an ACME certificate was added or removed
 			x.changed(storedNames, snapshot.Key{})
 		}
 	})

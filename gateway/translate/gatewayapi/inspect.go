@@ -25,12 +25,13 @@ func RuleName(route snapshot.Object, index int) string {
 	return ""
 }
 
-// InvalidatesRule reports whether a problem of a rule with this reason makes its route fall back.
+// InvalidatesRule reports whether a problem with this reason makes a rule invalid, so that its route falls back to its last valid version.
 func InvalidatesRule(reason string) bool {
 	return slices.Contains([]string{string(gatewayv1.RouteReasonUnsupportedValue), string(gatewayv1.RouteReasonIncompatibleFilters), string(problem.InvalidRegex)}, reason)
 }
 
-// MayPrevent reports whether a problem with a field of an object can be why nothing serves a host name on a port.
+// MayPrevent reports whether a problem in a field of a route, Gateway or ListenerSet could explain why a host name is not served
+// on a port. For example, a problem in spec.listeners[1] matters only if that listener has the port and matches the name.
 func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model.HostName, port uint16) bool {
 	covers := func(h gatewayv1.Hostname) bool { return includes(model.HostName(strings.ToLower(string(h))), name) }
 	if t := findRoute(s, object); t != nil {
@@ -51,7 +52,7 @@ func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model
 	return false
 }
 
-// CountGateways counts all, and those that are not programmed.
+// CountGateways returns the number of Gateways, and the number of Gateways whose Programmed condition is not true.
 func (s *Statuses) CountGateways() (all, unprogrammed int) {
 	for _, g := range s.Gateways {
 		if !meta.IsStatusConditionTrue(g.Status.Conditions, string(gatewayv1.GatewayConditionProgrammed)) {

@@ -18,26 +18,28 @@ import (
 )
 
 const (
-	maxListeners    = 64   // of one object, as in the CRDs
-	maxSetListeners = 2048 // that the ListenerSets of one namespace add to a Gateway
+	maxListeners    = 64   // per Gateway or ListenerSet, as in the CRDs
+	maxSetListeners = 2048 // the total that the ListenerSets of one namespace may add to a Gateway
 )
 
 // listener is one entry of spec.listeners of a Gateway or ListenerSet.
 type listener struct {
-	// Routes may use only these, which follow from spec: they keep an older listener as long as that stays the same.
+	// Routes may read only the fields from id to policies. Routes are translated again only when one of these changes,
+	// so they can hold an older copy of the listener whose other fields are outdated.
 	id         model.ListenerID
 	spec       gatewayv1.Listener
 	host       model.HostName
-	kinds      []string
+	kinds      []string // the route kinds that may attach
 	namespaces namespaceFilter
-	// foreign closes its routes; may be nil. It counts as a part of spec.
+	// foreign is an access rule for another gateway product, or nil. headgate cannot enforce it, so the listener's routes fail closed.
 	foreign *foreign.Finding
-	// policies are those of its Gateway and its ListenerSet. They count as a part of spec, too.
+	// policies are the EdgePolicies that the listener inherits from its Gateway and its ListenerSet.
 	policies []claim.PolicyRef
 
-	field string
-	// port is nil for a listener that cannot be read or is in conflict.
-	port                                   *claim.PortListener
+	field string // such as "spec.listeners[0]"
+	// port is the translated listener. It is nil if the listener is invalid or conflicts with another listener.
+	port *claim.PortListener
+	// The errors for the conditions Accepted, ResolvedRefs, Conflicted and OverlappingTLSConfig.
 	refused, unresolved, conflict, overlap *fault
 	// waitsForACME is set until the listener has its first certificate. It does not count as programmed until then.
 	waitsForACME bool
@@ -61,6 +63,7 @@ func (l *listener) possibleKinds() []string {
 	return nil
 }
 
+// readListeners translates the listeners of p, which is the Gateway itself or one of its ListenerSets.
 func (g *gateway) readListeners(look *lookup, p *parent, specs []gatewayv1.Listener) {
 	c := p.claim
 	if p == g.parent {
@@ -87,12 +90,13 @@ func (l *listener) unsupported(field, message string) *fault {
 	return newFault(l.field+field, gatewayv1.ListenerReasonUnsupportedValue, message)
 }
 
+// unresolve reports a broken reference as a problem of the object, and makes the listener's ResolvedRefs condition false.
 func (l *listener) unresolve(c *claim.Claim, f *fault) {
 	addProblems(c, f)
 	l.unresolved = cmp.Or(l.unresolved, f)
 }
 
-// readAddress checks what identifies the listener: name, protocol, port and host name.
+// readAddress validates the listener's name, protocol, port and host name, and sets l.host.
 func (l *listener) readAddress(earlier []*listener) *fault {
 	spec := &l.spec
 	host, err := model.ParseHostName(string(value(spec.Hostname, "")))

@@ -12,12 +12,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// useACME connects a listener that terminates TLS to ACME. It orders a certificate for the listener's host name, or for the host names
-// of its routes if the listener stands for many names, and it lists the certificates that are already in ACME's store. It reports
-// whether the listener can do without Secrets of its own.
+// useACME sets up automatic certificates for a listener that terminates TLS. It orders a certificate for the listener's host name,
+// or for the host names of its routes if the listener has a wildcard or no host name. It also lists the matching certificates that
+// were already issued and stored. It reports whether the listener works without Secrets of its own.
 //
-// A listener may use the store even if it orders nothing, unless its Gateway refuses ACME. It thus keeps its certificates when the
-// annotation is removed, or when the administrator takes its domain off the lists or turns ACME off.
+// Even a listener that orders nothing may use stored certificates, unless its Gateway opts out of ACME. So it keeps its
+// certificates when the annotation is removed, when its domain is removed from the configuration, or when ACME is turned off.
 func (l *listener) useACME(look *lookup, c *claim.Claim, wish claim.ACMEWish) bool {
 	acme := look.index.acme
 	bare := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
@@ -40,7 +40,7 @@ func (l *listener) useACME(look *lookup, c *claim.Claim, wish claim.ACMEWish) bo
 		}
 	}
 	if l.port.OrdersForRoutes && l.port.Order == "" {
-		return true // gateway/compose looks for the stored certificates of each route
+		return true // gateway/compose later finds the stored certificates for each route
 	}
 	l.listStored(look)
 	return l.port.Order != "" || len(l.port.Stored) > 0
@@ -51,7 +51,7 @@ func (l *listener) servesManyNames() bool {
 	return l.spec.Protocol == gatewayv1.HTTPSProtocolType && (l.host == model.AnyHost || l.host.Wildcard())
 }
 
-// keepStored gives a listener that orders nothing the stored certificates to fall back on. It changes nothing if there are none.
+// keepStored lets a listener that orders no certificates fall back to stored certificates, if there are any.
 func (l *listener) keepStored(look *lookup) {
 	if l.servesManyNames() {
 		l.port.OrdersForRoutes = look.storesAnyBelow(l.host)
@@ -61,7 +61,8 @@ func (l *listener) keepStored(look *lookup) {
 	l.port.OnlyStored = l.port.OrdersForRoutes || len(l.port.Stored) > 0
 }
 
-// storesAnyBelow reports whether ACME's store has a certificate for a name that a wildcard, or model.AnyHost, stands for.
+// storesAnyBelow reports whether a stored ACME certificate exists for any name that host, a wildcard or model.AnyHost, matches.
+// Stored certificates appear in the snapshot as Secrets in the namespace claim.IssuedNamespace.
 func (l *lookup) storesAnyBelow(host model.HostName) bool {
 	l.dependOn(storedNames, snapshot.Key{})
 	secrets := l.index.last.Secrets
@@ -78,7 +79,7 @@ func (l *lookup) storesAnyBelow(host model.HostName) bool {
 	return false
 }
 
-// listStored notes the certificates that ACME's store has for the listener's own host name.
+// listStored adds the stored certificates for the listener's own host name to l.port.Stored.
 func (l *listener) listStored(look *lookup) {
 	for _, key := range look.index.acme.StoredFor(l.host) {
 		look.dependOn(listedSecret, key)
@@ -88,18 +89,19 @@ func (l *listener) listStored(look *lookup) {
 	}
 }
 
-// waitForACME is for a listener that has neither a Secret nor a stored certificate yet. An HTTPS listener stays open meanwhile, with
-// the generated certificate, because a CDN may fetch the CA's token through it.
+// waitForACME marks a listener that has neither a Secret nor a stored certificate yet. An HTTPS listener stays open with the proxy's
+// generated fallback certificate, because a CDN may forward the CA's challenge request over HTTPS.
 func (l *listener) waitForACME(c *claim.Claim, field string) {
 	const waits = "the listener waits for its certificate from ACME; see headgate certificates"
 	l.waitsForACME = true
 	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, waits)
-	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, waits)) // the Gateway has to be stored to get one
+	// This is only a warning: a Gateway that is rejected for an error could never get its certificate.
+	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, waits))
 	l.port.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
 }
 
-// lacksCertificate reports whether a listener is open although it may have no certificate for its clients. That is so while it waits for
-// ACME, and if it serves many names with nothing but the certificates that happen to be in the store.
+// lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for
+// ACME, or if it serves many names and only has the certificates that were stored earlier.
 func (l *listener) lacksCertificate() bool {
 	return l.waitsForACME || l.port.OnlyStored && l.port.OrdersForRoutes && len(l.port.Certificates) == 0
 }

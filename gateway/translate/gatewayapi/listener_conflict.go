@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// place is a port, or a host name on it.
+// place is a map key for finding listeners that conflict. It identifies a port, or a host name on a port.
 type place struct {
 	udp  bool
 	port gatewayv1.PortNumber
@@ -22,7 +22,8 @@ func (l *listener) place(host model.HostName) place {
 	return place{udp: l.spec.Protocol == gatewayv1.UDPProtocolType, port: l.spec.Port, host: host}
 }
 
-// clash says why a connection could not be assigned to one of two listeners. HTTPS and TLS share a port by server name.
+// clash returns the conflict between two listeners, or nil. Listeners on the same port conflict if they have different protocols
+// or the same host name. HTTPS and TLS can share a port, because SNI tells them apart. otherName describes other in the message.
 func (l *listener) clash(other *listener, who string) *fault {
 	switch {
 	case other == nil || other == l || other.port == nil || l.place("") != other.place(""):
@@ -36,8 +37,8 @@ func (l *listener) clash(other *listener, who string) *fault {
 	return nil
 }
 
-// findConflicts lets the Gateway win against its sets, and an older set against a younger one. Within one object nobody wins. A
-// listener that has lost to another object harms no one.
+// findConflicts disables conflicting listeners. The Gateway wins over its ListenerSets, and an older set wins over a newer one.
+// If two listeners of the same object conflict, both are disabled. A listener that has lost to another object causes no further conflicts.
 func (g *gateway) findConflicts() {
 	const earlier = "the Gateway or an older ListenerSet"
 	ports := map[place]*listener{}
@@ -62,6 +63,8 @@ func (g *gateway) findConflicts() {
 	}
 }
 
+// dropConflicted disables each conflicting listener by setting its port to nil. It takes two passes,
+// so that both sides of a conflict are found before either is disabled.
 func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 	for _, l := range p.listeners {
 		if l.port != nil {
@@ -75,7 +78,7 @@ func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 	}
 }
 
-// findOverlaps marks the TLS listeners of a port where the host name of one includes that of another.
+// findOverlaps marks TLS listeners on the same port whose host names overlap, such as "a.shop.test" and "*.shop.test".
 func (g *gateway) findOverlaps() {
 	hosts := map[place]*listener{}
 	for _, p := range g.members {
@@ -97,7 +100,7 @@ func (g *gateway) findOverlaps() {
 	}
 }
 
-// wider returns the narrowest other name that includes this one.
+// wider returns the next more general host name: "a.shop.test", then "*.shop.test", then "*.test", and finally model.AnyHost.
 func wider(name model.HostName) model.HostName {
 	if _, rest, found := strings.Cut(strings.TrimPrefix(string(name), "*."), "."); found {
 		return model.HostName("*." + rest)

@@ -21,7 +21,8 @@ func (l *listener) passesThrough() bool {
 	return l.spec.TLS != nil && value(l.spec.TLS.Mode, "") == gatewayv1.TLSModePassthrough
 }
 
-// readTLS resolves the certificates. One that resolves is enough to serve.
+// readTLS validates a listener's TLS settings and resolves its certificates. One usable certificate is enough to keep the listener open.
+// Problems are added to c, the translated Gateway or ListenerSet.
 func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
 	if !l.speaksTLS() {
 		if l.spec.TLS != nil {
@@ -53,7 +54,8 @@ func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
 	if len(tls.CertificateRefs) == 0 {
 		l.unresolve(c, newFault(field, invalid, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
-	needsSecrets := len(l.port.Stored) == 0 || l.port.OnlyStored // only a certificate that ACME renews makes up for them
+	// A missing Secret is an error unless the listener has a stored certificate that ACME keeps renewing.
+	needsSecrets := len(l.port.Stored) == 0 || l.port.OnlyStored
 	for i, ref := range tls.CertificateRefs {
 		switch key, f := look.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid); {
 		case f != nil && needsSecrets:
@@ -65,13 +67,13 @@ func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
 	l.port.Closed = len(l.port.Certificates) == 0 && !l.port.OnlyStored
 }
 
-// frontend is how the clients of one port are verified.
+// frontend is the client certificate validation for one port, from spec.tls.frontend.
 type frontend struct {
 	claim.ClientAuthorities
 	unresolved *fault
 }
 
-// validationOf returns nil for a port whose clients are not verified.
+// validationOf returns the client certificate settings for a port and their field path. They are nil if clients are not verified.
 func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string, v *gatewayv1.FrontendTLSValidation) {
 	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
 		return "", nil
@@ -84,7 +86,7 @@ func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string,
 	return "spec.tls.frontend.default.validation", g.Spec.TLS.Frontend.Default.Validation
 }
 
-// insecure reports whether some port admits clients without a valid certificate although it asks for one.
+// insecure reports whether any port uses AllowInsecureFallback, which accepts clients without a valid certificate.
 func (g *gateway) insecure() bool {
 	f := value(value(g.gateway.Spec.TLS, gatewayv1.GatewayTLSConfig{}).Frontend, gatewayv1.FrontendTLSConfig{})
 	lenient := func(c gatewayv1.TLSConfig) bool {
@@ -93,9 +95,10 @@ func (g *gateway) insecure() bool {
 	return lenient(f.Default) || slices.ContainsFunc(f.PerPort, func(p gatewayv1.TLSPortConfig) bool { return lenient(p.TLS) })
 }
 
-// verifyClients applies spec.tls.frontend of the Gateway to a listener, also to one of a ListenerSet.
+// verifyClients applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.
 func (g *gateway) verifyClients(look *lookup, l *listener, c *claim.Claim) {
 	field, v := validationOf(g.gateway, l.spec.Port)
+	// If the Gateway's manifest has a mistake, its last good version is served. Fail closed if the new version verifies clients differently.
 	_, newest := validationOf(newestOf(g.gateway), l.spec.Port)
 	if newest != nil && l.spec.Protocol == gatewayv1.HTTPSProtocolType && !equality.Semantic.DeepEqual(v, newest) {
 		l.refused = cmp.Or(l.refused, newFault(l.field, problem.ClosedForProtection, fmt.Sprintf(
@@ -142,6 +145,8 @@ func (g *gateway) readFrontend(look *lookup, field string, v *gatewayv1.Frontend
 	return f
 }
 
+// clientBundle loads the CA certificates for verifying clients from the key ca.crt of a ConfigMap or Secret.
+// An object with a Draft has an invalid newer version, and is rejected because its CAs may be outdated.
 func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
 	key := keyOf(string(ref.Kind), named(namespace, ref.Namespace, ref.Name))
 	bundle := claim.Bundle{From: key.String()}

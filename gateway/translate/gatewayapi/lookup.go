@@ -14,13 +14,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// lookup reads other objects on behalf of one, which is evaluated again when they change. A missing object is nil.
+// lookup gives the translation of one object (the reader) access to other objects. It records each access as a dependency,
+// so that the reader is translated again when one of them changes. The methods return nil for a missing object.
 type lookup struct {
 	index  *index
 	reader claim.Key
 }
 
-// begin starts a new evaluation of an object.
+// begin starts a new translation of an object, and forgets its previous dependencies.
 func (x *index) begin(reader claim.Key) *lookup {
 	x.forget(reader)
 	return &lookup{index: x, reader: reader}
@@ -33,7 +34,7 @@ func (l *lookup) service(key snapshot.Key) *snapshot.Service {
 	return find(l.index.last.Services, key)
 }
 
-// secret and configMap also ask the watch for the object.
+// secret returns a Secret. Secrets and ConfigMaps are fetched on demand, so recording the dependency also asks the watcher for it.
 func (l *lookup) secret(key snapshot.Key) *snapshot.Secret {
 	l.dependOn(kindSecret, key)
 	return find(l.index.last.Secrets, key)
@@ -44,19 +45,19 @@ func (l *lookup) configMap(key snapshot.Key) *snapshot.ConfigMap {
 	return l.index.last.ConfigMap(key)
 }
 
-// policies returns those that target a Service, the oldest first.
+// policies returns the BackendTLSPolicies that target a Service, oldest first.
 func (l *lookup) policies(service snapshot.Key) []*snapshot.BackendTLSPolicy {
 	l.dependOn(policiesOf, service)
 	return slices.SortedFunc(maps.Keys(l.index.targeted[service]), func(a, b *snapshot.BackendTLSPolicy) int { return byAge(&a.Meta, &b.Meta) })
 }
 
-// unread reports whether the cluster may have objects of a kind that the snapshot lacks.
+// unread reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
 func (l *lookup) unread(kind string) bool {
 	l.dependOn(unreadKinds, snapshot.Key{})
 	return slices.ContainsFunc(l.index.last.Unread, func(u snapshot.Unread) bool { return u.Kind == kind && u.Cause != snapshot.NotInstalled })
 }
 
-// permitted reports whether objects of a kind in a namespace may refer to an object of the core group.
+// permitted reports whether a reference to a core object is allowed. Across namespaces, that requires a ReferenceGrant.
 func (l *lookup) permitted(fromKind, fromNamespace, toKind string, to snapshot.Key) bool {
 	if fromNamespace == to.Namespace {
 		return true
@@ -71,7 +72,7 @@ func (l *lookup) permitted(fromKind, fromNamespace, toKind string, to snapshot.K
 	return false
 }
 
-// lacksGrant says why a reference is not permitted, or "". It does not reveal whether the object exists.
+// lacksGrant returns the reason why a reference is not allowed, or "" if it is. The message does not reveal whether the object exists.
 func (l *lookup) lacksGrant(fromKind, fromNamespace, toKind string, to snapshot.Key) string {
 	switch {
 	case l.permitted(fromKind, fromNamespace, toKind, to):
@@ -83,12 +84,12 @@ func (l *lookup) lacksGrant(fromKind, fromNamespace, toKind string, to snapshot.
 		toKind, to, to.Namespace, fromKind, fromNamespace)
 }
 
-// wrongKind words a reference to something else than the wanted kind.
+// wrongKind returns the error message for a reference to an unsupported kind.
 func wrongKind(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string {
 	return fmt.Sprintf(`kind %s of group %s is not supported; write kind %s and group ""`, problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
 }
 
-// tlsSecret follows a reference to a certificate. invalid is the reason of all faults but a missing grant.
+// tlsSecret resolves a reference to a certificate Secret. All errors get invalidReason, except for a missing ReferenceGrant.
 func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalid string) (snapshot.Key, *fault) {
 	key := named(from.Namespace, ref.Namespace, ref.Name)
 	if group, kind := value(ref.Group, ""), value(ref.Kind, kindSecret); group != "" || kind != kindSecret {
@@ -98,6 +99,7 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
 	l.dependOn(listedSecret, key)
+	// Secrets of the TLS type are already in the snapshot. Only a Secret of another type has to be requested with l.secret.
 	if secret := find(l.index.last.Secrets, key); (secret == nil || secret.Type != string(corev1.SecretTypeTLS)) && l.secret(key) == nil {
 		message := fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
 		l.dependOn(unreadKinds, snapshot.Key{})
@@ -109,7 +111,8 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 	return key, nil
 }
 
-// clientCertificate returns the Secret that a Gateway shows to backends, if it has one, or why that cannot be used.
+// clientCertificate returns the Secret with the certificate that a Gateway presents to backends, or the zero key if there is none.
+// invalid says why the Secret cannot be used.
 func (l *lookup) clientCertificate(g *snapshot.Gateway) (secret snapshot.Key, invalid string) {
 	secret, f := l.checkClientCertificate(g)
 	if f != nil {
@@ -118,7 +121,7 @@ func (l *lookup) clientCertificate(g *snapshot.Gateway) (secret snapshot.Key, in
 	return secret, ""
 }
 
-// clientCertificateRef may return nil.
+// clientCertificateRef returns spec.tls.backend.clientCertificateRef, or nil.
 func clientCertificateRef(g *snapshot.Gateway) *gatewayv1.SecretObjectReference {
 	if g.Spec.TLS == nil || g.Spec.TLS.Backend == nil {
 		return nil

@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Limits of the CRDs, which no API server enforces on manifests.
+// These are the limits of the CRDs. They are checked here too, because manifest files do not pass through an API server.
 const (
 	maxMatchPathBytes  = 1024
 	maxMatchValues     = 16
@@ -28,8 +28,8 @@ var (
 	matchMethod = regexp.MustCompile(`^(GET|HEAD|POST|PUT|DELETE|CONNECT|OPTIONS|TRACE|PATCH)$`)
 )
 
-// matchReader reads one match. It leaves out what it cannot read, so that the match covers all that may have been meant, and sets
-// Unreadable, so that those requests fail.
+// matchReader translates one entry of a route rule's matches. An invalid match fails closed: the invalid conditions are dropped,
+// so that it matches every request that the author may have meant, and Unreadable is set, so that those requests get an error.
 type matchReader struct {
 	claim.Match
 	when  model.Conditions
@@ -37,7 +37,7 @@ type matchReader struct {
 	field string
 }
 
-// writtenValue is a match on a header or a query parameter as the object has it.
+// writtenValue is a header or query parameter match before validation.
 type writtenValue struct{ name, kind, value string }
 
 func httpMatch(ctx *routeContext, field string, spec gatewayv1.HTTPRouteMatch) claim.Match {
@@ -81,6 +81,7 @@ func (m *matchReader) result() claim.Match {
 	return m.Match
 }
 
+// refuse reports an invalid field, and marks the match as unreadable.
 func (m *matchReader) refuse(field, format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
 	m.ctx.unsupported(m.field+"."+field, message)
@@ -106,7 +107,8 @@ func (m *matchReader) readPath(kind gatewayv1.PathMatchType, text string) {
 	}
 }
 
-// readPlainPath decodes a path, as nginx does with that of a request.
+// readPlainPath decodes and normalizes an Exact or PathPrefix path in the way that nginx treats request paths.
+// A path that is not in normal form, such as "/a//b", is invalid because no request could match it.
 func (m *matchReader) readPlainPath(text string) {
 	decoded, err := url.PathUnescape(text)
 	if err != nil {
@@ -126,7 +128,7 @@ func (m *matchReader) readPlainPath(text string) {
 	}
 }
 
-// readCall turns a service and a method of gRPC into a match on the path, which is "/service/method".
+// readCall converts a gRPC service and method into a match on the request path, which is "/service/method".
 func (m *matchReader) readCall(kind gatewayv1.GRPCMethodMatchType, service, method string) {
 	switch {
 	case service == "" && method == "":
@@ -152,7 +154,9 @@ func (m *matchReader) readCall(kind gatewayv1.GRPCMethodMatchType, service, meth
 	}
 }
 
-// elementPattern matches a slash and a whole path element. Anchors would keep it from matching within the path.
+// elementPattern turns a regex for a service or method into a regex for a slash and one path segment. An empty pattern matches any
+// segment.
+// "^" and "$" would anchor to the whole path, so they are replaced by lookarounds for the segment's start and end.
 func elementPattern(pattern string) string {
 	if pattern == "" {
 		return "/[^/]+"
@@ -176,7 +180,8 @@ func elementPattern(pattern string) string {
 	return "/(?:" + inner.String() + ")"
 }
 
-// readValues keeps the first entry of each name.
+// readValues translates header or query parameter matches. Only the first entry for each name counts.
+// An entry with an invalid value or type matches whenever the name is present.
 func (m *matchReader) readValues(list string, written []writtenValue) []model.ValueMatch {
 	if len(written) > maxMatchValues {
 		m.refuse(list, "there are %d entries; write at most %d", len(written), maxMatchValues)

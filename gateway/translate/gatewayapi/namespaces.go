@@ -12,10 +12,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// namespaceFilter says from which namespaces objects may attach. The zero value admits none.
+// namespaceFilter is the parsed form of allowedRoutes.namespaces or allowedListeners.namespaces. It says from which namespaces
+// routes or ListenerSets may attach to a Gateway. The zero value allows no namespace.
 type namespaceFilter struct {
 	all      bool
-	same     string
+	same     string // the only allowed namespace, for "from: Same"
 	selector labels.Selector
 }
 
@@ -40,8 +41,9 @@ func readNamespaces(field, own string, from gatewayv1.FromNamespaces, selector *
 	return fail(".from", fmt.Sprintf("%s is not supported; write Same, All or Selector", problem.Quote(string(from))))
 }
 
-// admits reports whether the namespace of an object passes. A selector such as "without label x" would match a namespace that
-// has not been read, so none does. Only manifests need no Namespace object.
+// admits reports whether the filter allows an object's namespace. A selector never matches a Namespace that has not been read,
+// because a selector such as "label x is absent" would match it by mistake. Objects from manifest files (Origin is set) are the exception:
+// they need no Namespace object, so their namespace is assumed to have only the standard name label.
 func (l *lookup) admits(f namespaceFilter, object *snapshot.Meta) bool {
 	if f.selector == nil {
 		return f.all || f.same != "" && f.same == object.Namespace

@@ -7,10 +7,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// object implements claim.Object.
+// object implements claim.Object for the Gateway API kinds. A claim is the kind-independent translation of a Kubernetes object.
+// Later stages use these methods to name the original fields, such as "spec.rules[0]", in their error messages.
 type object struct {
 	kind string
-	// orphan marks a claim that only carries a warning: its object leads to no GatewayClass.
+	// orphan is true if the object's parent or GatewayClass is missing. The claim then serves nothing, and only carries a warning.
 	orphan bool
 }
 
@@ -37,7 +38,7 @@ func (object) TLSFields(index int) claim.TLSFields {
 	return claim.TLSFields{Whole: whole, Secret: whole + ".certificateRefs"}
 }
 
-// Setting is asked only about what the administrator has configured for all routes.
+// Setting describes where a setting came from. For Gateway API objects, it is only called for global settings from headgate.yaml.
 func (o object) Setting(string) claim.Setting {
 	const name = "the gateway's configuration"
 	return claim.Setting{Name: name, Title: name, Field: o.RulesField()}

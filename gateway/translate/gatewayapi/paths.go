@@ -14,36 +14,37 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Limits of the CRDs, which no API server enforces on manifests.
+// These are the limits of the CRDs. They are checked here too, because manifest files do not pass through an API server.
 const (
 	maxRuleBackends = 16
 	maxRuleWeight   = 1_000_000
 )
 
-// requestRule is a rule of an HTTPRoute or a GRPCRoute.
+// requestRule is the common form of an HTTPRoute rule and a GRPCRoute rule.
+// It is translated to one claim.Path for each combination of a match and a backend.
 type requestRule struct {
 	index    int
 	name     string
-	field    string
+	field    string // such as "spec.rules[0]"
 	matches  []claim.Match
 	filters  filterReader
 	backends []ruleBackend
 	timeouts *gatewayv1.HTTPRouteTimeouts
 	retry    *gatewayv1.HTTPRouteRetry
 	session  *gatewayv1.SessionPersistence
-	guards   string
+	guards   string // a fingerprint of the rule's access checks
 }
 
-// filterReader translates a list of filters. They may depend on the match, whose prefix they replace.
+// filterReader translates a list of filters for one match. The match is needed because a rewrite can replace the matched prefix.
 type filterReader func(field string, match claim.Match) *claim.Filters
 
-// ruleBackend is an entry of backendRefs. requestRule.resolve sets the fields from field on.
+// ruleBackend is an entry of backendRefs. All fields except ref and filters are set by resolveBackends.
 type ruleBackend struct {
 	ref     gatewayv1.BackendRef
 	filters filterReader
 	field   string
 	path    claim.Path
-	// unserved says why it must get no requests, or is "".
+	// closedReason says why the backend must get no requests, or is "".
 	unserved string
 }
 
@@ -89,7 +90,7 @@ func grpcPaths(ctx *routeContext, route *snapshot.GRPCRoute) []claim.Path {
 	return paths
 }
 
-// atLeastOne is for lists whose default is one empty entry.
+// atLeastOne returns the list, or one empty entry if the list is empty. That is Gateway API's default for rules and matches.
 func atLeastOne[T any](list []T) []T {
 	if len(list) == 0 {
 		return make([]T, 1)
@@ -97,16 +98,18 @@ func atLeastOne[T any](list []T) []T {
 	return list
 }
 
-// paths gives one path for each match and backend.
+// paths returns one path for each match and backend. Without a usable backend, a match gets one path with an invalid backend.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
 	broken := r.resolve(ctx, settings)
 	if !ok {
 		broken = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
+	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
 	closed := ctx.faults.closedBy(foreign.Closing(ctx.foreign, r.name), ctx.claim)
 	closed = cmp.Or(closed, ctx.unknownOnRule(r.field))
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
+	// headgate.yaml can attach policies to a rule by its name or index.
 	configured := noFilters
 	if refs := ctx.configuredForSection(ctx.claim.Key(), ctx.sections...); refs != nil {
 		configured = &claim.Filters{Policies: refs}
@@ -156,7 +159,8 @@ func (r *requestRule) resolve(ctx *routeContext, settings *claim.Settings) (brok
 	return broken
 }
 
-// variants gives the paths of the backends that can get requests. One of weight 0 keeps the sessions that it has.
+// variants returns one weighted path for each backend that can receive requests.
+// With session persistence, that includes backends of weight 0, because they keep their existing sessions.
 func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []claim.Path {
 	var all []claim.Path
 	var number uint16

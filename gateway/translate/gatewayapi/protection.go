@@ -17,7 +17,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// httpGuards gives claim.Path.Guards of a rule.
+// httpGuards returns a fingerprint of the filters of a rule that may restrict access ("guards"), or "" if there are none.
+// Comparing fingerprints shows whether an edit has changed the rule's protection.
 func httpGuards(rule *gatewayv1.HTTPRouteRule) string {
 	guards := guardsOf(0, rule.Filters)
 	for i := range rule.BackendRefs {
@@ -34,20 +35,21 @@ func grpcGuards(rule *gatewayv1.GRPCRouteRule) string {
 	return guards
 }
 
-// guardsOf identifies the filters that may keep clients out, which an unknown one does. place is 0 for those of a rule, and counts its
-// backends from 1.
+// guardsOf hashes the filters that may restrict access. An unknown filter is assumed to do so.
+// position is 0 for the filters of the rule itself, and n for the filters of its nth backend.
 func guardsOf(place int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
 	for _, f := range filters {
 		if kind := kindOf(f.Type); kind == nil || kind.Access != filter.Open || f.ExternalAuth != nil || f.ExtensionRef != nil {
-			text, _ := json.Marshal(f) // it was read from JSON
+			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
 			guards += fmt.Sprintf("%d:%.16x ", place, sha256.Sum256(text))
 		}
 	}
 	return guards
 }
 
-// readDraft returns the claim of the draft of a route, or nil if it has none. A route with an invalid host name is its own draft. A draft
-// takes no part in conflicts.
+// readDraft translates the draft of a route, or returns nil if there is none. A draft is the readable part of a manifest that has a
+// mistake. It is never served and wins no conflicts. It only shows which paths the author wanted to protect, so that they can fail closed.
+// A route with an invalid host name is treated as its own draft.
 func (r *reader) readDraft(t *route) *claim.Claim {
 	if t.paths == nil {
 		return nil
@@ -56,7 +58,7 @@ func (r *reader) readDraft(t *route) *claim.Claim {
 		return nil
 	}
 	draft := routeOf(cmp.Or(t.meta.Draft, t.object))
-	// The mistake may have cost it its parents or host names.
+	// The mistake may have removed the draft's parents or host names. In that case, take them from the served version.
 	if len(draft.common.ParentRefs) == 0 && draft.common.UseDefaultGateways == "" {
 		draft.common = t.common
 	}
@@ -79,8 +81,8 @@ func (r *reader) readDraft(t *route) *claim.Claim {
 	return c
 }
 
-// guardVerifiedHosts marks the paths of a route as protected on the listeners that admit only clients with a certificate. Without any
-// version that is served, nothing else would keep an Ingress from getting those requests.
+// guardVerifiedHosts marks a route's paths as protected on listeners that require a client certificate. It is needed when no version
+// of the route is served, because an Ingress for the same host could otherwise receive those requests.
 func (t *route) guardVerifiedHosts(c *claim.Claim) {
 	verified := map[model.ListenerID]bool{}
 	for _, b := range t.bindings {
@@ -89,7 +91,8 @@ func (t *route) guardVerifiedHosts(c *claim.Claim) {
 			verified[a.listener.id] = v != nil && v.Mode != gatewayv1.AllowInsecureFallback && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
-	guarded := map[*claim.Path][]claim.Path{} // by the first path, for hosts share their lists
+	// Hosts that share a list of paths also share its copy. The key is the address of the list's first element.
+	guarded := map[*claim.Path][]claim.Path{}
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
 		if !verified[host.Listener] || len(host.Paths) == 0 {
@@ -114,7 +117,8 @@ func newestOf(g *snapshot.Gateway) *snapshot.Gateway {
 	return g
 }
 
-// listenersWithinDraft returns the listeners of a Gateway. They admit no routes of namespaces that its draft has withdrawn.
+// listenersWithinDraft returns the listeners of a Gateway. If its draft allows routes from fewer namespaces, that restriction is
+// applied too.
 func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 	draft := newestOf(g)
 	if draft == g {
@@ -145,7 +149,7 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 	return listeners
 }
 
-// unattached returns the claim of a route of which no version is served. warning may be nil.
+// unattached returns the translation of a route that is not served: the optional warning, plus the draft if that protects any path.
 func (t *route) unattached(warning *claim.Claim) *claim.Claim {
 	if t.draft == nil || !t.draft.ProtectsAny() {
 		return warning

@@ -9,23 +9,25 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// reader evaluates stale objects in stages. Each stage can only make objects of later stages stale.
+// reader incrementally translates Gateway API objects into claims, the kind-independent form that the rest of headgate uses.
+// It only handles stale objects, meaning those that have changed or whose dependencies have changed. It works in stages:
+// GatewayClasses, Gateways, routes, BackendTLSPolicies. A stage can only make objects of later stages stale, so one pass is enough.
 type reader struct {
 	Source
 	*index
-	gateways map[snapshot.Key]*gateway // ours
-	parents  map[claim.Key]*parent     // those, and their ListenerSets
+	gateways map[snapshot.Key]*gateway // the Gateways that headgate serves
+	parents  map[claim.Key]*parent     // those Gateways and their ListenerSets
 	defaults []snapshot.Key            // default Gateways, the oldest first
-	routes   map[claim.Key]*route      // with a parent of ours
-	// routed counts the references to a Service, by Gateway.
+	routes   map[claim.Key]*route      // the routes that have at least one of those parents
+	// routed[service][gateway] counts the references to a Service from the routes of a Gateway.
 	routed map[snapshot.Key]map[snapshot.Key]int
 
-	history      history
-	regexVerdict claim.RegexVerdict
+	history      history            // the last valid version of each route
+	regexVerdict claim.RegexVerdict // says whether the proxy accepts a regex
 
-	claims map[claim.Key]*claim.Claim
-	change func(claim.Key, *claim.Claim) // during Read
-	board  board
+	claims map[claim.Key]*claim.Claim    // the claims that were last published
+	change func(claim.Key, *claim.Claim) // the callback of the current Read
+	board  board                         // the statuses of the objects
 }
 
 func newReader(s Source) *reader {
@@ -37,6 +39,7 @@ func newReader(s Source) *reader {
 	}
 }
 
+// Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.takeIn(s)
 	if len(r.stale) == 0 {
@@ -54,7 +57,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 	return false
 }
 
-// publish passes a claim on unless it is the same as before; nil withdraws it.
+// publish reports an object's claim to the caller of Read, unless it is unchanged. A nil claim removes it.
 func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	if c != nil {
 		warnOfUnknownFields(c)
@@ -70,8 +73,8 @@ func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	r.change(key, c)
 }
 
-// orphan returns a claim that warns of a missing class or parent. In a cluster the object may be meant for another controller, so
-// only manifests get one.
+// orphan returns a claim that only warns about a missing GatewayClass or parent. It does so only for objects from manifest files
+// (Origin is set), because an object in a cluster may be meant for another controller.
 func orphan(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	if meta.Origin == "" || f == nil {
 		return nil
@@ -82,6 +85,7 @@ func orphan(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	return c
 }
 
+// Owns reports whether headgate is responsible for a claim's object. For an orphan, it returns false and the warning.
 func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	if c.Object.(object).orphan {
 		return false, c.Problems
@@ -89,6 +93,7 @@ func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	return true, nil
 }
 
+// Named lists the Secrets and ConfigMaps that the objects refer to, so that they can be watched.
 func (r *reader) Named() (secrets, configMaps []snapshot.Key) {
 	return r.keysRead(kindSecret), r.keysRead(kindConfigMap)
 }

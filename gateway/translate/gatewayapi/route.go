@@ -16,7 +16,8 @@ func RouteKinds() []string {
 	return []string{KindHTTPRoute, KindGRPCRoute, KindTLSRoute, KindTCPRoute, KindUDPRoute}
 }
 
-// route is a route of any kind, and where it attaches.
+// route is the common form of all route kinds, together with the result of attaching it to its parents.
+// Translating it gives a claim: the hosts, paths and streams that the route asks headgate to serve.
 type route struct {
 	kind      string
 	object    snapshot.Object
@@ -24,18 +25,18 @@ type route struct {
 	common    *gatewayv1.CommonRouteSpec
 	hostnames []gatewayv1.Hostname
 	rules     int
-	// HTTPRoutes and GRPCRoutes have paths. The other kinds have backends, by rule.
+	// paths is set for HTTPRoutes and GRPCRoutes. For TLS, TCP and UDP routes it is nil, and backends holds the backends of each rule.
 	paths    pathReader
 	backends [][]gatewayv1.BackendRef
 
 	lookup   *lookup
-	bindings []binding
-	// missing is about the first parent that does not exist.
+	bindings []binding // one for each parent that headgate serves
+	// missing is the error for the first parent that does not exist.
 	missing *fault
 	uses    []serviceUse
-	// fallback is nil while its own rules are served.
+	// fallback is set while an earlier version is served because this version is invalid.
 	fallback *fallback
-	// draft is the claim of snapshot.Meta.Draft, or nil.
+	// draft is the translation of a newer manifest that has a mistake, or nil. It is only used to find paths that must fail closed.
 	draft *claim.Claim
 }
 
@@ -105,7 +106,7 @@ func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.U
 	return backends
 }
 
-// readRoutes attaches the stale routes, and translates their rules.
+// readRoutes attaches and translates the routes that have changed, or whose dependencies have changed.
 func (r *reader) readRoutes() {
 	for _, kind := range RouteKinds() {
 		for key := range r.stale.take(kind) {
@@ -116,7 +117,7 @@ func (r *reader) readRoutes() {
 	}
 }
 
-// reattach returns nil for a route that is gone or has no parent of ours.
+// reattach binds a route to its parents again. It returns nil if the route was deleted or headgate serves none of its parents.
 func (r *reader) reattach(key claim.Key) *route {
 	r.board.staleRoutes[key] = struct{}{}
 	if old := r.routes[key]; old != nil {
@@ -143,7 +144,7 @@ func (r *reader) reattach(key claim.Key) *route {
 	return t
 }
 
-// translate makes the claim of a route.
+// translate builds and publishes the claim of a route.
 func (r *reader) translate(t *route) {
 	c, paths := t.claimWith(t)
 	c = r.chooseRules(t, c, paths)
@@ -152,12 +153,13 @@ func (r *reader) translate(t *route) {
 	r.publish(t.key(), c)
 }
 
-// claimWith translates the rules of a version, and again for each Gateway on which TLS to backends may differ.
-// The paths are those for one of the Gateways.
+// claimWith builds a claim from the parents of t and the rules of version, which is either t itself or an earlier version.
+// It also returns the translated paths for one of the route's Gateways.
 func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
 	c = newClaim(t.kind, t.meta)
-	if c.Policies = policiesOn(t.key(), version.object); t.paths == nil { // the draft of such a route has no claim of its own
+	// The draft of a TLS, TCP or UDP route is not translated separately, so add its policies here.
+	if c.Policies = policiesOn(t.key(), version.object); t.paths == nil {
 		c.Policies = withDraftPolicies(t.key(), version.object)
 	}
 	if len(t.lookup.index.foreign.mappings.Entries) > 0 {
@@ -176,7 +178,7 @@ func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 	var last *translation
 	for i := range t.bindings {
 		b := &t.bindings[i]
-		if group := byGateway[b.gateway.Key]; group[0] == b {
+		if group := byGateway[b.gateway.Key]; group[0] == b { // once for each Gateway
 			last = t.translateFor(group, version, c, last)
 			paths = last.paths
 		}
@@ -185,13 +187,14 @@ func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 	return c, paths
 }
 
-// translation is what the rules of a route come to on one Gateway. The number of paths is the same on all.
+// translation holds the translated rules of a route for one Gateway. The number of paths is the same for every Gateway.
 type translation struct {
 	*routeContext
 	paths []claim.Path
 }
 
-// holdsFor reports whether the rules come to the same on a Gateway: only its client certificate and its namespace can make a difference.
+// holdsFor reports whether the translation can be reused for another Gateway. Only the Gateway's client certificate
+// and its namespace can change the result.
 func (t *translation) holdsFor(gateway *snapshot.Gateway) bool {
 	if t.byNamespace && t.gateway.Namespace != gateway.Namespace {
 		return false
@@ -201,7 +204,7 @@ func (t *translation) holdsFor(gateway *snapshot.Gateway) bool {
 
 func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
 	ctx := &routeContext{lookup: t.lookup, kind: t.kind, meta: t.meta, gateway: gateway, claim: c, filters: map[string]*claim.Filters{}}
-	ctx.foreign, _ = t.foreignOnRules(version) // claimWith has attached the replacements
+	ctx.foreign, _ = t.foreignOnRules(version) // buildClaim has already attached the replacement policies
 	ctx.ignoresForeign = snapshot.IgnoresForeign(marksOf(t.object).Annotations)
 	ctx.replaces = marksOf(t.object).Annotations[snapshot.Replaces]
 	if t.paths == nil {
@@ -210,8 +213,8 @@ func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 	return &translation{ctx, version.paths(ctx)}
 }
 
-// translateFor adds what the route asks of one Gateway to its claim. rules are those for another Gateway, or nil; they will do
-// where nothing attaches, so that maxRoutePaths also bounds the work.
+// translateFor adds the route's hosts or streams on one Gateway to the claim. rules is the translation for the previous Gateway, or nil.
+// It is reused where possible, and always if no listener attaches, so that maxRoutePaths also limits the work.
 func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway
 	if rules == nil || t.paths == nil {

@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// What a retry stanza means where it is silent.
+// Defaults for the fields that a rule's retry settings omit.
 const (
 	defaultAttempts = 2
 	defaultBackoff  = 25 * time.Millisecond
@@ -28,17 +28,19 @@ var (
 	durationText  = regexp.MustCompile(`^([0-9]{1,5}(h|m|s|ms)){1,4}$`) // GEP-2257
 	sessionCookie = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$")
 	sessionHeader = regexp.MustCompile(`^[A-Za-z0-9-]{1,128}$`)
+	// framingHeader matches headers that HTTP itself needs, and that therefore cannot carry a session.
 	framingHeader = regexp.MustCompile(`(?i)^(content-.*|transfer-encoding|connection|keep-alive|upgrade|te|trailer|host|cookie|set-cookie)$`)
 )
 
-// settingsReader reads the fields of one rule.
+// settingsReader translates the timeouts, retry and sessionPersistence of one route rule.
 type settingsReader struct {
 	ctx    *routeContext
-	rule   string
+	rule   string // the rule's field path, such as "spec.rules[0]"
 	failed bool
 }
 
-// ruleSettings translates what a rule says of its tries. Each part may be nil. Without ok, the fault was reported.
+// ruleSettings translates a rule's timeouts, retries and session persistence. Each of them may be nil.
+// ok is false if a setting is invalid, in which case the error has already been reported to ctx.
 func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRouteTimeouts, retry *gatewayv1.HTTPRouteRetry,
 	session *gatewayv1.SessionPersistence,
 ) (_ *claim.Settings, ok bool) {
@@ -110,7 +112,7 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 		Name:     cmp.Or(value(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ofRule[:4])),
 		Lifetime: r.duration(field+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
-	// Every host knows the UID, and no client. A manifest without one has only its name to give.
+	// Derive the session key from the route's UID, which all edge hosts know and clients do not. Without a UID, use the route's name.
 	key := sha256.Sum256([]byte("headgate session " + cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route) + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
 
@@ -140,7 +142,8 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	return out
 }
 
-// backendSettings adds the protocol and the TLS of a resolved backend to the settings of its rule, or says why it must get no requests.
+// backendSettings adds a backend's protocol (from appProtocol) and its TLS settings to the settings of its rule.
+// A non-empty invalid says why the backend must get no requests.
 func backendSettings(ctx *routeContext, field string, rule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort) (_ *claim.Settings, invalid string) {
 	tls, invalid := backendTLS(ctx, backend, port)
 	if invalid != "" {
@@ -167,7 +170,7 @@ func backendSettings(ctx *routeContext, field string, rule *claim.Settings, back
 	}
 	settings, proxying := *rule, value(rule.Proxying, claim.Proxying{})
 	settings.Proxying = &proxying
-	proxying.Protocol = model.ProtocolGRPC
+	proxying.Protocol = model.ProtocolGRPC // nginx uses its gRPC module for any HTTP/2 backend
 	if tls != nil {
 		delivery := value(rule.Delivery, model.Delivery{})
 		settings.Delivery = &delivery
