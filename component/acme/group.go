@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"sync"
 	"time"
 
 	"headgate/component/acme/replica"
@@ -198,18 +197,15 @@ func (g *group) push(ctx context.Context, r *replica.Record) error {
 	if g.Group == nil {
 		return nil
 	}
-	hosts, err := g.Members(ctx)
-	errs := make([]error, len(hosts))
-	var asking sync.WaitGroup
-	for i, host := range hosts {
-		asking.Go(func() {
-			if _, err := g.ask(ctx, host, request{Put: r.Encode()}); err != nil {
-				errs[i] = fmt.Errorf("edge host %s has not taken the challenge: %w", host, err)
-			}
-		})
+	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (answer, error) {
+		return g.ask(ctx, host, request{Put: r.Encode()})
+	})
+	for _, result := range results {
+		if result.Err != nil {
+			return fmt.Errorf("edge host %s has not taken the challenge: %w", result.Host, result.Err)
+		}
 	}
-	asking.Wait()
-	return cmp.Or(append(errs, err)...)
+	return err
 }
 
 // poll asks each member what it wants, and fetches the records that differ.
@@ -217,36 +213,40 @@ func (g *group) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
 	}
-	hosts, err := g.Members(ctx)
-	var asking sync.WaitGroup
 	for _, m := range g.known {
 		m.heard = time.Since(m.answered) < silence
 		m.agrees = false
 	}
-	for _, host := range hosts {
-		if g.known[host] == nil {
-			g.known[host] = &member{agreed: time.Now()}
-		}
-		m := g.known[host]
-		asking.Go(func() {
-			a, err := g.ask(ctx, host, request{})
-			if both := a.Records + digestOf(g.store); err == nil && both != m.pulled && a.Records+a.Records != both {
-				if err = g.pull(ctx, host); err == nil {
-					m.pulled = both
-				}
-			}
-			if err != nil {
-				return
-			}
-			m.heard = true
-			m.answered = time.Now()
-			if m.agrees = a.Wants == wants && wants != ""; m.agrees {
-				m.agreed = m.answered
-			}
-		})
+	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (*member, error) {
+		m := cmp.Or(g.known[host], &member{agreed: time.Now()})
+		return m, g.pollMember(ctx, host, m, wants)
+	})
+	for _, result := range results {
+		g.known[result.Host] = result.Response // a host that did not respond is still a member
 	}
-	asking.Wait()
 	return err
+}
+
+// pollMember fetches the records in which one host differs from this one, and notes in m whether both want the same certificates.
+func (g *group) pollMember(ctx context.Context, host string, m *member, wants string) error {
+	response, err := g.ask(ctx, host, request{})
+	if err != nil {
+		return err
+	}
+	ownDigest := digestOf(g.store)
+	if bothDigests := response.Records + ownDigest; response.Records != ownDigest && bothDigests != m.pulled {
+		if err := g.pull(ctx, host); err != nil {
+			return err
+		}
+		m.pulled = bothDigests
+	}
+	m.heard = true
+	m.answered = time.Now()
+	m.agrees = wants != "" && response.Wants == wants
+	if m.agrees {
+		m.agreed = m.answered
+	}
+	return nil
 }
 
 func (g *group) pull(ctx context.Context, host string) error {

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"headgate/api"
@@ -131,18 +130,17 @@ func (m *Manager) drainHandler() http.Handler {
 }
 
 func (m *Manager) drainOfPartners(ctx context.Context, cluster string) []HostDrain {
-	var mu sync.Mutex // guards byName
 	byName := m.silentHosts(ctx)
-	partners := m.askPartners(ctx, func(ctx context.Context, p *Partner) error {
-		out, err := group.Ask[HostDrain](ctx, m.host.Channel(drainTopic), p.Name, group.Message[string]{Head: cluster})
-		mu.Lock()
-		defer mu.Unlock()
-		byName[p.Name] = out.Head
-		return err
-	})
-	for _, p := range partners {
-		if p.Error != "" {
-			byName[p.Name] = HostDrain{Name: p.Name, Error: "it cannot be asked: " + p.Error}
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
+	results, err := group.CallAll(ctx, m.channel, group.NewCall[HostDrain](m.host.Channel(drainTopic), cluster))
+	if err != nil {
+		results = []group.Result[HostDrain]{{Host: wholeGroup, Err: err}}
+	}
+	for _, result := range results {
+		byName[result.Host] = result.Response
+		if result.Err != nil {
+			byName[result.Host] = HostDrain{Name: result.Host, Error: "it cannot be asked: " + result.Err.Error()}
 		}
 	}
 	return slices.SortedFunc(maps.Values(byName), func(a, b HostDrain) int { return strings.Compare(a.Name, b.Name) })

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"headgate/api"
@@ -24,6 +23,9 @@ import (
 
 const (
 	recordTopic gossip.Topic = "clusters"
+
+	// wholeGroup takes the place of a host name in a report if the hosts cannot be listed.
+	wholeGroup = "(group)"
 
 	exchangeInterval = 2 * time.Second
 	exchangeTimeout  = 3 * time.Second
@@ -105,56 +107,54 @@ func (m *Manager) groupHandler() http.Handler {
 }
 
 // adopt takes another host's record if it is newer.
-func (m *Manager) adopt(other Record) {
-	m.modify(func(s *state) bool {
-		if !other.replaces(s.record, s.clusters) {
-			return false
-		}
-		m.log.Info("another host has changed the clusters", "host", other.Author)
-		s.record = other
-		return true
-	})
+func (m *Manager) adopt(other Record) { m.state.Adopt(&state{record: other}) }
+
+// mergeRecord returns this host's state with the received record, if that record is newer. The rest of the state is local to each host.
+func (m *Manager) mergeRecord(own, received *state) *state {
+	if !received.record.replaces(own.record, own.clusters) {
+		return own
+	}
+	m.log.Info("another host has changed the clusters", "host", received.record.Author)
+	next := *own
+	next.record = received.record.clone()
+	next.record.welcome(next.clusters)
+	return &next
 }
 
-// askPartners calls ask for all other hosts at once, and returns their errors.
-func (m *Manager) askPartners(ctx context.Context, ask func(context.Context, *Partner) error) []Partner {
-	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
-	defer cancel()
-	hosts, err := m.channel.Members(ctx)
+// exchange syncs the record with the other hosts. It returns one Partner for each host, with an error if the host does not respond or
+// does not divide the traffic as the record says.
+func (m *Manager) exchange(ctx context.Context) []Partner {
+	results, err := group.Sync(ctx, m.state, group.SyncProtocol[state, response]{
+		Channel:         m.channel,
+		Announce:        group.NewCall[response](m.channel, request{Record: m.Record()}),
+		AnnounceTimeout: exchangeTimeout,
+		Fetch: func(_ context.Context, _ string, r response) (*state, error) {
+			return &state{record: r.Record}, nil // every response contains the whole record
+		},
+	})
 	if err != nil {
-		return []Partner{{Name: "(group)", Error: err.Error()}}
+		return []Partner{{Name: wholeGroup, Error: err.Error()}}
 	}
-	partners := make([]Partner, len(hosts))
-	var asking sync.WaitGroup
-	for i, host := range slices.Sorted(slices.Values(hosts)) {
-		partners[i].Name = host
-		asking.Go(func() {
-			if err := ask(ctx, &partners[i]); err != nil {
-				partners[i].Error = err.Error()
-			}
-		})
+	partners := make([]Partner, len(results))
+	for i, result := range results {
+		partners[i] = m.describePartner(result)
 	}
-	asking.Wait()
 	return partners
 }
 
-// exchange sends the record to the other hosts, and reports those that do not serve what it says.
-func (m *Manager) exchange(ctx context.Context) []Partner {
-	return m.askPartners(ctx, func(ctx context.Context, p *Partner) error {
-		out, err := group.Ask[response](ctx, m.channel, p.Name, group.Message[request]{Head: request{Record: m.Record()}})
-		if err != nil {
-			return err
-		}
-		m.adopt(out.Head.Record)
-		m.heardPartner.Store(true)
-		p.Warnings = out.Head.warnings(m.state.Load().clusters)
-		// A host that lists no clusters serves only the home of its file.
-		serves := cmp.Or(out.Head.Serves, Record{}.HomeAmong(m.state.Load().clusters))
-		if serves != m.wantedFingerprint() {
-			return fmt.Errorf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations", p.Name)
-		}
-		return nil
-	})
+// describePartner compares another host's response with this host's record and configuration.
+func (m *Manager) describePartner(result group.Result[response]) Partner {
+	if result.Err != nil {
+		return Partner{Name: result.Host, Error: result.Err.Error()}
+	}
+	clusters := m.state.Load().clusters
+	p := Partner{Name: result.Host, Warnings: result.Response.warnings(clusters)}
+	// A host that lists no clusters serves only the home of its file.
+	serves := cmp.Or(result.Response.Serves, Record{}.HomeAmong(clusters))
+	if serves != m.wantedFingerprint() {
+		p.Error = fmt.Sprintf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations", p.Name)
+	}
+	return p
 }
 
 // followGroup exchanges the record periodically, which reaches the hosts that have missed a command. Without clusters, it sleeps.
@@ -163,7 +163,7 @@ func (m *Manager) followGroup(ctx context.Context) error {
 		var due <-chan time.Time
 		if len(m.state.Load().clusters) > 0 {
 			m.exchange(ctx)
-			m.modify(func(s *state) bool { return s.saveError != nil })
+			_ = m.state.Flush() // the status reports a record that is not saved
 			due = tick.After(exchangeInterval)
 		}
 		select {
@@ -189,7 +189,7 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	if text, err := json.Marshal(next); err != nil || len(text) > group.MaxBodyBytes {
 		return api.Errorf(http.StatusConflict, "too many namespaces have shares of their own: shift all traffic, or reset some namespaces")
 	}
-	next.Number = NextNumber(before.Number, time.Now())
+	next.Number = group.NextVersion(before.Number, time.Now())
 	next.Author = m.host.Name
 	next.Forgotten = 0
 	overtaken := false

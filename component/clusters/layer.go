@@ -72,7 +72,7 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startDelay)
 	defer cancel()
-	await(ctx, func() bool { return m.stillReading() == "" && (!m.host.InGroup() || m.heardPartner.Load()) })
+	await(ctx, func() bool { return m.stillReading() == "" && (!m.host.InGroup() || m.state.HasSynced()) })
 	m.starting.Store(false)
 	m.Notify()
 }

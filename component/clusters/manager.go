@@ -29,18 +29,16 @@ type Manager struct {
 	channel group.Channel
 	log     *slog.Logger
 
-	// state is replaced as a whole, so readers need no lock. writing serializes the replacements, and commands serializes Update.
-	state    atomic.Pointer[state]
-	writing  sync.Mutex
-	commands sync.Mutex
+	// state holds the group's record together with this host's list of clusters, so that a reader always sees a matching pair.
+	state    *group.Replicated[state]
+	commands sync.Mutex // serializes Update
 
 	membersChanged chan struct{} // capacity 1: wakes run
 	groupDue       chan struct{} // capacity 1: wakes followGroup
 
-	starting     atomic.Bool                    // see awaitFirstReading
-	heardPartner atomic.Bool                    // another host has sent its record
-	served       atomic.Pointer[component.Sync] // the last successful sync run; nil without clusters
-	homeInUse    atomic.Pointer[string]         // the cluster whose routes the loop has read last
+	starting  atomic.Bool                    // see awaitFirstReading
+	served    atomic.Pointer[component.Sync] // the last successful sync run; nil without clusters
+	homeInUse atomic.Pointer[string]         // the cluster whose routes the loop has read last
 }
 
 // state is never modified once it is published.
@@ -49,7 +47,6 @@ type state struct {
 	testNetworks []netip.Prefix
 	members      map[string]*member
 	record       Record
-	saveError    error
 	// setAside is true if a damaged record was found. It matters until there is a numbered record again.
 	setAside bool
 }
@@ -59,7 +56,7 @@ func newManager(h *component.Host, channel group.Channel) *Manager {
 		Notifier: layers.NewNotifier(), host: h, channel: channel, log: h.Log.With("component", "clusters"),
 		membersChanged: make(chan struct{}, 1), groupDue: make(chan struct{}, 1),
 	}
-	m.state.Store(&state{})
+	m.state = group.NewReplicated(group.ReplicatedConfig[state]{Merge: m.mergeRecord, Save: m.saveRecord, OnChange: m.Notify})
 	return m
 }
 
@@ -73,7 +70,7 @@ func (m *Manager) start(context.Context) error {
 	for _, name := range stored.Configured {
 		before.clusters = append(before.clusters, config.Cluster{Name: name})
 	}
-	m.state.Store(before)
+	m.state.Restore(before)
 	m.starting.Store(len(m.host.Config.Clusters) > 0)
 	m.configure(&m.host.Config)
 	return nil
@@ -137,17 +134,19 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 // modify passes a copy of the state to change. If that returns true, the copy is stored and published. A full disk does not prevent
 // the change: the status reports it, and followGroup tries again.
 func (m *Manager) modify(change func(*state) bool) {
-	m.writing.Lock()
-	defer m.writing.Unlock()
-	next := *m.state.Load()
-	next.record = next.record.clone()
-	if !change(&next) {
-		return
-	}
-	next.record.welcome(next.clusters)
-	next.saveError = saveFile(recordFile(m.host.Config.StateDir), storedRecord{Record: next.record, Configured: namesOf(next.clusters)})
-	m.state.Store(&next)
-	m.Notify()
+	m.state.Update(func(current *state) *state {
+		next := *current
+		next.record = next.record.clone()
+		if !change(&next) {
+			return current
+		}
+		next.record.welcome(next.clusters)
+		return &next
+	})
+}
+
+func (m *Manager) saveRecord(s *state) error {
+	return saveFile(recordFile(m.host.Config.StateDir), storedRecord{Record: s.record, Configured: namesOf(s.clusters)})
 }
 
 // run starts and stops the members as the configuration changes.

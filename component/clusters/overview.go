@@ -76,7 +76,7 @@ func (m *Manager) summaries() []Details {
 func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	out := admin.Cluster{Name: c.Name, Home: c.Home, Weight: int(c.Share.Weight), Standby: c.Share.Standby, InUse: c.InUse()}
 	if out.InUse {
-		out.Problems = s.problemsOfRecord()
+		out.Problems = s.problemsOfRecord(m.state.SaveError())
 	}
 	one := s.members[c.Name]
 	if one == nil {
@@ -104,10 +104,10 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 }
 
 // problemsOfRecord lists the reasons why this host may not divide the traffic as its group does. They apply to each cluster in use.
-func (s *state) problemsOfRecord() []string {
+func (s *state) problemsOfRecord(saveError error) []string {
 	var problems []string
-	if s.saveError != nil {
-		problems = append(problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", s.saveError))
+	if saveError != nil {
+		problems = append(problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", saveError))
 	}
 	if s.setAside && s.record.Number == 0 {
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+

@@ -72,12 +72,6 @@ func (r Record) clone() Record {
 	return r
 }
 
-// NextNumber numbers a change that the hosts share. The result always rises, and it follows the clock, so that the later change wins even
-// if its host has missed several earlier ones.
-func NextNumber(previous uint64, now time.Time) uint64 {
-	return max(previous+1, uint64(max(0, now.UnixMilli())))
-}
-
 // replaces reports whether a host with the given clusters should take r in place of its own record.
 func (r Record) replaces(own Record, clusters []config.Cluster) bool {
 	if order := cmp.Or(cmp.Compare(r.Number, own.Number), cmp.Compare(r.Author, own.Author)); order != 0 {

@@ -187,13 +187,15 @@ func firstFew(names []string) string {
 
 // objectionOfPartners asks every host, because a firewall may keep one of them out of the new cluster.
 func (m *Manager) objectionOfPartners(ctx context.Context, r Record) string {
-	propose := func(ctx context.Context, p *Partner) error {
-		_, err := group.Ask[response](ctx, m.channel, p.Name, group.Message[request]{Head: request{Record: r, Proposal: true}})
-		return err
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
+	results, err := group.CallAll(ctx, m.channel, group.NewCall[response](m.channel, request{Record: r, Proposal: true}))
+	if err != nil {
+		results = []group.Result[response]{{Host: wholeGroup, Err: err}}
 	}
-	for _, partner := range m.askPartners(ctx, propose) {
-		if partner.Error != "" {
-			return fmt.Sprintf("host %s cannot follow: %s", partner.Name, partner.Error)
+	for _, result := range results {
+		if result.Err != nil {
+			return fmt.Sprintf("host %s cannot follow: %v", result.Host, result.Err)
 		}
 	}
 	return ""

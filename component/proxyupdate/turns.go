@@ -3,10 +3,8 @@ package proxyupdate
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math/rand/v2"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -97,25 +95,16 @@ type round struct {
 func (t *turns) ask(ctx context.Context, hosts []string) round {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	responses := make([]group.Message[turnResponse], len(hosts))
-	errs := make([]error, len(hosts))
-	var requests sync.WaitGroup
-	for i, host := range hosts {
-		requests.Go(func() {
-			responses[i], errs[i] = group.Ask[turnResponse](ctx, t.channel, host, group.Message[struct{}]{})
-		})
-	}
-	requests.Wait()
 	var r round
-	for i, host := range hosts {
+	for _, result := range group.CallHosts(ctx, hosts, group.NewCall[turnResponse](t.channel, struct{}{})) {
 		switch {
-		case errors.Is(errs[i], gossip.ErrOlderRelease): // such a host takes no turns
-		case errs[i] != nil:
-			r.silence = host + " does not respond"
-		case responses[i].Head.Claimed:
-			r.claim = "waiting until " + host + " has replaced its nginx"
+		case result.Unsupported(): // such a host takes no turns
+		case result.Err != nil:
+			r.silence = result.Host + " does not respond"
+		case result.Response.Claimed:
+			r.claim = "waiting until " + result.Host + " has replaced its nginx"
 		default:
-			r.responsive = append(r.responsive, host)
+			r.responsive = append(r.responsive, result.Host)
 		}
 	}
 	return r

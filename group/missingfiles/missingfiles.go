@@ -7,7 +7,6 @@ package missingfiles
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	"headgate/group"
-	"headgate/group/gossip"
 	"headgate/internal/statefile"
 	"headgate/internal/tick"
 )
@@ -179,22 +177,16 @@ type answer struct {
 func (c *Checker) askMembers(ctx context.Context) (files []string, answered, silent int) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	members, _ := c.cfg.Channel.Members(ctx) // there are none until the VIP process runs
-	answers := make([]group.Message[answer], len(members))
-	errs := make([]error, len(members))
-	var asking sync.WaitGroup
-	for i, member := range members {
-		asking.Go(func() { answers[i], errs[i] = group.Ask[answer](ctx, c.cfg.Channel, member, group.Message[question]{}) })
-	}
-	asking.Wait()
-	for i, err := range errs {
+	// The hosts cannot be listed until the VIP process runs. No host has responded then, so Run tries again.
+	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[answer](c.cfg.Channel, question{}))
+	for _, result := range results {
 		// A host of release 0.3 cannot list its files. Waiting for its upgrade would make a rolling change look like a lack.
-		if err != nil && !errors.Is(err, gossip.ErrOlderRelease) {
+		if result.Err != nil && !result.Unsupported() {
 			silent++
 			continue
 		}
 		answered++
-		files = append(files, answers[i].Head.Files...)
+		files = append(files, result.Response.Files...)
 	}
 	slices.Sort(files)
 	return slices.Compact(files), answered, silent

@@ -13,7 +13,7 @@ import (
 
 	"headgate/api"
 	"headgate/api/diffreport"
-	"headgate/component/clusters"
+	"headgate/group"
 )
 
 const (
@@ -106,9 +106,9 @@ func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change
 		return nil
 	}
 
-	p.handover.Number = clusters.NextNumber(k.layer.current.Load().Number, time.Now())
+	p.handover.Number = group.NextVersion(k.layer.current.Load().Number, time.Now())
 	p.handover.To = r.Cluster
-	k.layer.adopt(p.handover)
+	k.layer.current.Adopt(p.handover)
 	if err := k.layer.save(); err != nil {
 		return err
 	}
@@ -126,13 +126,13 @@ func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change
 
 // unreadyHosts reports the other hosts that could not follow. They would go on serving the routes of the old home.
 func (k *Keeper) unreadyHosts(ctx context.Context, cluster string) (losses []Loss) {
-	replies, err := k.askAll(ctx, question{Candidate: cluster})
+	results, err := k.callAll(ctx, question{Candidate: cluster})
 	if err != nil {
 		return []Loss{{Kind: "host", Message: err.Error()}}
 	}
-	for _, r := range replies {
-		if r.err != nil {
-			losses = append(losses, Loss{Kind: "host", Message: fmt.Sprintf("%s could not follow: %v", r.host, r.err)})
+	for _, r := range results {
+		if r.Err != nil {
+			losses = append(losses, Loss{Kind: "host", Message: fmt.Sprintf("%s could not follow: %v", r.Host, r.Err)})
 		}
 	}
 	return losses
@@ -166,14 +166,14 @@ func (k *Keeper) awaitHosts(ctx context.Context, limit time.Duration, done func(
 	deadline := time.After(limit)
 	for {
 		var pending []string
-		replies, err := k.askAll(ctx, question{})
+		results, err := k.callAll(ctx, question{})
 		if err != nil {
 			pending = append(pending, "the other hosts")
 		}
-		own := reply{host: k.host.Name, answer: answer{Number: k.layer.current.Load().Number, Home: k.servedHome()}}
-		for _, r := range append(replies, own) {
-			if r.err != nil || !done(r.answer) {
-				pending = append(pending, r.host)
+		own := group.Result[answer]{Host: k.host.Name, Response: answer{Number: k.layer.current.Load().Number, Home: k.servedHome()}}
+		for _, r := range append(results, own) {
+			if r.Err != nil || !done(r.Response) {
+				pending = append(pending, r.Host)
 			}
 		}
 		if len(pending) == 0 {

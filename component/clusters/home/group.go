@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"headgate/group"
@@ -38,13 +37,6 @@ type answer struct {
 	// Size and Digest describe the whole JSON, if a part was asked for.
 	Size   int    `json:"size,omitempty"`
 	Digest string `json:"digest,omitempty"`
-}
-
-// reply is the outcome of a question to one host.
-type reply struct {
-	answer
-	host string
-	err  error
 }
 
 func digestOf(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
@@ -79,46 +71,56 @@ func (k *Keeper) ask(ctx context.Context, host string, q question) (group.Messag
 	return group.Ask[answer](ctx, k.channel, host, group.Message[question]{Head: q})
 }
 
-// askAll asks the other hosts that are alive, all at the same time.
-func (k *Keeper) askAll(ctx context.Context, q question) ([]reply, error) {
-	listing, cancel := context.WithTimeout(ctx, askTimeout)
+// newCall returns a call that sends q together with the number of this host's handover.
+func (k *Keeper) newCall(q question) group.Call[answer] {
+	q.Number = k.layer.current.Load().Number
+	return group.NewCall[answer](k.channel, q)
+}
+
+// callAll sends q to all other live hosts.
+func (k *Keeper) callAll(ctx context.Context, q question) ([]group.Result[answer], error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	hosts, err := k.channel.Members(listing)
+	results, err := group.CallAll(ctx, k.channel, k.newCall(q))
 	if err != nil {
-		return nil, fmt.Errorf("the other hosts of the group are not known: %w", err)
+		return nil, unknownHostsError(err)
 	}
-	replies := make([]reply, len(hosts))
-	var asking sync.WaitGroup
-	for i, host := range hosts {
-		asking.Go(func() {
-			got, err := k.ask(ctx, host, q)
-			replies[i] = reply{got.Head, host, err}
-		})
-	}
-	asking.Wait()
-	return replies, nil
+	return results, nil
+}
+
+func unknownHostsError(cause error) error {
+	return fmt.Errorf("the other hosts of the group are not known: %w", cause)
 }
 
 // exchange tells the other hosts which handover this one has, and fetches a newer one. An error means that this host may still lack it.
 func (k *Keeper) exchange(ctx context.Context) error {
-	replies, err := k.askAll(ctx, question{})
-	for _, r := range replies {
-		if r.err == nil && r.Number > k.layer.current.Load().Number {
-			r.err = k.fetch(ctx, r.host)
-		}
-		if r.err != nil && !errors.Is(r.err, gossip.ErrOlderRelease) {
-			err = errors.Join(err, fmt.Errorf("host %s: %w", r.host, r.err))
+	results, err := group.Sync(ctx, k.layer.current, group.SyncProtocol[handover, answer]{
+		Channel:         k.channel,
+		Announce:        k.newCall(question{}),
+		AnnounceTimeout: askTimeout,
+		Fetch:           k.fetchNewerHandover,
+	})
+	if err != nil {
+		return unknownHostsError(err)
+	}
+	for _, result := range results {
+		if result.Err != nil && !result.Unsupported() {
+			err = errors.Join(err, fmt.Errorf("host %s: %w", result.Host, result.Err))
 		}
 	}
 	return err
 }
 
-func (k *Keeper) fetch(ctx context.Context, host string) error {
+// fetchNewerHandover downloads another host's handover in chunks. It returns nil if the host's response shows that it has no newer one.
+func (k *Keeper) fetchNewerHandover(ctx context.Context, host string, response answer) (*handover, error) {
+	if response.Number <= k.layer.current.Load().Number {
+		return nil, nil
+	}
 	var text []byte
 	for {
 		part, err := k.ask(ctx, host, question{Offset: new(len(text))})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		text = append(text, part.Body...)
 		if len(part.Body) > 0 && len(text) < min(part.Head.Size, maxHandoverBytes) {
@@ -126,9 +128,8 @@ func (k *Keeper) fetch(ctx context.Context, host string) error {
 		}
 		fetched := &handover{}
 		if digestOf(text) != part.Head.Digest || json.Unmarshal(text, fetched) != nil {
-			return errors.New("the addresses and keys from the previous home changed during their transfer")
+			return nil, errors.New("the addresses and keys from the previous home changed during their transfer")
 		}
-		k.layer.adopt(fetched)
-		return nil
+		return fetched, nil
 	}
 }

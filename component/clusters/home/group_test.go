@@ -36,8 +36,8 @@ func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
 	for i := range 2000 {
 		want.Sessions = append(want.Sessions, carriedSessions{FormerUID: strconv.Itoa(i)})
 	}
-	leader.layer.adopt(want)
-	late.layer.adopt(&handover{Number: 3, To: "blue"})
+	leader.layer.current.Adopt(want)
+	late.layer.current.Adopt(&handover{Number: 3, To: "blue"})
 
 	must(t, leader.exchange(t.Context()))
 	if !late.behind.Load() || leader.layer.current.Load() != want {

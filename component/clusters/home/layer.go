@@ -13,6 +13,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
+	"headgate/group"
 	"headgate/internal/statefile"
 	"headgate/sync/source/layers"
 )
@@ -28,20 +29,17 @@ type layer struct {
 	*layers.Notifier
 	file    string
 	log     *slog.Logger
-	current atomic.Pointer[handover] // never nil
+	current *group.Replicated[handover]
 	// base is the snapshot that the loop has read last. It is nil while the handover is empty.
 	base atomic.Pointer[snapshot.Snapshot]
-
-	saving sync.Mutex // guards saved and the file
-	saved  *handover
 
 	mu      sync.Mutex // guards patched
 	patched map[claim.Key]snapshot.Object
 }
 
 func newLayer(file string, log *slog.Logger) *layer {
-	l := &layer{Notifier: layers.NewNotifier(), file: file, log: log, saved: &handover{}}
-	l.current.Store(l.saved)
+	l := &layer{Notifier: layers.NewNotifier(), file: file, log: log}
+	l.current = group.NewReplicated(group.ReplicatedConfig[handover]{Merge: newerHandover, Save: l.writeHandover, OnChange: l.Notify})
 	return l
 }
 
@@ -52,33 +50,28 @@ func (l *layer) load(context.Context) error {
 		l.log.Warn("the cookie keys from the previous home cluster are lost, unless another host of the group has them", "err", err)
 		return nil
 	}
-	l.saved = &stored
-	l.current.Store(&stored)
+	l.current.Restore(&stored)
 	l.Notify()
 	return nil
 }
 
-// adopt puts a handover in force, unless this host has a newer one.
-func (l *layer) adopt(next *handover) {
-	for old := l.current.Load(); old.Number < next.Number; old = l.current.Load() {
-		if l.current.CompareAndSwap(old, next) {
-			l.Notify()
-		}
+// newerHandover returns the handover with the higher number, or own if the numbers are equal.
+func newerHandover(own, received *handover) *handover {
+	if received.Number > own.Number {
+		return received
 	}
+	return own
 }
 
 // save drops the entries that have done their job, and brings the file up to date.
 func (l *layer) save() error {
-	l.saving.Lock()
-	defer l.saving.Unlock()
 	if base := l.base.Load(); base != nil {
-		old := l.current.Load()
-		l.current.CompareAndSwap(old, old.withoutFinished(base))
+		l.current.Update(func(current *handover) *handover { return current.withoutFinished(base) })
 	}
-	current := l.current.Load()
-	if current == l.saved {
-		return nil
-	}
+	return l.current.Flush()
+}
+
+func (l *layer) writeHandover(current *handover) error {
 	text, err := json.Marshal(current)
 	if err == nil {
 		err = writePrivate(l.file, text)
@@ -86,7 +79,6 @@ func (l *layer) save() error {
 	if err != nil {
 		return fmt.Errorf("the addresses and keys from the previous home cannot be saved: %w", err)
 	}
-	l.saved = current
 	return nil
 }
 

@@ -166,24 +166,23 @@ func (g *Group) refresh(ctx context.Context, routes int) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout) // other callers get the result, too
 	defer cancel()
-	names, _ := g.Channel.Members(ctx) // the overview reports the VIP process
 	others := map[string]*share{}
 	for name, s := range g.others {
 		if s.newest+hourSteps > stepOf(time.Now()) {
 			s.shareHead, s.routes, others[name] = shareHead{Unavailable: "it is not a member of the group"}, nil, s
 		}
 	}
-	var asking sync.WaitGroup
-	for _, name := range names {
-		s := cmp.Or(others[name], new(share))
-		others[name] = s
-		asking.Go(func() {
-			s.update(routes, func(q shareQuestion) (group.Message[shareHead], error) {
-				return group.Ask[shareHead](ctx, g.Channel, name, group.Message[shareQuestion]{Head: q})
-			})
+	// The hosts cannot be listed while the VIP process is down. The overview already reports that fault.
+	results, _ := group.CallAll(ctx, g.Channel, func(ctx context.Context, host string) (*share, error) {
+		s := cmp.Or(others[host], new(share))
+		s.update(routes, func(q shareQuestion) (group.Message[shareHead], error) {
+			return group.Ask[shareHead](ctx, g.Channel, host, group.Message[shareQuestion]{Head: q})
 		})
+		return s, nil // update records a failure in s.Unavailable
+	})
+	for _, result := range results {
+		others[result.Host] = result.Response
 	}
-	asking.Wait()
 	g.others = others
 	g.asked = time.Now()
 	g.routes = routes
