@@ -33,13 +33,9 @@ func serviceOf(u *model.Upstream) snapshot.Key {
 
 // findService returns the Service of an upstream, or nil if it is not known.
 func (v servedView) findService(u *model.Upstream) *snapshot.Service {
-	at, known := slices.BinarySearchFunc(v.objects.Services, serviceOf(u), func(s *snapshot.Service, key snapshot.Key) int {
-		return s.Compare(key)
-	})
-	if !known {
-		return nil
-	}
-	return v.objects.Services[at]
+	kind, _ := snapshot.KindNamed("Service")
+	service, _ := kind.Find(v.objects, serviceOf(u)).(*snapshot.Service)
+	return service
 }
 
 // leadsToACluster is false for the administrator's applied Services, and for external names. A rebuild does not affect those.

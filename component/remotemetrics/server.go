@@ -21,6 +21,7 @@ import (
 
 	"headgate/api/auth"
 	"headgate/config"
+	"headgate/internal/certchain"
 	"headgate/internal/socket"
 )
 
@@ -135,11 +136,8 @@ func (s *Server) admit(r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
-	for _, c := range chain[1:] {
-		options.Intermediates.AddCert(c)
-	}
-	if _, err := chain[0].Verify(options); err != nil {
+	options := x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	if err := certchain.Verify(chain, options); err != nil {
 		return fmt.Errorf("verify the client certificate: %w", err)
 	}
 	return nil

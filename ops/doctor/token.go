@@ -38,13 +38,7 @@ func (r *run) token(ctx context.Context, client kubernetes.Interface, config *re
 
 // mayReadSecrets tries all verbs that return the values of Secrets. An empty namespace or name means all of them.
 func mayReadSecrets(ctx context.Context, client kubernetes.Interface, scope snapshot.Key) (bool, error) {
-	for _, verb := range []string{"list", "watch", "get"} {
-		permission := kubewatch.Permission{Verb: verb, Resource: "secrets", Namespace: scope.Namespace, Name: scope.Name}
-		if allowed, err := permission.Allowed(ctx, client.AuthorizationV1()); allowed || err != nil {
-			return allowed, err
-		}
-	}
-	return false, nil
+	return kubewatch.MayAccessSecrets(ctx, client.AuthorizationV1(), scope, "list", "watch", "get")
 }
 
 // grantsSecretsByNamespace reports whether the credentials can read Ingresses in a place where they cannot read Secrets.

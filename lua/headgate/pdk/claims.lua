@@ -55,13 +55,7 @@ function _M.outermost(claims, name)
     return outer or name
 end
 
---- Return the claim email_verified as a boolean, or nil if it is missing. Some identity providers send it as a string.
-local function is_email_verified(claims)
-    local value = claims.email_verified
-    if value ~= nil then
-        return value == true or value == "true"
-    end
-end
+local is_email_verified = user.email_verified
 _M.verified = is_email_verified
 
 -- All routes of a large policy share its lists of values (route/stored_checks.lua). These caches

@@ -17,6 +17,15 @@ local function percent_encode(character)
     return format("%%%02X", character:byte())
 end
 
+--- Report whether the identity provider has verified the user's email address. Some providers send the string "true" instead of a boolean.
+-- @treturn boolean|nil nil if the claim email_verified is missing
+function _M.email_verified(claims)
+    local value = claims.email_verified
+    if value ~= nil then
+        return value == true or value == "true"
+    end
+end
+
 --- The name for logs: a verified email address, or else the claim sub. Claims that users can choose
 -- themselves are never used, so nobody can put another person's name into the log. The name has no
 -- spaces, which separate the fields of the combined log format.
@@ -26,8 +35,7 @@ function _M.name(claims)
     if not claims then
         return nil
     end
-    local verified = claims.email_verified == true or claims.email_verified == "true"
-    local name = verified and text_of(claims.email) or text_of(claims.sub)
+    local name = _M.email_verified(claims) and text_of(claims.email) or text_of(claims.sub)
     return name and (gsub(name, "[%c %%]", percent_encode))
 end
 

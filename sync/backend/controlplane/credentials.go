@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"headgate/api/vipclient"
+	"headgate/internal/certchain"
 	"headgate/sync/backend/healthcheck"
 )
 
@@ -47,7 +48,7 @@ func (c *credentials) tlsConfig(verified *bool) *tls.Config {
 	}
 	config.ServerName = c.ServerName
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		*verified = c.verifies(state.PeerCertificates)
+		*verified = certchain.Verify(state.PeerCertificates, x509.VerifyOptions{Roots: c.roots, DNSName: c.ServerName}) == nil
 		return nil
 	}
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
@@ -57,13 +58,4 @@ func (c *credentials) tlsConfig(verified *bool) *tls.Config {
 		return &c.certificate, nil
 	}
 	return config
-}
-
-func (c *credentials) verifies(chain []*x509.Certificate) bool {
-	options := x509.VerifyOptions{Roots: c.roots, DNSName: c.ServerName, Intermediates: x509.NewCertPool()}
-	for _, intermediate := range chain[1:] {
-		options.Intermediates.AddCert(intermediate)
-	}
-	_, err := chain[0].Verify(options)
-	return err == nil
 }

@@ -16,6 +16,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/cert"
+
+	"headgate/internal/certchain"
 )
 
 // This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
@@ -95,15 +97,10 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 // verifiesConnection does not check the server's name, because the handshake has done that.
 func verifiesConnection(bundle string, connection *tls.ConnectionState) bool {
 	roots, err := cert.NewPoolFromBytes([]byte(bundle))
-	if err != nil || connection == nil || len(connection.PeerCertificates) == 0 {
+	if err != nil || connection == nil {
 		return false
 	}
-	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, intermediate := range connection.PeerCertificates[1:] {
-		options.Intermediates.AddCert(intermediate)
-	}
-	_, err = connection.PeerCertificates[0].Verify(options)
-	return err == nil
+	return certchain.Verify(connection.PeerCertificates, x509.VerifyOptions{Roots: roots}) == nil
 }
 
 // addsAuthority reports whether a bundle has a certificate that trusted lacks.

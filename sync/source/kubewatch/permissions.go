@@ -144,3 +144,17 @@ func (h *health) setMissing(missing []string) {
 	}
 	h.missing = missing
 }
+
+// MayAccessSecrets asks the API server whether the client may use at least one of the verbs, such as "list", on the Secrets in scope.
+// An empty namespace or name in scope means all of them.
+func MayAccessSecrets(
+	ctx context.Context, client authorizationclient.SelfSubjectAccessReviewsGetter, scope snapshot.Key, verbs ...string,
+) (bool, error) {
+	for _, verb := range verbs {
+		permission := Permission{Verb: verb, Resource: "secrets", Namespace: scope.Namespace, Name: scope.Name}
+		if allowed, err := permission.Allowed(ctx, client); allowed || err != nil {
+			return allowed, err
+		}
+	}
+	return false, nil
+}

@@ -79,13 +79,7 @@ func (s *session) confirmRefusal(ctx context.Context, l *secretList) {
 
 // mayReadSecrets accepts either verb: an informer gets its objects through a watch if the server can stream them, and otherwise by a list.
 func (s *session) mayReadSecrets(ctx context.Context, scope snapshot.Key) (bool, error) {
-	for _, verb := range []string{"watch", "list"} {
-		permission := Permission{Verb: verb, Resource: "secrets", Namespace: scope.Namespace, Name: scope.Name}
-		if allowed, err := permission.Allowed(ctx, s.reviews); allowed || err != nil {
-			return allowed, err
-		}
-	}
-	return false, nil
+	return MayAccessSecrets(ctx, s.reviews, scope, "watch", "list")
 }
 
 // secretListsChanged reports whether a running list of Secrets is now forbidden, or one that was given up is now allowed.

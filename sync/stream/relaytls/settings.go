@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"headgate/internal/certchain"
 )
 
 // Settings describe one end of TLS: that of a client if Peer is set, else that of a server.
@@ -86,13 +88,10 @@ func (p *Peer) config() (*tls.Config, error) {
 
 // verify checks a chain, which crypto/tls never leaves empty for a client, and its subject alternative names.
 func (p *Peer) verify(chain []*x509.Certificate, roots *x509.CertPool) error {
-	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, c := range chain[1:] {
-		options.Intermediates.AddCert(c)
-	}
-	if _, err := leaf.Verify(options); err != nil {
+	if err := certchain.Verify(chain, x509.VerifyOptions{Roots: roots}); err != nil {
 		return err
 	}
+	leaf := chain[0]
 	if slices.ContainsFunc(p.DNSNames, func(name string) bool { return hasName(leaf, name) }) ||
 		slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(p.URIs, u.String()) }) {
 		return nil

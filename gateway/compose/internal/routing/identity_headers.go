@@ -78,8 +78,8 @@ func (h *Builder) ForgeriesFor(r *model.Route, backend snapshot.Key) forgeries {
 	h.SeenServices = append(h.SeenServices, core.KeyOfTrust(target))
 	trusted := h.Inputs.Trusted[target]
 	isTrusted := map[string]bool{}
-	for header := range trusted {
-		isTrusted[header.Name] = true
+	for _, name := range h.trustedNames(target) {
+		isTrusted[name] = true
 	}
 
 	var ofRoute []string

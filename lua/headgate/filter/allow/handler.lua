@@ -4,8 +4,8 @@
 -- conf.list has one entry for each policy of the route. A request must pass every policy, and it passes a policy if it matches at
 -- least one rule. `r` is the request object, which docs/internals/pdk.md describes together with the hooks.
 local claims = require "headgate.pdk.claims"
-local overrides_method = require("headgate.pdk.exceptions").overrides_method
 local reasons = require "headgate.filter.allow.reasons"
+local request_match = require "headgate.filter.allow.request_match"
 local user = require "headgate.pdk.user"
 
 local _M = {}
@@ -45,15 +45,12 @@ local function compile_rule(rule, route)
     end
 end
 
---- Test a request against one rule. A request with a method override, such as X-HTTP-Method-Override, matches no list of methods.
+--- Test a request against one rule.
 -- @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
 local function rule_matches(entry, rule, r)
-    if rule.allowed and (not rule.allowed[r.get("request_method")] or overrides_method(r)) then
-        return false
-    end
-    local client_listed = not rule.clients or r:client_among(rule.clients)
-    if not client_listed or not rule.holds then
-        return client_listed
+    local matched = request_match.test(rule, r)
+    if not matched or not rule.holds then
+        return matched
     elseif r.explaining then
         r:note("EdgePolicy " .. entry.policy .. ": the client's claims must match an allow rule, "
             .. "or it gets 403; explain does not check claims")

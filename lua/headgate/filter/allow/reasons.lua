@@ -1,7 +1,7 @@
 --- Builds the log message that tells the administrator why a request matched none of a policy's `allow` rules. The message names rules
 -- and identity claims, but never the value of a claim. In this file, `entry` is one policy's configuration, and `r` is the request.
 local claims = require "headgate.pdk.claims"
-local overrides_method = require("headgate.pdk.exceptions").overrides_method
+local request_match = require "headgate.filter.allow.request_match"
 
 local _M = {}
 
@@ -29,16 +29,9 @@ end
 
 --- @treturn string|nil why the request does not match the rule; nil if it matches
 local function rule_mismatch(entry, rule, r)
-    if rule.allowed and not rule.allowed[r.get("request_method")] then
-        return "the method is not listed"
-    elseif rule.allowed and overrides_method(r) then
-        return "the request overrides its method"
-    end
-    local listed = not rule.clients or r:client_among(rule.clients)
-    if listed == nil then
-        return "the address list or the GeoIP database is missing"
-    elseif not listed then
-        return "the client IP is not listed"
+    local matched, reason = request_match.test(rule, r)
+    if not matched then
+        return reason
     end
     return rule.claims and claim_mismatch(rule, r:claims_of(entry))
 end
