@@ -215,10 +215,10 @@ const (
 func diagnose(pids []int) condition {
 	asleep := false
 	for _, pid := range pids {
-		switch process.ByPID(pid).State() {
-		case 'R', 'D':
+		switch state := process.ByPID(pid).State(); {
+		case process.IsBusyState(state):
 			return starved
-		case 'S', 'I':
+		case state == 'S' || state == 'I':
 			asleep = true
 		}
 	}

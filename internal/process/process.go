@@ -107,6 +107,10 @@ func (p Process) State() byte {
 	return stat.State[0]
 }
 
+// IsBusyState reports whether a result of State means that the process is running, or is waiting for a CPU or a disk. Callers use it to
+// tell a slow process from a hung one.
+func IsBusyState(state byte) bool { return state == 'R' || state == 'D' }
+
 // Name returns the short name of the program, such as "nginx".
 func (p Process) Name() string {
 	name, _ := read(p, procfs.Proc.Comm)

@@ -107,7 +107,7 @@ func isLoopback(server *url.URL) bool {
 
 // rootCA returns the CA with which pods verify the API servers.
 func (c *Cluster) rootCA(ctx context.Context) ([]byte, error) {
-	published, err := c.client.CoreV1().ConfigMaps(metav1.NamespaceDefault).Get(ctx, "kube-root-ca.crt", metav1.GetOptions{})
+	published, err := c.client.CoreV1().ConfigMaps(metav1.NamespaceDefault).Get(ctx, rbac.RootCAConfigMap, metav1.GetOptions{})
 	if err != nil {
 		return nil, withAdvice("read the cluster's CA from the ConfigMap default/kube-root-ca.crt", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
 )
 
 // checkCARotation says whether this host would learn the cluster's next CA by itself.
@@ -19,11 +20,11 @@ func (r *run) checkCARotation(ctx context.Context, config *rest.Config, client *
 	const notFollowed = "a rotation of the cluster's CA will need a new kubeconfig, because the ConfigMap %s/%s cannot be used: %v"
 	switch _, err := kubewatch.ReadAuthorities(ctx, config, client, namespace); {
 	case err == nil:
-		r.ok("a rotation of the cluster's CA is followed through the ConfigMap %s/%s", namespace, kubewatch.RootCAConfigMap)
+		r.ok("a rotation of the cluster's CA is followed through the ConfigMap %s/%s", namespace, rbac.RootCAConfigMap)
 	case errors.Is(err, kubewatch.ErrAuthoritiesForbidden): // the check of the roles warns, and gives the command
 	case errors.Is(err, kubewatch.ErrAuthoritiesMissing), errors.Is(err, kubewatch.ErrAuthoritiesUnrelated):
-		r.ok(notFollowed, namespace, kubewatch.RootCAConfigMap, err) // the cluster is built that way, so there is nothing to repair
+		r.ok(notFollowed, namespace, rbac.RootCAConfigMap, err) // the cluster is built that way, so there is nothing to repair
 	default:
-		r.warn("check the health of the API server", notFollowed, namespace, kubewatch.RootCAConfigMap, err)
+		r.warn("check the health of the API server", notFollowed, namespace, rbac.RootCAConfigMap, err)
 	}
 }

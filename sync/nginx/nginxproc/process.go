@@ -54,11 +54,8 @@ func inspectMaster(pid int) (process, bool) {
 	return inspect(pid)
 }
 
-// isBusy reports whether a process runs, or waits for a CPU or a disk: its state is R or D.
-func isBusy(pid int) bool {
-	state := hostprocess.ByPID(pid).State()
-	return state == 'R' || state == 'D'
-}
+// isBusy reports whether a process is running, or is waiting for a CPU or a disk.
+func isBusy(pid int) bool { return hostprocess.IsBusyState(hostprocess.ByPID(pid).State()) }
 
 // alive reports whether p still runs (and is not another process by now).
 func (p process) alive() bool {

@@ -18,17 +18,14 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"headgate/internal/certchain"
+	"headgate/sync/source/rbac"
 )
 
 // This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
 // servers begin to use it, so a host can learn it over a connection that the old CA still verifies.
 
-const (
-	// RootCAConfigMap is the name of that ConfigMap.
-	RootCAConfigMap = "kube-root-ca.crt"
-	// maxConfigMapBytes is twice the limit of Kubernetes, which leaves room for the JSON encoding.
-	maxConfigMapBytes = 2 << 20
-)
+// maxConfigMapBytes is twice the limit of Kubernetes, which leaves room for the JSON encoding.
+const maxConfigMapBytes = 2 << 20
 
 // The reasons for which ReadAuthorities returns no bundle although the API server works.
 var (
@@ -63,7 +60,7 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 	}
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), optionalTimeout)
 	defer cancel()
-	address := server.JoinPath("/api/v1/namespaces", namespace, "configmaps", RootCAConfigMap)
+	address := server.JoinPath("/api/v1/namespaces", namespace, "configmaps", rbac.RootCAConfigMap)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
 	if err != nil {
 		return "", err

@@ -11,6 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// RootCAConfigMap is the ConfigMap in which Kubernetes publishes the cluster's CA certificates. Every namespace has one.
+const RootCAConfigMap = "kube-root-ca.crt"
+
 // Options say what headgate will be told to do. The zero value reads the whole cluster and writes nothing.
 type Options struct {
 	// Namespaces limits what is read; empty means the whole cluster.
@@ -155,7 +158,7 @@ func Rules(o Options) []Rule {
 	}
 	rules = append(rules, Rule{
 		Why:       "The cluster's CA certificates, so that the connection survives a rotation of the CA.",
-		Namespace: o.Account.Namespace, Resource: "configmaps", Names: []string{"kube-root-ca.crt"}, Verbs: []string{"get"}, role: caRole,
+		Namespace: o.Account.Namespace, Resource: "configmaps", Names: []string{RootCAConfigMap}, Verbs: []string{"get"}, role: caRole,
 	})
 	return slices.Concat(rules, o.gatewayRules(), o.companionRules())
 }
