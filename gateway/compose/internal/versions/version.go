@@ -15,19 +15,21 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Version is a claim together with what is derived from it alone. It is never changed once it is made.
+// Version is one immutable version of an Ingress, route, Gateway or Service. It holds the object's claim (the hosts, paths and ports
+// that it asks for), and data derived from that claim.
 type Version struct {
 	*claim.Claim
-	// Regexes are the regexes that only the proxy can judge.
+	// Regexes are the patterns that the proxy must validate, because only it has PCRE.
 	Regexes []string
-	// Lookalikes are paths with special characters that the claim does not mean as regexes; those of a neighbour make them so.
+	// ImplicitRegexes are literal paths with special characters. They become regexes if another Ingress on the host enables regexes.
 	Lookalikes []string
-	// NewestVersion is made of Claim.Newest.
+	// NewestVersion is built from Claim.Newest, the readable part of a newer, invalid manifest. It is usually nil.
 	NewestVersion *Version
-	// Written is set for a copy whose paths have their policies. PolicyGuards is "" unless one of those has a check, or cannot be served.
+	// If this is a copy with policies attached, Written is the original. PolicyGuards identifies the attached policies that restrict
+	// access or are unusable, and is "" if there are none.
 	Written      *Version
 	PolicyGuards string
-	// Delegators are the policies whose delegated hosts an Ingress must keep out of.
+	// Delegators are the policies that restrict which hostnames an Ingress may use.
 	Delegators []*edgepolicy.Policy
 	// NoSolvers are the hosts of a route where its namespace may not answer ACME challenges.
 	NoSolvers []model.HostKey
@@ -65,10 +67,10 @@ func (v *Version) HasStreams() bool { return v != nil && (len(v.Streams) > 0 || 
 // AsWritten returns the version as it was before its policies were attached.
 func (v *Version) AsWritten() *Version { return cmp.Or(v.Written, v) }
 
-// HasGuards reports whether an Ingress checks what requests contain.
+// HasGuards reports whether an Ingress has access control that inspects requests, such as a login, either its own or from a policy.
 func (v *Version) HasGuards() bool { return v.Guards+v.PolicyGuards != "" }
 
-// NamedGuards adds the names of its policies to Guards.
+// NamedGuards returns a string that identifies the object's own access checks and the policies that it references.
 func (v *Version) NamedGuards() string {
 	guards := v.Guards
 	for _, ref := range v.Policies {
@@ -92,7 +94,7 @@ func (v *Version) Source() model.Source {
 // HasPatterns reports whether the version has regular expressions for the proxy to check.
 func (v *Version) HasPatterns() bool { return len(v.Regexes)+len(v.Lookalikes) > 0 }
 
-// EachPattern visits those regular expressions.
+// EachPattern visits Regexes and ImplicitRegexes.
 func (v *Version) EachPattern(visit func(string)) {
 	for _, list := range [][]string{v.Regexes, v.Lookalikes} {
 		for _, pattern := range list {
@@ -107,7 +109,7 @@ func New(c *claim.Claim) *Version {
 	if c.Newest != nil {
 		v.NewestVersion = New(c.Newest)
 	}
-	if c.Canary != nil { // its paths are compared with those of others, never run
+	if c.Canary != nil { // A canary's paths only select its main paths, and are never run as regexes.
 		if c.Canary.Pattern != "" {
 			v.Regexes = []string{c.Canary.Pattern}
 		}
@@ -140,7 +142,7 @@ func New(c *claim.Claim) *Version {
 	return v
 }
 
-// ID distinguishes an object from its successor of the same name, where there are UIDs.
+// ID identifies an object by its UID, so that a recreated object with the same name gets another ID. Without a UID, the name is used.
 type ID struct{ kind, id string }
 
 // ObjectName identifies an HTTPRoute or GRPCRoute. Such names sort by "namespace/name".
@@ -149,13 +151,13 @@ type ObjectName string
 // ObjectNameOf returns the name of the version's object.
 func ObjectNameOf(v *Version) ObjectName { return ObjectName(v.Meta.String() + "\x00" + v.Kind) }
 
-// ruleList is a list of paths and the hosts that have it. A route may have 1,024 hosts, and mostly has one list for all.
+// ruleList is a list of paths and the hosts that share it. A route may have 1,024 hosts, which usually all share one list.
 type ruleList struct {
 	Paths []claim.Path
 	Hosts []model.HostKey
 }
 
-// RuleLists groups hosts whose paths are the same in memory.
+// RuleLists groups the hosts that share the same slice of paths.
 func RuleLists(hosts []claim.Host) []ruleList {
 	var lists []ruleList
 	for i := range hosts {
@@ -170,7 +172,7 @@ func RuleLists(hosts []claim.Host) []ruleList {
 	return lists
 }
 
-// rulePatterns lists what the proxy must check of the matches of some paths.
+// rulePatterns lists the regexes in the matches of the paths, in all forms that the proxy must validate.
 func rulePatterns(paths []claim.Path) []string {
 	var patterns []string
 	for i := range paths {
