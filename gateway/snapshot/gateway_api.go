@@ -8,8 +8,11 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// GatewayGroup is the API group of Gateway API. Its objects are kept without status and resource version, so that
-// writing a status rebuilds nothing. Those from manifests lack the defaults of the CRDs.
+// This file defines the copies of Gateway API objects that a Snapshot holds. They omit the status and the resource version, so that a
+// status update does not trigger a rebuild of the configuration. Objects from manifest files lack the defaults that the CRDs would
+// add.
+//
+// GatewayGroup is the API group of Gateway API.
 const GatewayGroup = gatewayv1.GroupName
 
 // Gateway is a gateway.networking.k8s.io/v1 Gateway.
@@ -18,7 +21,7 @@ type Gateway struct {
 	Spec        gatewayv1.GatewaySpec `json:"Spec"`
 	Labels      map[string]string     `json:"Labels"`
 	Annotations map[string]string     `json:"Annotations"`
-	// Status is status.addresses: the only part of a status that makes a new version of the object.
+	// Status holds status.addresses. It is the only part of the status whose change triggers a rebuild.
 	Status AddressStatus `json:"Status"`
 }
 
@@ -28,13 +31,14 @@ type GatewayClass struct {
 	Spec gatewayv1.GatewayClassSpec `json:"Spec"`
 }
 
-// Marks are the labels and annotations of a route or a ListenerSet. They say whether other products protect it.
+// Marks holds the labels and annotations of a route or a ListenerSet. They determine whether another product's access control applies
+// to it.
 type Marks struct {
 	Labels      map[string]string `json:"Labels,omitempty"`
 	Annotations map[string]string `json:"Annotations,omitempty"`
 }
 
-// Marked gives access to the Marks of an object of any kind.
+// Marked returns m, so that an interface can expose the Marks of any type that embeds them.
 func (m *Marks) Marked() *Marks { return m }
 
 func marksOf(in *metav1.ObjectMeta) Marks {
@@ -96,18 +100,18 @@ type BackendTLSPolicy struct {
 	// V1alpha2 is set if Spec was converted from that version. TargetNamespace is then spec.targetRef.namespace.
 	V1alpha2        bool   `json:"V1alpha2,omitempty"`
 	TargetNamespace string `json:"TargetNamespace,omitempty"`
-	// Unreadable is set for a manifest with a mistake. Only its targets are known, and they must get no requests.
+	// Unreadable is set if the policy's manifest is invalid. Only its targets are known, and they fail closed.
 	Unreadable bool `json:"Unreadable,omitempty"`
 }
 
-// Observed is the status of an EdgePolicy or an object of Gateway API as the cluster has it. It is not part of a Snapshot.
+// Observed is the current status of an EdgePolicy or a Gateway API object in the cluster. It is not part of a Snapshot.
 type Observed struct {
 	Meta
-	Version string // of the API
+	Version string // the API version, such as "v1"
 	Status  []byte // JSON
 }
 
-// ForGateways reports whether the kind is read once a GatewayClass is ours.
+// ForGateways reports whether the kind is needed once a GatewayClass names headgate's controller.
 func (k Kind) ForGateways() bool {
 	return k.Group == GatewayGroup || k.Feature == NamespaceLabels || k.Feature == ForeignPolicies
 }
@@ -230,7 +234,7 @@ func fromBackendTLSPolicy(in *gatewayv1.BackendTLSPolicy) *BackendTLSPolicy {
 	return &BackendTLSPolicy{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
 }
 
-// specMeta keeps the generation, which changes only with the spec.
+// specMeta converts metadata without the resource version. It keeps the generation, which changes only when the spec does.
 func specMeta(in *metav1.ObjectMeta) Meta {
 	m := fromMeta(in)
 	m.ResourceVersion = ""

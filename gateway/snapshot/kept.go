@@ -6,26 +6,26 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Kept is what the sources of claims store over a restart of the daemon. Lists are sorted by key. The field names are part of the
-// format of last-good.json.
+// Kept holds the last good versions of objects whose current version is invalid. headgate keeps serving these versions, so they are
+// saved in last-good.json to survive a restart of the daemon. The lists are sorted by key.
 type Kept struct {
-	// Ingresses are the versions that are served in place of a newer, broken one, or whose paths stay closed beside it.
+	// Ingresses are earlier versions that are either still served, or whose paths fail closed while the new version is invalid.
 	Ingresses []*Ingress `json:"Ingresses"`
-	// Classless are the Ingresses without a class that stay served because they were before; nil if that was never recorded.
+	// Classless lists the Ingresses without a class that stay served because they were served before. It is nil if this was never recorded.
 	Classless []Key `json:"Classless"`
-	// PortMaps are the last good entries of tcp-services and udp-services.
+	// PortMaps hold the last good entries of ingress-nginx's ConfigMaps tcp-services and udp-services.
 	PortMaps []*ConfigMap `json:"PortMaps,omitempty"`
-	// These routes are the last valid versions of those that are invalid now.
+	// The last valid versions of Gateway API routes.
 	HTTPRoutes []*HTTPRoute `json:"HTTPRoutes,omitempty"`
 	GRPCRoutes []*GRPCRoute `json:"GRPCRoutes,omitempty"`
 	TLSRoutes  []*TLSRoute  `json:"TLSRoutes,omitempty"`
 	TCPRoutes  []*TCPRoute  `json:"TCPRoutes,omitempty"`
 	UDPRoutes  []*UDPRoute  `json:"UDPRoutes,omitempty"`
-	// EdgePolicies are the versions that are served in place of a newer, broken one.
+	// EdgePolicies are the last valid versions of EdgePolicies.
 	EdgePolicies []*EdgePolicy `json:"EdgePolicies,omitempty"`
 }
 
-// Equal reports whether both hold the same keys and pointers.
+// Equal reports whether k and o hold the same objects. It compares pointers, not contents.
 func (k Kept) Equal(o Kept) bool {
 	return (k.Classless == nil) == (o.Classless == nil) && sorted.EqualSlices(k.Classless, o.Classless) &&
 		slices.Equal(k.Ingresses, o.Ingresses) &&

@@ -8,8 +8,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 )
 
-// Kinds is the only list of what headgate reads. Watches, manifests, roles, permission checks, Events and the loss guard
-// all follow from it. Roles are printed in this order. The caller must not change the list.
+// Kinds lists all kinds of Kubernetes objects that headgate reads. The watches, the manifest parser, the RBAC roles, the permission
+// checks, Events and the protection against mass deletion are all derived from this list. RBAC rules are printed in this order. The
+// caller must not modify the list.
 func Kinds() []Kind { return kinds() }
 
 var kinds = sync.OnceValue(listKinds) //nolint:gochecknoglobals // never changed, and needed for every object
@@ -33,7 +34,7 @@ func listKinds() []Kind {
 		List: newEndpointSliceList(),
 	}, {
 		Name: "Secret", Version: "v1", Resource: "secrets", Namespaced: true,
-		Selector: "type=kubernetes.io/tls", // keeps others, such as helm's releases, out of memory
+		Selector: "type=kubernetes.io/tls", // keeps other Secrets, such as Helm releases, out of memory
 		Why:      "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, are asked for; RBAC cannot say so.",
 		List:     listOf(always(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
 	}, {
@@ -50,7 +51,8 @@ func listKinds() []Kind {
 		List: listOf(always(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
 		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
-		// Without the v3 CRDs, Calico's own API server shows the objects of v1 in this group. It has no IPAMBlocks, and may be down.
+		// Without the v3 CRDs, Calico's aggregated API server mirrors the v1 objects in this group, and that server may be down. It serves
+		// no IPAMBlocks, so their presence shows that the real CRDs are installed.
 		Beside: "ipamblocks",
 		Why:    "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
 		List:   listOf(always(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
@@ -83,25 +85,26 @@ type Kind struct {
 	Namespaced                     bool
 	// Older are earlier versions, newest first. One of them is read from a cluster that lacks Version.
 	Older []string
-	// converted reads those of them that have other fields.
+	// converted has the converters for those older versions whose fields differ.
 	converted map[string]List
 	// Custom is true for a custom resource. It may not be installed. Outside Gateway API its Go type has only the fields that are read.
 	Custom bool
-	// Beside is another resource of the same group and version. The kind counts as installed only where discovery lists that one, too.
+	// Beside names another resource of the same group and version. The kind counts as installed only if discovery lists both.
 	Beside string
 	// Selector is a field selector that limits what is watched; "" means everything.
 	Selector string
 	// Feature makes the kind optional: it is watched and granted only where the feature is in use, and a snapshot is
 	// complete without it (see Snapshot.Unread). New kinds need one, because existing roles do not allow them.
 	Feature Feature
-	// ByName is true if only the objects that others name are watched. The kind never appears in Snapshot.Unread.
+	// ByName is true if objects of this kind are watched only when another object references them. Such a kind never appears in
+	// Snapshot.Unread.
 	ByName bool
-	// Why says what the kind is read for. It is printed above its rule in the roles.
+	// Why explains why headgate reads the kind. It is printed as a comment in the generated RBAC roles.
 	Why string
 	List
 }
 
-// Feature is something that an installation may do without.
+// Feature is an optional capability of headgate that needs additional kinds.
 type Feature string
 
 // The features.
@@ -143,7 +146,7 @@ func (k Kind) ListAt(version string) List {
 	return k.List
 }
 
-// Optional reports whether headgate serves without the kind.
+// Optional reports whether headgate can work without reading the kind.
 func (k Kind) Optional() bool { return k.Feature != "" }
 
 // APIVersion is the value of apiVersion in a manifest.

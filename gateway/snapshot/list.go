@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// Object is a pointer to a trimmed copy of any kind. A type becomes one by embedding Meta.
+// Object is any Kubernetes object in a Snapshot. It is a "trimmed" copy with only the fields that headgate reads. A pointer to a
+// struct that embeds Meta implements it.
 type Object interface {
 	Metadata() *Meta
 }
@@ -19,17 +20,17 @@ func (m *Meta) Metadata() *Meta { return m }
 type List interface {
 	// New returns a pointer to an empty API object, to decode into.
 	New() any
-	// Trim converts an API object of the type that New returns. The result is nil for an unusable object; the error then says why,
-	// if its author should know.
+	// Trim converts an API object of the type that New returns. It returns nil for an unusable object, with an error if the object's
+	// author should be told why.
 	Trim(api any) (Object, error)
 	// All yields the objects in s.
 	All(s *Snapshot) iter.Seq[Object]
 	// Find returns the object of a key in s, or nil.
 	Find(s *Snapshot, key Key) Object
-	// Patch gives s, which is still being made, a new sorted list with the changes applied; nil removes a key.
-	// It costs at most a copy of the pointers (240 KB at 30,000 objects), not a sort. The old list is left as it is.
+	// Patch replaces this kind's list in s by a copy with the changes applied, where a nil object deletes its key. s must not be
+	// published yet. Patch copies the pointers (240 KB for 30,000 objects), but does not sort the list again.
 	Patch(s *Snapshot, changes map[Key]Object)
-	// EachChange calls back for each object that is not the same in both snapshots, with nil where it is missing.
+	// EachChange calls change for each object that was added (old is nil), removed (next is nil) or replaced.
 	EachChange(old, next *Snapshot, change func(key Key, old, next Object))
 }
 
@@ -38,7 +39,7 @@ type pointerTo[T any] interface {
 	Object
 }
 
-// converter implements List.New and List.Trim for the trimmed type T of the type API.
+// converter implements List.New and List.Trim. API is the Kubernetes type, T is its trimmed type, and P is *T.
 type converter[API, T any, P pointerTo[T]] struct {
 	convert func(*API) (*T, error)
 }

@@ -23,19 +23,19 @@ const (
 	oldCiliumPrefix        = "io.cilium/lb-ipam-"
 )
 
-// AddressAnnotations returns the full names under which a Service or a Gateway can carry an annotation about its addresses, such as
-// "loadBalancerIPs". The first that is set counts: headgate's, then MetalLB's, then Cilium's.
+// AddressAnnotations returns all full names of an address annotation such as "loadBalancerIPs", in order of precedence: headgate's,
+// MetalLB's, and then Cilium's. They apply to Services and Gateways.
 func AddressAnnotations(name string) []string {
 	ofCilium := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
 	return []string{ServicePrefix + name, MetalLBPrefix + name, OldMetalLBPrefix + name, ciliumPrefix + ofCilium, oldCiliumPrefix + ofCilium}
 }
 
-// LoadBalancer is what only a Service of that type has. Texts are as written.
+// LoadBalancer holds the fields that only a Service of type LoadBalancer has. Its strings are not validated.
 type LoadBalancer struct {
 	Class        string   `json:"Class"`
 	IP           string   `json:"IP"`
 	SourceRanges []string `json:"SourceRanges"`
-	// DualStack is true for both policies that ask for two families, and RequireDualStack for the strict one.
+	// DualStack is true if ipFamilyPolicy is PreferDualStack or RequireDualStack. RequireDualStack is true only for the latter.
 	DualStack        bool              `json:"DualStack"`
 	RequireDualStack bool              `json:"RequireDualStack"`
 	Labels           map[string]string `json:"Labels"`
@@ -43,25 +43,25 @@ type LoadBalancer struct {
 	Status           AddressStatus     `json:"Status"`
 }
 
-// AddressStatus is what the status of an object says about its addresses.
+// AddressStatus holds the addresses in the status of a Service or Gateway.
 type AddressStatus struct {
 	Addresses []netip.Addr `json:"Addresses"`
-	// Direct are those of them that kube-proxy serves itself, because their ipMode is not Proxy.
+	// Direct lists the addresses that kube-proxy intercepts inside the cluster, because their ipMode is not Proxy.
 	Direct []netip.Addr `json:"Direct,omitempty"`
 	// LacksModes is set if the API server drops the field ipMode, as it does before Kubernetes 1.30.
 	LacksModes bool `json:"-"`
 	// Named is set if there is an entry without an address, such as the host name of a cloud's load balancer.
 	Named bool `json:"Named"`
-	// Ours is set if headgate wrote it.
+	// Ours is set if headgate wrote the addresses.
 	Ours bool `json:"Ours"`
-	// Carried is set if the addresses come from the cluster that was the home before, and still have to be written into this status.
+	// Carried is set after a move to another cluster, while the addresses from the old cluster are not yet written to this status.
 	Carried bool `json:"Carried,omitempty"`
-	// OtherWriter is the field manager besides headgate that wrote to the status of a Service last, such as "cilium-operator-lb-ipam".
+	// OtherWriter is the last field manager other than headgate that wrote to the Service's status, such as "cilium-operator-lb-ipam".
 	OtherWriter string `json:"-"`
 }
 
-// FreedAddressesAnnotation is set on the Lease that the edge hosts share. It tells a new host which object has had which address. See
-// History in gateway/ipam for its format.
+// FreedAddressesAnnotation is an annotation on the leader-election Lease. It records which object last had each released address, for
+// hosts that join later. History in gateway/ipam defines the format.
 const FreedAddressesAnnotation = "headgate.io/freed-addresses"
 
 // FamilyOf returns the family of an address.
@@ -102,8 +102,8 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	return out
 }
 
-// otherStatusWriter returns the manager besides headgate that wrote to the status last, or "". A controller that only removes addresses
-// owns no part of the list, but usually owns a condition that says why.
+// otherStatusWriter returns the last field manager other than headgate that wrote to the status, or "". It looks at the whole status:
+// a controller that only removes addresses does not own the address list, but usually owns a condition.
 func otherStatusWriter(managers []metav1.ManagedFieldsEntry) string {
 	var last metav1.ManagedFieldsEntry
 	for _, m := range managers {

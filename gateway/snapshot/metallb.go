@@ -12,7 +12,7 @@ type IPAddressPool struct {
 	Meta
 	Labels             map[string]string `json:"Labels"`
 	Addresses          []string          `json:"Addresses"`
-	Manual             bool              `json:"Manual"`
+	Manual             bool              `json:"Manual"` // autoAssign is false
 	AvoidBuggyIPs      bool              `json:"AvoidBuggyIPs"`
 	Priority           int               `json:"Priority"`
 	Namespaces         []string          `json:"Namespaces"`
@@ -20,7 +20,8 @@ type IPAddressPool struct {
 	ServiceSelectors   []string          `json:"ServiceSelectors"`
 }
 
-// PoolSelection is what an advertisement is for. Without Pools and PoolSelectors it is for all pools.
+// PoolSelection selects the address pools and Services that an advertisement applies to. Without Pools and PoolSelectors, it selects
+// all pools.
 type PoolSelection struct {
 	Pools            []string `json:"Pools"`
 	PoolSelectors    []string `json:"PoolSelectors"`
@@ -31,7 +32,7 @@ type PoolSelection struct {
 type L2Advertisement struct {
 	Meta
 	PoolSelection
-	// Interfaces are those of the nodes, not of the edge hosts.
+	// Interfaces names network interfaces of the cluster's nodes, not of the hosts that run headgate.
 	Interfaces []string `json:"Interfaces"`
 }
 
@@ -88,6 +89,7 @@ func poolSelection(names []string, ofPools, ofServices []metav1.LabelSelector) (
 	return PoolSelection{names, pools, services}, errors.Join(poolsErr, servicesErr)
 }
 
+// selectors converts label selectors to the syntax of kubectl --selector. field is used in error messages.
 func selectors(field string, in []metav1.LabelSelector) ([]string, error) {
 	var out []string
 	for i := range in {

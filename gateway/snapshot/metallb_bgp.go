@@ -20,12 +20,12 @@ type BGPPeer struct {
 	DynamicASN string        `json:"DynamicASN"`
 	HoldTime   time.Duration `json:"HoldTime"`
 	Multihop   bool          `json:"Multihop"`
-	OneFamily  bool          `json:"OneFamily"`
+	OneFamily  bool          `json:"OneFamily"` // spec.disableMP: no multiprotocol BGP
 	BFDProfile string        `json:"BFDProfile"`
 	// Password holds spec.password under PasswordKey. PasswordSecret names a Secret of the peer's namespace.
 	Password       SecretData `json:"-"`
 	PasswordSecret string     `json:"PasswordSecret"`
-	// Source, RouterID and NodeSelectors are about the nodes, not about the edge hosts.
+	// Source, RouterID and NodeSelectors refer to the cluster's nodes, not to the hosts that run headgate.
 	Source        string   `json:"Source"`
 	RouterID      string   `json:"RouterID"`
 	NodeSelectors []string `json:"NodeSelectors"`
@@ -38,7 +38,7 @@ const PasswordKey = "password"
 type BGPAdvertisement struct {
 	Meta
 	PoolSelection
-	// Length4 and Length6 are nil for single addresses.
+	// Length4 and Length6 are aggregationLength and aggregationLengthV6. If they are nil, single addresses are announced.
 	Length4       *int     `json:"Length4"`
 	Length6       *int     `json:"Length6"`
 	LocalPref     uint32   `json:"LocalPref"`
@@ -55,7 +55,7 @@ type BFDProfile struct {
 	Multiplier uint32        `json:"Multiplier"`
 }
 
-// NewBFDProfile takes milliseconds, and 0 for a default.
+// NewBFDProfile creates a profile from intervals in milliseconds. An argument of 0 selects MetalLB's default.
 func NewBFDProfile(meta Meta, transmit, receive, multiplier uint32) *BFDProfile {
 	interval := func(ms uint32) time.Duration { return time.Duration(cmp.Or(ms, 300)) * time.Millisecond }
 	return &BFDProfile{Meta: meta, Transmit: interval(transmit), Receive: interval(receive), Multiplier: cmp.Or(multiplier, 3)}

@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Node is a core/v1 Node: where it is, and which pod addresses are behind it. It holds nothing that changes with a
-// heartbeat, so its ResourceVersion and Generation are empty. Values that do not parse are left out.
+// Node holds the addresses and pod networks of a core/v1 Node. It omits everything that changes with a heartbeat, including
+// ResourceVersion and Generation. Values that cannot be parsed are skipped.
 type Node struct {
 	Meta
 	// InternalIPs and ExternalIPs are status.addresses, in the order listed.
@@ -24,7 +24,7 @@ type Node struct {
 	// Excluded is true for a node whose NodePorts load balancers should not use: it has the label
 	// node.kubernetes.io/exclude-from-external-load-balancers (kubeadm puts it on the control plane), or is being deleted.
 	Excluded bool `json:"Excluded"`
-	// What the CNI wrote into the annotations; nil if it wrote nothing.
+	// The data from each CNI's node annotations, or nil if the node has no such annotations.
 	Flannel *FlannelNode `json:"Flannel"`
 	Calico  *CalicoNode  `json:"Calico"`
 	OVN     *OVNNode     `json:"OVN"`
@@ -37,7 +37,7 @@ type FlannelNode struct {
 	IPv6    FlannelEnd `json:"IPv6"`
 }
 
-// FlannelEnd is where other nodes send the pod traffic of one address family.
+// FlannelEnd is the tunnel endpoint to which other nodes send this node's pod traffic in one IP family.
 type FlannelEnd struct {
 	PublicIP netip.Addr `json:"PublicIP"` // zero where the family is not in use
 	// VNI and MAC describe the node's VXLAN device; both are zero with other backends.
@@ -56,7 +56,7 @@ type OVNNode struct {
 	Subnets   []netip.Prefix `json:"Subnets"`   // node-subnets of the default network
 }
 
-// FromNode makes the trimmed copy of a Node.
+// FromNode converts an API object, and keeps only the fields that headgate reads.
 func FromNode(in *corev1.Node) *Node {
 	out := &Node{
 		Meta:     unversioned(fromMeta(&in.ObjectMeta)),
@@ -121,7 +121,7 @@ func flannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEn
 	return end
 }
 
-// parseUnicastMAC refuses the zero address, too: to a VXLAN device it means every destination.
+// parseUnicastMAC parses a unicast MAC address. It rejects the all-zero address, which a VXLAN device treats as a wildcard.
 func parseUnicastMAC(text string) (mac [6]byte, ok bool) {
 	parts := strings.Split(text, ":")
 	if len(parts) != len(mac) {

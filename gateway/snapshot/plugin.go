@@ -5,18 +5,18 @@ import (
 	"strings"
 )
 
-// Plugin is a Lua file that the administrator of this host has installed. It is not one of Kinds, so that neither a cluster nor a
-// manifest can bring code.
+// Plugin is a Lua plugin that the administrator has installed on this host. It is deliberately not a Kubernetes kind, so that nobody
+// can add code through the cluster or through a manifest.
 type Plugin struct {
 	Name string `json:"Name"`
-	// Origin is the file, or begins with AppliedOrigin.
+	// Origin is the path of the file. For a plugin from `headgate apply`, it begins with AppliedOrigin.
 	Origin string `json:"Origin"`
 	Source string `json:"-"`
-	// Hooks are the names of those that it has, sorted.
+	// Hooks lists the hook functions that the plugin defines, such as "access", sorted.
 	Hooks []string `json:"Hooks"`
-	// Finite is set if it has no loop and no function besides its hooks, so that each hook ends by itself.
+	// Finite is set if the code has no loop and no function besides its hooks, so it cannot run forever.
 	Finite bool `json:"Finite"`
-	// Schema describes its configuration, as an object. It is nil if the plugin takes any.
+	// Schema describes the plugin's configuration. If it is nil, any configuration is accepted.
 	Schema *PluginField `json:"Schema"`
 }
 
@@ -42,7 +42,7 @@ func (s *Snapshot) Plugin(name string) *Plugin {
 	return nil
 }
 
-// WithPlugins returns a copy of s with further plugins and faults. Each plugin replaces the one of its name.
+// WithPlugins returns a copy of s with additional plugins and load errors. A new plugin replaces an existing one of the same name.
 func (s *Snapshot) WithPlugins(plugins []*Plugin, faults []Fault) *Snapshot {
 	if len(plugins)+len(faults) == 0 {
 		return s

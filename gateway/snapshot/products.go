@@ -6,19 +6,20 @@ import (
 	"strings"
 )
 
-// Product is another gateway or ingress controller, with the ways in which its users restrict access. headgate enforces none of
-// them. It reads them so that it does not serve openly what they protect.
+// Product describes another gateway or ingress controller, and the annotations and resources with which its users restrict access.
+// headgate cannot enforce these. It recognizes them in order to fail closed, instead of exposing a protected route after a migration.
 type Product struct {
 	Name string
 	// Prefixes are the prefixes of its annotations.
 	Prefixes []string
-	// Annotations restrict access, or name something that may. "*" at the end matches any rest.
+	// Annotations lists the annotations that restrict access, or reference something that may. A trailing "*" is a wildcard.
 	Annotations []string
-	// Snippets are annotations with directives of nginx, which restrict access or do not.
+	// Snippets lists the annotations that contain nginx directives, which may or may not restrict access.
 	Snippets []string
-	// Warnings keep clients from the backend without checking them: they select an entry point or a private load balancer, or redirect.
+	// Warnings lists the annotations that limit exposure without checking clients: they select an entry point or a private load balancer,
+	// or they redirect.
 	Warnings []string
-	// OfServices are the annotations that count on the Service of a backend.
+	// OfServices lists the annotations that restrict access when they are set on a backend's Service.
 	OfServices []string
 	Policies   []PolicyKind
 	// Filters are the kinds that its annotations, or the ExtensionRef filters of routes, refer to by name.
@@ -27,11 +28,11 @@ type Product struct {
 
 // PolicyKind is a custom resource that attaches to objects of Gateway API, or that they refer to.
 type PolicyKind struct {
-	// APIVersion is the usual one. Any other version of the group is read, too.
+	// APIVersion is the most common version. Any other version of the group is read too.
 	APIVersion, Kind, Resource string
 	// restricts reports whether a spec, without its targets, may keep clients out.
 	restricts func(spec map[string]any) bool
-	// onServices is set if the product's gateway enforces policies that target a Service. For others, that is left to a mesh.
+	// onServices is set if the product's gateway enforces policies that target a Service. Other products leave those to a service mesh.
 	onServices bool
 	// onIngresses is set if a target may be an Ingress.
 	onIngresses bool
@@ -42,7 +43,7 @@ type PolicyKind struct {
 // IngressNginx is the name of the product whose annotations headgate serves on Ingresses.
 const IngressNginx = "ingress-nginx"
 
-// Products is the only list of them. Watches, roles, the reading of manifests and the reference page follow from it.
+// Products lists all known products. The watches, the RBAC roles, the manifest parser and the reference page are derived from it.
 func Products() []Product { return append(ingressControllers(), gatewayControllers()...) }
 
 func ingressControllers() []Product {
@@ -172,7 +173,8 @@ func gatewayControllers() []Product {
 	}}
 }
 
-// hasMoreThan treats any other field as a restriction, even a new or misspelt one, unless it only turns one off.
+// hasMoreThan returns a function for PolicyKind.restricts. Every field that is not in the space-separated list counts as a
+// restriction, even a new or misspelt one. The exception is a field that only disables something, such as {disable: {}}.
 func hasMoreThan(tuning string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		for field, value := range spec {
@@ -185,7 +187,8 @@ func hasMoreThan(tuning string) func(map[string]any) bool {
 	}
 }
 
-// mentions is for kinds that mostly tune, and have their restrictions at any depth. The words are in lower case.
+// mentions returns a function for PolicyKind.restricts that searches the whole spec for any of the lower-case words. It suits kinds
+// that are mostly harmless, but can have a restriction at any depth.
 func mentions(words string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		raw, err := json.Marshal(spec)
@@ -205,7 +208,7 @@ func (p *Product) Has(list []string, annotation string) bool {
 	})
 }
 
-// foreignAnnotations keeps those of a Service that other products enforce.
+// foreignAnnotations returns the annotations of a Service with which other products restrict access.
 func foreignAnnotations(in map[string]string) (out map[string]string) {
 	if len(in) == 0 {
 		return nil

@@ -2,21 +2,22 @@ package snapshot
 
 import "headgate/gateway/jwk"
 
-// Provider is what the daemon knows of an identity provider. Endpoints and Keys are the last good ones, also when Err reports that the
-// newest fetch has failed. The field names are part of the format of providers.json.
+// Provider holds the discovered endpoints and the signing keys of an OIDC or JWT identity provider. If the latest fetch has failed,
+// Err says why, and Endpoints and Keys keep their last good values. The JSON field names are part of the format of providers.json.
 type Provider struct {
-	// ID is that of a provider.Fetch.
+	// ID identifies the fetch job (provider.Fetch) that produced this result.
 	ID        string            `json:"ID"`
 	Endpoints ProviderEndpoints `json:"Endpoints"`
 	Keys      []jwk.Key         `json:"Keys"`
 	// KeysSince is when Keys last changed, in nanoseconds since 1970.
 	KeysSince int64 `json:"KeysSince"`
-	// Origins are the servers that fetches need, as provider.URL.Origin writes them; sorted. The next build finds their upstreams.
+	// Origins lists the servers that the fetch must contact, sorted and in the format of provider.URL.Origin. The next build of the
+	// configuration resolves them to upstreams.
 	Origins []string `json:"Origins"`
 	Err     string   `json:"Err"`
 }
 
-// ProviderEndpoints come from discovery (OpenID Connect Discovery section 3). Keys is the URL at which redirects have ended.
+// ProviderEndpoints are the URLs from OpenID Connect Discovery (section 3). Keys is the JWKS URL after following redirects.
 type ProviderEndpoints struct {
 	Keys          string `json:"Keys"`
 	Authorization string `json:"Authorization"`
@@ -25,7 +26,8 @@ type ProviderEndpoints struct {
 	Revocation    string `json:"Revocation"`
 	EndSession    string `json:"EndSession"`
 
-	// AuthMethods are those of the token endpoint. Offline is set if the provider has the scope offline_access.
+	// AuthMethods lists the client authentication methods of the token endpoint. Offline is set if the provider supports the scope
+	// offline_access.
 	AuthMethods []string `json:"AuthMethods"`
 	Offline     bool     `json:"Offline"`
 }

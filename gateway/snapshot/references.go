@@ -20,9 +20,9 @@ func ServiceOfName(host string) (key Key, certain bool) {
 	return Key{Namespace: labels[1], Name: labels[0]}, len(labels) == 3 || len(labels) == 4 && labels[3] == "cluster.local"
 }
 
-// ServiceMeantBy returns the Service that a DNS name stands for. The Service need not exist, and answer may be nil.
-// A name that is not certain counts only after DNS has reported it as unknown. Otherwise anybody could create a Service that
-// takes the place of a real server such as auth.eu.svc.example.com.
+// ServiceMeantBy returns the key of the Service that a DNS name refers to. The Service need not exist, and resolution may be nil. An
+// ambiguous name counts as a Service only after DNS has reported that it does not exist. Otherwise anybody could create a Service that
+// hijacks a real server such as auth.eu.svc.example.com.
 func ServiceMeantBy(name string, answer *Resolution) (Key, bool) {
 	key, certain := ServiceOfName(name)
 	return key, certain || key != Key{} && answer != nil && answer.Unknown && len(answer.Addresses) == 0

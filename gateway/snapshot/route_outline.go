@@ -13,8 +13,8 @@ type Route interface {
 	Marked() *Marks
 }
 
-// RouteOutline is the part of a route that decides who has access to what. Its texts are only meant to be compared. They are the same
-// with and without the defaults that an API server fills in.
+// RouteOutline summarizes the parts of a route that affect access control, so that two routes or two versions can be compared. Its
+// strings are opaque. They are the same whether or not an API server has filled in the defaults.
 type RouteOutline struct {
 	Parents, Hostnames []string
 	Rules              []RuleOutline
@@ -37,7 +37,7 @@ type outlineFilter struct {
 
 type outlineMatch struct {
 	Path struct{ Type, Value string }
-	// Method is a text in an HTTPRoute, and a mapping in a GRPCRoute.
+	// Method is a string in an HTTPRoute, and an object in a GRPCRoute.
 	Method               any
 	Headers, QueryParams []struct{ Name, Value string }
 }
@@ -95,8 +95,8 @@ func outlineOfRule(matches []outlineMatch, filters []outlineFilter) (rule RuleOu
 	return rule
 }
 
-// ClientValidation has a text for each certificate authority that the Gateway verifies clients with. Like the texts of a RouteOutline,
-// they are only meant to be compared.
+// ClientValidation summarizes the Gateway's client certificate settings, with one string for each port and CA. The strings are opaque,
+// and only meant to be compared.
 func (g *Gateway) ClientValidation() (texts []string) {
 	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
 		return nil

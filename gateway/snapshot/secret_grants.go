@@ -7,7 +7,7 @@ import (
 
 // SecretGrants describes a cluster in which headgate may read Secrets only in the namespaces that an administrator has granted.
 type SecretGrants struct {
-	// Account is the ServiceAccount of the edge hosts.
+	// Account is the ServiceAccount that headgate uses.
 	Account Key `json:"Account"`
 	// Forbidden lists the namespaces that have no grant although an object references one of their Secrets. It is sorted.
 	Forbidden []string `json:"Forbidden"`

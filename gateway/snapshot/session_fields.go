@@ -23,7 +23,7 @@ func renameSessionFields(route map[string]any) (renamed bool) {
 				session["sessionName"] = value
 			case path == "cookie.lifetimeType":
 				session["cookieConfig"] = map[string]any{name: value}
-			case path == "cookie.path" && value == "/": // the default, and the path of all session cookies
+			case path == "cookie.path" && value == "/": // drop it, because headgate always uses this path
 			default:
 				session[path] = value // the decoder reports it as unknown, under its original path
 			}
