@@ -27,23 +27,23 @@ func Kind() filter.Kind {
 
 // Filter says which certificates a route admits.
 type Filter struct {
-	// Authority is a hash of the name of the Secret: 32 hex digits. A worker whose configuration has another one for the host
-	// answers 503. It does not change with the content, so that a new revocation list fails no request.
+	// Authority is a hash of the name of the Secret with the CA, as 32 hex digits. A worker whose nginx.conf has a different CA
+	// for the host responds with 503. The hash ignores the Secret's content, so that a new revocation list does not fail any request.
 	Authority string                   `json:"authority" show:"plain"`
 	Verify    model.ClientVerification `json:"verify" show:"plain"`
 	// Subjects are PCREs. Each must match the subject of the certificate (RFC 2253).
 	Subjects []string `json:"subjects" show:"plain"`
-	// ErrorPage is where clients without a valid certificate are redirected; "" answers 400.
+	// ErrorPage is the URL to which clients without a valid certificate are redirected. If it is "", they get 400.
 	ErrorPage string `json:"errorPage,omitzero" show:"url"`
-	// Pass sends the certificate itself to the peer.
+	// Pass also sends the certificate itself to the backend.
 	Pass bool `json:"pass,omitzero"`
-	// Cleartext serves requests over http, which have no certificate.
+	// Cleartext allows plain HTTP requests, although they have no certificate.
 	Cleartext bool `json:"cleartext,omitzero"`
 }
 
 func (Filter) Kind() string { return "client_certificate" }
 
-// Tighten adds what one object asks for.
+// Tighten merges one Ingress's settings into the filter. The stricter verification mode wins, and subject patterns accumulate.
 func (f *Filter) Tighten(asked *claim.ClientCertificates) {
 	f.Verify = f.Verify.Stricter(asked.Verify)
 	f.ErrorPage = cmp.Or(f.ErrorPage, asked.ErrorPage)

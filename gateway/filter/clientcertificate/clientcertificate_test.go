@@ -8,11 +8,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true}
 	filtertest.Pushes(t, filter.Encode(f), `{"authority":"ab","verify":"on","subjects":["CN=a"],"errorPage":"/help","pass":true,"cleartext":true}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"auth-tls-match-cn":                     filtertest.Match,

@@ -16,7 +16,7 @@ func Kind() filter.Kind {
 	}
 }
 
-// Spec is the block clients.
+// Spec is the block as users write it.
 type Spec struct {
 	Allow []string `json:"allow" doc:"Addresses, networks and countries (ISO 3166-1, such as DE) that are admitted; without it, all are. Write Norway as \"NO\", in quotes."`
 	Deny  []string `json:"deny" doc:"Those that are refused, even if allow lists them. An address that the database does not know is in no country."`
@@ -28,12 +28,12 @@ func (Spec) Doc() string {
 		"The address is that of the connection, or the one that a trusted proxy names. Countries need geoipDatabase on the edge hosts."
 }
 
-// Filter has an entry for each policy. A client must pass all.
+// Filter has one entry for each of the route's policies. A client must pass all entries.
 type Filter struct {
 	List []Entry `json:"list"`
 }
 
-// Entry has at least one of its lists.
+// Entry is the clients block of one policy. At least one of Allow and Deny is set.
 type Entry struct {
 	filter.Origin
 	Allow *List `json:"allow,omitzero"`
@@ -64,6 +64,7 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, nil
 }
 
+// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}

@@ -13,15 +13,17 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for a clients block.
 func TestPushed(t *testing.T) {
 	var w blocktest.World
 	allowed := model.NewClients([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`), fmt.Sprintf(
 		`{"list":[{"policy":"shop/p","allow":{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 2001:db8::1"},"deny":{"countries":"AT"}}]}`, allowed.ID))
-	// The lists of addresses have no name for everybody.
+	// Networks that cover every address become "all" instead of a named list.
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{deny: [0.0.0.0/0, "::/0"]}`), `{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
 }
 
+// Each case is an invalid block in YAML, with a part of the expected error. YAML reads an unquoted NO as false.
 func TestMistakes(t *testing.T) {
 	for text, want := range map[string]string{
 		`{}`:                        "spec.clients: the block is empty",

@@ -13,21 +13,23 @@ import (
 	"headgate/gateway/problem"
 )
 
-// List is a set of clients, for r:client_among. Other blocks of a policy use it, too.
+// List is a set of clients, given by IP networks and countries. In the proxy, r:client_among tests a request against it.
+// Other policy blocks, such as allow, use it too.
 type List struct {
-	// All is set if the networks hold every address. Otherwise Addresses names them, or is "" if there are none.
+	// All is set if the networks cover every address. Otherwise Addresses is the name under which the networks are pushed
+	// to the proxy, or "" if there are none.
 	All       bool   `json:"all,omitzero"`
 	Addresses string `json:"addresses,omitzero" show:"plain"`
-	// Countries has spaces between the codes.
+	// Countries is a space-separated list of country codes.
 	Countries string `json:"countries,omitzero" show:"plain"`
-	// Summary has the first networks, for people.
+	// Summary shows the first few networks, for display.
 	Summary string `json:"summary,omitzero" show:"plain"`
 
 	Networks *model.Clients `json:"-"`
 	Setting  claim.Setting  `json:"-"`
 }
 
-// ReadList reads addresses, networks and countries. It returns nil for a field that is not written, and for one that it refuses.
+// ReadList parses IP addresses, networks and country codes. It returns nil if the field is not set, or if the block is invalid.
 func ReadList(b *filter.Block, field string, entries []string) *List {
 	if entries == nil {
 		return nil
@@ -79,7 +81,8 @@ func Summary(networks []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(networks[:most], " "), len(networks)-most)
 }
 
-// Resolve has the networks pushed. It fails if there are countries and the host has no database. It returns nil for nil.
+// Resolve pushes the networks to the proxy. It fails if the list has countries and this host has no GeoIP database.
+// A nil list stays nil.
 func (l *List) Resolve(env *filter.Env) (*List, error) {
 	if l == nil {
 		return nil, nil
@@ -100,7 +103,7 @@ func (l *List) String() string {
 	return strings.TrimSpace(l.Countries + " " + l.Summary)
 }
 
-// Describe appends the list under a name. The hash of its networks shows a change beyond those that String lists.
+// Describe appends the list to s. It also appends a hash of the networks, which reveals changes that the summary does not show.
 func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l == nil {
 		return s

@@ -1,4 +1,5 @@
-// Package compress implements the EdgePolicy block "compress". nginx does the work, as the profile of a route says.
+// Package compress implements the EdgePolicy block "compress". It has no Lua handler: it only sets nginx's gzip directives
+// in the route's profile, which is the route's set of nginx settings.
 package compress
 
 import (
@@ -24,7 +25,7 @@ func (Spec) Doc() string {
 		"the configuration or a policy further out has turned on."
 }
 
-// Filter is never pushed.
+// Filter carries the setting to Fit. It is never pushed to the proxy.
 type Filter struct {
 	On bool `json:"-"`
 }
@@ -35,10 +36,10 @@ func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.Add("compress", strconv.FormatBool(f.On), "")
 }
 
-// Below this size, gzip saves less than its own header and the chunks cost.
+// Below this size, gzip's header and the chunked encoding cost more bytes than the compression saves.
 const minBytes = 256
 
-// Fit leaves alone what a snippet has set.
+// Fit turns compression on or off in the route's profile. Values that an nginx snippet annotation has set take precedence.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	p := &env.Route.Profile
 	switch t := &p.Tuning; {
@@ -56,7 +57,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return nil, nil
 }
 
-// shrinks leaves out the media types that are compressed already or may be anything, and events, which must not wait in a buffer.
+// shrinks reports whether a media type should be compressed. It excludes formats that are already compressed, generic binary
+// types, and event streams, which must not wait in a buffer.
 func shrinks(mediaType string) bool {
 	switch mediaType {
 	case "*", "text/event-stream", "application/x-ndjson", "application/pdf", "application/octet-stream", "application/x-protobuf",
@@ -66,6 +68,7 @@ func shrinks(mediaType string) bool {
 	return !strings.Contains(mediaType, "woff")
 }
 
+// setOf returns a bit set in which bit i is set if words[i] is chosen.
 func setOf(words []string, chosen func(string) bool) (set model.WordSet) {
 	for i, word := range words {
 		if chosen(word) {

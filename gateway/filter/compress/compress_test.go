@@ -10,6 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
+// fitted applies a compress block ("true" or "false") to a route, and returns the route's resulting nginx settings.
+// fromSnippet holds the settings that a snippet annotation has made before.
 func fitted(t *testing.T, text string, before model.Tuning) model.Profile {
 	t.Helper()
 	env := &filter.Env{Path: &claim.Path{}, Route: &model.Route{Profile: model.Profile{Tuning: before}}}

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// settings hold enable-cors and its companions.
+// settings holds the parsed values of enable-cors and the cors-… annotations.
 type settings struct {
 	Enabled bool
 	Origins annotations.List
@@ -28,7 +28,8 @@ const (
 	maxListBytes = 4096
 )
 
-// fromIngress, unlike ingress-nginx, never turns a list of wrong origins into "*".
+// fromIngress adds the filter if CORS is enabled. Without cors-allow-origin, all origins are allowed.
+// If it has only invalid entries, no origin is allowed, whereas ingress-nginx would allow all.
 func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
 	if !s.Enabled {
@@ -57,7 +58,7 @@ func parseOrigin(word string) (string, error) {
 	return origin, nil
 }
 
-// nameList makes a parse function for a list that becomes the value of a header.
+// nameList returns the Parse function for a comma-separated list of methods or headers that must match pattern.
 func nameList(form *regexp.Regexp, field func(*settings) *string) func(string, *settings) error {
 	return func(value string, into *settings) error {
 		value = strings.Join(strings.Fields(value), " ")

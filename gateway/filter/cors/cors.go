@@ -33,8 +33,11 @@ type Filter struct {
 	Expose      string `json:"expose,omitzero" show:"plain"`
 	Credentials bool   `json:"credentials"`
 	MaxAge      int    `json:"maxAge,string" show:"plain"` // seconds
-	// Strict follows Gateway API instead of ingress-nginx: a wildcard stands for any number of labels, or for a whole host; with
-	// Credentials, each "*" is spelled out; only real preflight requests are answered; and the peer's own CORS headers are removed.
+	// Strict selects the behaviour of Gateway API instead of ingress-nginx:
+	//   - A wildcard in an origin matches any number of labels, or a whole host.
+	//   - With Credentials, each "*" in a response header is replaced by explicit values.
+	//   - Only real preflight requests get a direct response, not every OPTIONS request.
+	//   - The backend's own CORS headers are removed.
 	Strict bool `json:"strict,omitzero"`
 }
 

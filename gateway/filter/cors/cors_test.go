@@ -11,11 +11,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{Origins: []string{"https://a.test"}, Methods: "GET", Headers: "A", Expose: "B", Credentials: true, MaxAge: 5}
 	filtertest.Pushes(t, filter.Encode(f), `{"origins":["https://a.test"],"methods":"GET","headers":"A","expose":"B","credentials":true,"maxAge":"5"}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	const names = `[\w\s\pZ,-]+`
 	grammars := map[string]string{
@@ -32,7 +34,8 @@ func TestHostileValues(t *testing.T) {
 	}
 }
 
-// A list takes any value: only harmless entries may remain, and no mistake allows all origins.
+// cors-allow-origin skips invalid entries instead of rejecting the value. FuzzOrigins checks that the remaining entries
+// contain only harmless characters, and that an invalid value never results in "*".
 func FuzzOrigins(f *testing.F) {
 	for _, pattern := range filtertest.HostileValues() {
 		f.Add(strings.ReplaceAll(pattern, "%s", "https://a.test,b.test"))

@@ -12,11 +12,12 @@ import (
 	"headgate/gateway/filter"
 )
 
-// ruleMaxAge is the default of the CRDs.
+// ruleMaxAge is the default maxAge in the Gateway API CRDs, in seconds.
 const ruleMaxAge = 5
 
 var ruleOrigin = regexp.MustCompile(`^(\*|https?://(\*|(\*\.)?[a-z0-9.-]{1,253})(:[0-9]{1,5})?)$`)
 
+// fromRule validates the CORS filter of an HTTPRoute rule, and adds it to the rule.
 func fromRule(r *filter.Rule, c *gatewayv1.HTTPCORSFilter) {
 	join := func(names []string) string {
 		return filter.Either(slices.Contains(names, "*"), "*", strings.Join(names, ", "))
@@ -36,6 +37,7 @@ func fromRule(r *filter.Rule, c *gatewayv1.HTTPCORSFilter) {
 		if !ruleOrigin.MatchString(origin) {
 			r.Refuse(fmt.Sprintf(".allowOrigins[%d]", i), `%.80q is not an origin; write "*", or one like https://*.example.com:8443`, written)
 		}
+		// Browsers omit the default port in the Origin header.
 		usualPort := filter.Either(strings.HasPrefix(origin, "https:"), ":443", ":80")
 		f.Origins = append(f.Origins, strings.TrimSuffix(origin, usualPort))
 	}

@@ -17,20 +17,21 @@ func Kind() filter.Kind {
 	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "delivery.handler", Shared: []filter.Shared{{Prefix: TLSPrefix, Zero: TLS{}, ShowName: true}}}
 }
 
-// Filter needs Profile.Supervised.
+// Filter holds these settings as they are pushed to the proxy. It only works on a route with Profile.Supervised.
+// RequestMs is the timeout of the whole request, and TryMs the timeout of each try.
 type Filter struct {
-	// TLS is the name of a shared TLS.
+	// TLS is the name under which the backend's TLS settings are pushed.
 	TLS       string `json:"tls,omitzero" show:"plain"`
 	RequestMs int64  `json:"requestMs,omitzero"`
 	TryMs     int64  `json:"tryMs,omitzero"`
-	// Attempts is nil without model.Retries.
+	// Attempts is nil if the route does not configure retries.
 	Attempts  *int     `json:"attempts,omitzero"`
 	BackoffMs int64    `json:"backoffMs,omitzero"`
 	Codes     []uint16 `json:"codes,omitzero"`
 	Session   Session  `json:"session,omitzero"`
 }
 
-// Session is a model.Session.
+// Session is the pushed form of model.Session, the settings for session persistence.
 type Session struct {
 	Name       string        `json:"name" show:"plain"`
 	Key        filter.Secret `json:"sessionKey" show:"hash"`
@@ -71,19 +72,19 @@ func (f Filter) Describe() filter.Settings {
 // TLSPrefix begins the names of shared values of the type TLS.
 const TLSPrefix = "backend-tls-"
 
-// TLS is a model.BackendTLS.
+// TLS is the pushed form of model.BackendTLS, the settings for TLS connections to a backend.
 type TLS struct {
 	ServerName model.HostName `json:"serverName,omitzero" show:"plain"`
 	Unverified bool           `json:"unverified,omitzero"`
 	SystemCA   bool           `json:"systemCA,omitzero"`
 	CA         string         `json:"ca,omitzero" show:"plain"`
-	// Names are like "DNS:a URI:b IP:7f000001".
+	// Names lists the accepted subject alternative names, such as "DNS:a URI:b IP:7f000001".
 	Names string        `json:"names,omitzero" show:"plain"`
 	Chain string        `json:"chain,omitzero" show:"plain"`
 	Key   filter.Secret `json:"key,omitzero" show:"hash"`
 }
 
-// ShareTLS has t pushed and returns its name, or "" for nil.
+// ShareTLS pushes t to the proxy once for all routes, and returns its name. It returns "" for nil.
 func ShareTLS(env *filter.Env, t *model.BackendTLS) string {
 	if t == nil {
 		return ""

@@ -9,6 +9,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for a route's timeouts, retries and session persistence.
 func TestPushed(t *testing.T) {
 	f := New(nil, &model.Delivery{
 		Request: time.Minute, Try: time.Second, Retries: &model.Retries{Attempts: 2, Codes: []uint16{503}, Backoff: time.Second},

@@ -34,24 +34,26 @@ type Filter struct {
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 	// Upstream serves the pages; with "" the gateway sends its own.
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
-	// Standby also gives Upstream the requests of a backend that has no peers.
+	// Standby makes Upstream also serve the route's requests while the route's backend has no endpoints.
 	Standby bool `json:"standby"`
 	// BackendMissing is set if Upstream is the route's backend only because the real one does not exist.
 	BackendMissing bool `json:"missing"`
-	// Guarded keeps requests that the gateway refused away from Upstream, because it is the application itself, or a protected one.
+	// Guarded is set if Upstream is the application itself, or another Service with access control.
+	// Requests that the gateway has denied must then not be sent to it for an error page.
 	Guarded bool `json:"guarded"`
 
-	// Service is the standby. With "", the configuration decides who serves the pages.
+	// Service is the value of the annotation default-backend. If it is "", the setting errorBackend serves the pages.
 	Service string        `json:"-"`
 	Setting claim.Setting `json:"-"`
-	// OwnOnly lets the errors of peers pass.
+	// OwnOnly replaces only errors that the gateway generates, and passes the backend's error responses through.
 	OwnOnly bool `json:"-"`
 }
 
 func (Filter) Kind() string   { return "error_pages" }
 func (Filter) Optional() bool { return true }
 
-// Resolve never closes the route: without the Service of its pages, a path is still served.
+// Resolve finds the Service for the pages, and enables error pages in the route's profile.
+// It never fails: if that Service is missing, the path is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	r := env.Route
 	service := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}

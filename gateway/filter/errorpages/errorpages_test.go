@@ -7,11 +7,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{Statuses: "404", Upstream: "shop/web/80", Standby: true}
 	filtertest.Pushes(t, filter.Encode(f), `{"statuses":"404","upstream":"shop/web/80","standby":true,"missing":false,"guarded":false}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"custom-http-errors":             `([45]\d\d|[\s\pZ,])+`,

@@ -34,10 +34,10 @@ func (Spec) Doc() string {
 	return "Pages that replace the errors of backends and of the gateway, including refusals and maintenance. The status stays."
 }
 
-// Pages answers errors with texts that the proxy holds itself.
+// Pages is the filter that replaces error responses with static pages from a ConfigMap. The proxy keeps the pages in memory.
 type Pages struct {
 	filter.Origin
-	// Pages names the shared Texts.
+	// Pages is the name under which the Texts are pushed to the proxy.
 	Pages    string         `json:"pages" show:"plain"`
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 
@@ -52,7 +52,7 @@ type Texts struct {
 	Pages []Page `json:"pages"`
 }
 
-// Page is one of them.
+// Page is one entry of the ConfigMap, such as "404.html".
 type Page struct {
 	Name string `json:"name" show:"plain"`
 	Text string `json:"text"`
@@ -68,7 +68,7 @@ func readPages(b *filter.Block, s *Spec) {
 func (Pages) Kind() string   { return "pages" }
 func (Pages) Optional() bool { return true }
 
-// Resolve uses every valid page, whatever is wrong with the others.
+// Resolve reads the pages from the ConfigMap. Invalid entries only cause warnings, as long as there is at least one page.
 func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 	configMap, err := env.LargeConfigMap(p.ConfigMap, p.Setting)
 	if err != nil {
@@ -106,7 +106,8 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 
 var pageName = regexp.MustCompile(`^([45](?:\d\d|xx))\.(?:html|json)$`)
 
-// statusesOf lists the statuses that a key has the page for. Each costs a location in nginx.conf, so a class stands for its registered ones.
+// statusesOf returns the statuses that a key such as "404.html" or "5xx.json" covers, or nil for an invalid key.
+// "4xx" and "5xx" cover only the registered status codes, because each status needs a location in nginx.conf.
 func statusesOf(key string) []int {
 	switch parts := pageName.FindStringSubmatch(key); {
 	case parts == nil:
@@ -122,7 +123,8 @@ func statusesOf(key string) []int {
 	return nil
 }
 
-// Fit adds to the statuses of custom-http-errors and of snippets, and obeys them if they leave the errors of backends alone.
+// Fit adds the pages' statuses to those that custom-http-errors or a snippet has set for the route.
+// If those annotations pass the backend's errors through, the pages do so too.
 func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	r := env.Route
 	if env.Path.GRPC || r.Elsewhere() {

@@ -11,10 +11,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// withPages returns a fake cluster with a ConfigMap named "pages".
 func withPages(pages map[string]string) *blocktest.World {
 	return &blocktest.World{ConfigMaps: map[string]map[string]string{"pages": pages}}
 }
 
+// The pages are pushed to the proxy as one shared value, to which the filter refers by name. Invalid JSON is kept with a warning,
+// and keys that name no usable status are ignored.
 func TestPushedPages(t *testing.T) {
 	w := withPages(map[string]string{"404.html": "gone", "5xx.json": "{", "499.html": "", "index.html": ""})
 	pushed, name := w.Pushed(t, PagesKind(), `{configMap: pages}`), ""
@@ -36,6 +39,7 @@ func TestMistakesInPages(t *testing.T) {
 	}
 }
 
+// Each case maps the route's settings from annotations to its settings after a policy has added a page for 503.
 func TestPagesBesideAnnotations(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}: {ErrorPages: "503", InterceptErrors: true},

@@ -1,5 +1,5 @@
-// Package forward implements the EdgePolicy block "forward", which gives claims to the backend as headers. It is a check, because a
-// backend trusts these headers: without the filter, a client could write them. It does no I/O.
+// Package forward implements the EdgePolicy block "forward", which passes the user's identity claims to the backend as headers.
+// It counts as access control and fails closed, because backends trust these headers, and without the filter a client could forge them.
 package forward
 
 import (
@@ -28,7 +28,7 @@ func (Spec) Doc() string {
 	return "Headers for the backend, each with the claim that it holds, such as X-User: email. What a client sends under these names is always removed."
 }
 
-// Filter has an entry for each policy, the outermost first.
+// Filter has one entry for each of the route's policies, from the most general to the most specific.
 type Filter struct {
 	List []Entry `json:"list"`
 }
@@ -36,18 +36,18 @@ type Filter struct {
 // Entry is the block of one policy.
 type Entry struct {
 	filter.Origin
-	// Headers are the name of a header and that of a claim.
+	// Headers lists pairs of a header's name and a claim's name, such as {"X-User", "email"}.
 	Headers [][2]string `json:"headers" show:"plain"`
 }
 
 var (
 	headerName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]{0,127}$`)
-	// The gateway writes these, or needs what the client has sent.
+	// reserved matches the headers that the gateway sets itself, or whose original value it needs.
 	reserved = regexp.MustCompile(`^(authorization|cookie|host|connection|keep-alive|te|trailer|upgrade|expect|proxy|cdn-loop|content-length|transfer-encoding|` +
 		`x-request-id|x-real-ip|x-scheme|x-(original-)?forwarded-(for|host)|x-forwarded-(port|proto|scheme))$`)
 )
 
-// MaySet reports whether a name is that of a header which a policy may fill in for the backend.
+// MaySet reports whether a policy may set the named header in requests to the backend.
 func MaySet(name string) bool {
 	return headerName.MatchString(name) && !reserved.MatchString(strings.ToLower(name))
 }
@@ -78,7 +78,7 @@ func read(b *filter.Block, spec *Spec) {
 	b.Add(Filter{List: []Entry{entry}})
 }
 
-// NoClaim takes the place of the claim for a header that is only removed. A policy cannot name such a claim.
+// NoClaim is the claim name for a header that is only removed. Users cannot write it in a policy.
 const NoClaim = ""
 
 // Removing returns a filter that removes headers from the client's request, and sets none.
@@ -92,7 +92,7 @@ func Removing(origin filter.Origin, names []string) Filter {
 
 func (Filter) Kind() string { return "forward" }
 
-// Behind implements filter.Merger.
+// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}

@@ -7,11 +7,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for a forward block, which maps request headers to identity claims.
 func TestPushed(t *testing.T) {
 	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `{X-User: email, X-Forwarded-Groups: realm_access.roles}`),
 		`{"list":[{"policy":"shop/p","headers":[["X-Forwarded-Groups","realm_access.roles"],["X-User","email"]]}]}`)
 }
 
+// Each case is an invalid block in YAML, with a part of the expected error.
 func TestMistakes(t *testing.T) {
 	for written, want := range map[string]string{
 		`{}`:                         "no header is named",

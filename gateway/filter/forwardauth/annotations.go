@@ -19,7 +19,7 @@ const (
 	defaultCacheTimes = "200 202 401 5m"
 )
 
-// settings hold auth-url and its companions.
+// settings holds the parsed values of auth-url and the related annotations.
 type settings struct {
 	Server
 	RedirectParam   string
@@ -27,7 +27,7 @@ type settings struct {
 	NoGlobal        bool
 }
 
-// Proofs cover Annotations.
+// Proofs lists, for each annotation, how it differs from ingress-nginx and which test covers it.
 func Proofs() []filter.Proof {
 	return []filter.Proof{
 		{Names: "auth-keepalive-share-vars", Test: "TestRegistry", Difference: filter.NoEffect},
@@ -40,7 +40,8 @@ func Proofs() []filter.Proof {
 	}
 }
 
-// FromIngress returns the server that an Ingress names, or else that of the administrator, or nil.
+// FromIngress returns the authentication server for an Ingress: its own auth-url, or else the administrator's globalAuth.
+// It returns nil if neither applies. If globalAuth applies but is invalid, the Ingress fails closed.
 func FromIngress(in *filter.Ingress) *Server {
 	s := ServerOf(in.Values)
 	setting := in.Setting(authURLName)
@@ -63,7 +64,7 @@ func FromIngress(in *filter.Ingress) *Server {
 	return s
 }
 
-// ServerOf puts the annotations together. It returns nil without a URL.
+// ServerOf builds a Server from the parsed annotations. It returns nil if auth-url is not set.
 func ServerOf(v *annotations.Values) *Server {
 	asked := annotations.Get[settings](v)
 	if asked.URL == nil {
@@ -74,6 +75,7 @@ func ServerOf(v *annotations.Values) *Server {
 	if asked.RequestRedirect != "" {
 		s.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(asked.RequestRedirect)}}, s.Headers...)
 	}
+	// A zero in any of the three settings disables keepalive.
 	if slices.Contains(s.Keepalive[:], 0) {
 		s.Keepalive = [3]int64{}
 	}
@@ -85,7 +87,7 @@ func ServerOf(v *annotations.Values) *Server {
 	return &s
 }
 
-// Annotations are auth-url and its companions.
+// Annotations declares auth-url and the related annotations.
 func Annotations() []annotations.Annotation {
 	const mostIdle, mostRequests = 1024, 1_000_000
 	words := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}

@@ -17,9 +17,10 @@ import (
 // maxTimeout is how long ingress-nginx waits for an authentication server.
 const maxTimeout = time.Minute
 
-// Server is that of auth-url: 2xx admits a request, 401 and 403 refuse it, and anything else ends in 500.
+// Server describes an external authentication server, as configured by the annotation auth-url. The proxy calls it for each
+// request. A 2xx response admits the request, 401 and 403 deny it, and any other response results in 500.
 type Server struct {
-	// The first five are as in model.Remote.
+	// Upstream, Class, TLS, Host and Target are the resolved URL; see model.Remote.
 	Upstream  model.UpstreamID `json:"upstream,omitzero" show:"plain"`
 	Class     *model.ClassName `json:"class,omitzero" show:"plain"`
 	TLS       bool             `json:"tls"`
@@ -27,17 +28,20 @@ type Server struct {
 	Target    model.Template   `json:"target" show:"url"`
 	Method    string           `json:"method" show:"plain"`
 	TimeoutMs int64            `json:"timeoutMs"`
-	// Headers are names and Templates for the request to the server. A later one replaces an earlier one, and "" removes the header.
+	// Headers lists [name, template] pairs for the request to the server. A later pair overrides an earlier one with the same name,
+	// and an empty template removes the header.
 	Headers [][2]string `json:"headers" show:"headers"`
-	// Copied are copied from the server's answer to the request. What the client sent under these names is removed.
+	// Copied lists the headers that are copied from the server's response to the backend request.
+	// The client's own headers of these names are removed.
 	Copied []string `json:"copied" show:"plain"`
-	// Kept are headers of the answer for model.Program.FromAuth. They are in lower case, with "_" for "-".
+	// Kept lists the response headers that snippets read with auth_request_set (model.Program.FromAuth).
+	// The names are in lower case, with "_" instead of "-".
 	Kept []string `json:"kept,omitzero" show:"plain"`
 	// SignIn is where clients are redirected instead of getting 401.
 	SignIn model.Template `json:"signIn,omitzero" show:"url"`
 	// AlwaysSetCookie passes the server's cookies to the client with errors, too.
 	AlwaysSetCookie bool `json:"alwaysCookie"`
-	// Relays gives the client the answers from 300 to 499 as they are. Only a policy sets it.
+	// Relays passes the server's responses with a status from 300 to 499 to the client unchanged. Only a policy can set it.
 	Relays bool `json:"relays,omitzero"`
 	// Keepalive is indexed by the constants below. The zero value keeps no connection.
 	Keepalive [3]int64 `json:"keepalive,omitzero"`
@@ -49,25 +53,26 @@ type Server struct {
 	URLSetting, HeadersSetting claim.Setting `json:"-"`
 }
 
+// The indexes of Server.Keepalive.
 const (
-	idleConnections = iota // for each worker and peer
-	requestsEach           // on one connection
+	idleConnections = iota // per worker and endpoint
+	requestsEach
 	idleMs
 )
 
-// Cache says which requests share an answer of the server. The zero value caches nothing.
+// Cache configures the caching of the server's responses. The zero value disables it.
 type Cache struct {
 	Key model.Template `json:"key" show:"value"`
-	// Scope is a hash of the object, the path and the settings. Answers are never shared between scopes.
+	// Scope is a hash of the Ingress, the path and the settings. Responses are never shared between scopes.
 	Scope string `json:"scope"`
-	// Times are a status, or 0 for any, and for how many milliseconds its answers are kept. They are searched in order.
+	// Times lists [status, TTL in milliseconds] pairs. The first match applies, and the status 0 matches any response.
 	Times [][2]int64 `json:"times"`
 }
 
-// defaultServer is what auth-url means without its companions.
+// defaultServer returns the settings that apply if only auth-url is set.
 func defaultServer() Server { return Server{Method: "GET", Keepalive: [3]int64{128, 1000, 60_000}} }
 
-// NewServer makes the server of a policy. The error is about signIn, which may be "".
+// NewServer creates the Server for an EdgePolicy. It only fails if signIn is invalid. signIn may be "".
 func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 	s := defaultServer()
 	s.URL = url
@@ -111,13 +116,14 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	return &s, nil
 }
 
-// allHeaders puts those of the ConfigMap in front.
+// allHeaders returns the headers from the ConfigMap, followed by s.Headers, which therefore take precedence.
 func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
 	configMap, err := env.ConfigMap(s.HeadersFrom, s.HeadersSetting)
 	if err != nil {
 		return nil, err
 	}
-	headers, err := filter.Once(env, configMap, s.URL, func() (headers [][2]string, _ error) { // each list of own headers has its own URL
+	// The result also depends on s.Headers. The pointer s.URL stands for them in the cache key, because both are parsed together.
+	headers, err := filter.Once(env, configMap, s.URL, func() (headers [][2]string, _ error) {
 		for _, name := range slices.Sorted(maps.Keys(configMap.Data)) {
 			header, err := model.ParseTemplateHeader(name, configMap.Data[name])
 			if err != nil {
@@ -157,7 +163,8 @@ func (s Server) Describe() filter.Settings {
 		Derived("cache of auth-url", s.Cache.Scope)
 }
 
-// describeClass says whose route answers a URL that leads to this gateway, if there are several classes.
+// describeClass names the class whose route serves the URL. That only applies if the URL points to this gateway,
+// and the gateway has several classes.
 func (s *Server) describeClass() string {
 	switch {
 	case s.Class == nil:

@@ -23,7 +23,7 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter admits a request if all its servers do.
+// Filter implements Gateway API's ExternalAuth. It admits a request only if every server approves it.
 type Filter struct {
 	Checks []Check `json:"checks"`
 }
@@ -33,16 +33,17 @@ func (f Filter) ReadsBody() bool {
 	return slices.ContainsFunc(f.Checks, func(c Check) bool { return c.MaxBodyBytes > 0 })
 }
 
-// Check asks one server.
+// Check describes the call to one authentication server.
 type Check struct {
 	call.Call
 	GRPC bool `json:"grpc"`
-	// Prefix goes before the path over HTTP. It is percent-encoded and does not end in a slash.
+	// Prefix is prepended to the request's path with the HTTP protocol. It is percent-encoded and does not end in a slash.
 	Prefix string `json:"prefix,omitzero" show:"plain"`
-	// Headers are sent to the server, and Copied are taken from its answer over HTTP. They are in lower case; none means all.
+	// Headers lists the request headers that are sent to the server. Copied lists the headers that are copied from the server's
+	// HTTP response to the backend request. The names are in lower case, and an empty list means all headers.
 	Headers []string `json:"headers" show:"plain"`
 	Copied  []string `json:"copied" show:"plain"`
-	// MaxBodyBytes is 0 if the body is not sent. Otherwise a larger one is refused.
+	// MaxBodyBytes is 0 if the request body is not sent. Otherwise, a request with a larger body is rejected.
 	MaxBodyBytes int `json:"maxBody,omitzero"`
 }
 
@@ -71,6 +72,8 @@ func fromRule(r *filter.Rule, a *gatewayv1.HTTPExternalAuthFilter) {
 	r.Add(Filter{[]Check{check}})
 }
 
+// Behind implements filter.Merger. It appends this filter's checks to the earlier ones. Each new check sees the request
+// as the earlier filters have changed it.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	all, _ := model.FilterOf[Filter](before)
 	all.Checks = slices.Clip(all.Checks)

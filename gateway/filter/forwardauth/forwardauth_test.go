@@ -9,6 +9,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for an ExternalAuth filter. Profiles()[2] is HTTP/2 over TLS.
 func TestPushed(t *testing.T) {
 	f := Filter{[]Check{{
 		Call: call.Call{
@@ -21,6 +22,7 @@ func TestPushed(t *testing.T) {
 		`"after":1,"path":{"to":"/new","prefix":"/old"},"grpc":false,"prefix":"/check","headers":["a"],"copied":["b"],"maxBody":9}]}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"auth-always-set-cookie":     filtertest.Boolean,

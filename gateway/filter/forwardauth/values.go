@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// withReturnAddress adds the URL of the request as a parameter, unless there is one of that name. Like ingress-nginx it appends it
-// behind a fragment too, where single-page applications read it.
+// withReturnAddress appends the request's URL to the sign-in URL as the query parameter param, unless that is already set.
+// As in ingress-nginx, it is appended even after a fragment, where single-page applications read it.
 func withReturnAddress(signIn model.Template, param string) model.Template {
 	if signIn == "" {
 		return ""
@@ -35,7 +35,8 @@ func withReturnAddress(signIn model.Template, param string) model.Template {
 var signInURL = regexp.MustCompile(`^(/|(https?|\$\{(scheme|pass_access_scheme)\})://[^/ ])[^ ]*$`)
 
 func parseSignIn(value string) (model.Template, error) {
-	t, err := model.ParseTemplate(value, "auth_resp_err", "auth_resp_failcount", "auth_resp_jwt") // Vouch Proxy documents these
+	// these variables appear in Vouch Proxy's documented setup
+	t, err := model.ParseTemplate(value, "auth_resp_err", "auth_resp_failcount", "auth_resp_jwt")
 	if err == nil && !signInURL.MatchString(string(t)) {
 		err = errors.New("the value is not a valid URL; write one that begins with http://, https://, $scheme:// or /, without spaces")
 	}
@@ -66,6 +67,7 @@ func parseResponseHeaders(value string) ([]string, error) {
 	return names, nil
 }
 
+// parseSnippet converts the nginx directives of auth-snippet to [name, template] pairs of request headers.
 func parseSnippet(value string) (pairs [][2]string, _ error) {
 	headers, err := snippet.AuthHeaders(value)
 	for _, h := range headers {
@@ -79,7 +81,8 @@ var (
 	timePart  = regexp.MustCompile(`([0-9]+)([A-Za-z]+)`)
 )
 
-// parseCacheTimes reads arguments of nginx's proxy_cache_valid.
+// parseCacheTimes parses a list in the syntax of nginx's proxy_cache_valid, such as "200 202 10m, 401 30s".
+// It returns [status, milliseconds] pairs.
 func parseCacheTimes(value string) ([][2]int64, error) {
 	const maxBytes = 256
 	var times [][2]int64
@@ -100,7 +103,7 @@ func parseCacheTimes(value string) ([][2]int64, error) {
 	return times, nil
 }
 
-// nginxTime adds up a time such as "1h 30m", to at most a year.
+// nginxTime parses a duration such as "1h 30m", and caps it at one year.
 func nginxTime(text string) time.Duration {
 	const day, year = 24 * time.Hour, 365 * 24 * time.Hour
 	units := map[string]time.Duration{"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": year}

@@ -13,7 +13,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Edit is an action, the name of a header, which is a token, and a literal value without control characters.
+// Edit is one change as {action, header name, value}, such as {"set", "X-Env", "prod"}.
+// The name is a valid HTTP token, and the value is a literal without control characters.
 type Edit = [3]string
 
 // The actions.
@@ -23,16 +24,16 @@ const (
 	Remove = "remove"
 )
 
-// Edits are what the filters of Gateway API ask for. NewEdits makes them.
+// Edits holds the changes of Gateway API's RequestHeaderModifier or ResponseHeaderModifier filters. Create it with NewEdits.
 type Edits struct {
 	// List is applied in order.
 	List []Edit `json:"edits,omitzero" show:"edits"`
-	// Summary is the list without its values, and ID its hash.
+	// Summary lists the actions and names without the values, which may be secret. ID is a hash of the whole list.
 	Summary string `json:"summary,omitzero" show:"plain"`
 	ID      string `json:"id,omitzero"`
 }
 
-// NewEdits completes a list that is not empty.
+// NewEdits computes the Summary and ID for a non-empty list.
 func NewEdits(list []Edit) Edits {
 	summary := make([]string, len(list))
 	for i, edit := range list {
@@ -41,7 +42,7 @@ func NewEdits(list []Edit) Edits {
 	return Edits{list, strings.Join(summary, ", "), filter.Hash(filter.Append([]byte(`"edits":`), list))}
 }
 
-// describe names the settings of a message: "request" or "response".
+// describe lists header changes as settings for display. direction is "request" or "response".
 func describe(message string, edits Edits, set [][2]string) (s filter.Settings) {
 	if name := message + "HeaderModifier"; edits.List != nil {
 		s = s.Add(name, edits.Summary, "").Secret("values of "+name, filter.HashPrefix+edits.ID)
@@ -52,13 +53,14 @@ func describe(message string, edits Edits, set [][2]string) (s filter.Settings) 
 	return s
 }
 
-// The limits of the CRDs.
+// The limits from the Gateway API CRDs.
 const (
 	maxEdits     = 16
 	maxEditBytes = 4096
 )
 
-// readEdits leaves out the headers that describe a connection or the end of a message, and those that are reserved.
+// readEdits validates a header modifier, and returns its edits in the order remove, set, add. It skips, with a warning,
+// hop-by-hop and framing headers, and the headers in reserved.
 func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string) []Edit {
 	reserved = append(reserved, "connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade")
 	removed := make([]gatewayv1.HTTPHeader, len(h.Remove))
@@ -87,7 +89,7 @@ func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string
 	return edits
 }
 
-// readEdit never quotes the value, which may be a token.
+// readEdit validates one edit. Its errors never quote the value, which may be a secret.
 func readEdit(r *filter.Rule, field, action string, h gatewayv1.HTTPHeader) Edit {
 	r.Token(field, string(h.Name))
 	r.AtMost(field+".value", len(h.Value), maxEditBytes)

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// RequestKind describes Request.
+// RequestKind registers the filter Request.
 func RequestKind() filter.Kind {
 	return filter.Kind{
 		Zero: Request{}, Access: filter.Open, Module: "headers.request", Skippable: true,
@@ -24,20 +24,23 @@ func RequestKind() filter.Kind {
 	}
 }
 
-// Request changes the headers of the request to the peer. Edits of those with a model.HeaderVariable need Tuning.Headers.
+// Request is the filter that changes the headers of the request to the backend. To edit a header that nginx sets from
+// a variable (see model.HeaderVariable), the route's profile must also have Tuning.Headers.
 type Request struct {
 	Edits
-	// Set holds names and Templates, which may contain model.Captures.
+	// Set holds [name, template] pairs from annotations. A template may refer to the path's capture groups, such as $1.
 	Set [][2]string `json:"set" show:"headers"`
-	// Connection is sent unless the request asks for an upgrade; "" sends none.
+	// Connection is the value of the Connection header, except in upgrade requests. If it is "", the header is not sent.
 	Connection string `json:"connection,omitzero" show:"plain"`
 }
 
 func (Request) Kind() string { return "request_headers" }
 
-// Optional is false with edits, because the backend may trust a header that they set.
+// Optional reports whether the route may be served without this filter. With edits it may not, because the backend
+// might trust a header that they set.
 func (f Request) Optional() bool { return len(f.List) == 0 }
 
+// Behind implements filter.Merger. It appends this filter's edits to those of an earlier Request filter.
 func (f Request) Behind(before []model.Filter) filter.Filter {
 	first, found := model.FilterOf[Request](before)
 	if !found {
@@ -68,7 +71,7 @@ func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 func requestFromIngress(in *filter.Ingress) {
 	f := annotations.Get[Request](in.Values)
 	if in.Values.RewriteTarget.Text == "" {
-		f.Set = nil
+		f.Set = nil // x-forwarded-prefix only applies together with rewrite-target
 	}
 	if f.Set != nil || f.Connection != "" {
 		in.Add(f)
