@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// parseCIDRs parses a space-separated list. "-" gives nil (not configured), whereas "" gives an empty list.
 func prefixes(text string) []netip.Prefix {
 	if text == "-" {
 		return nil
@@ -19,7 +20,8 @@ func prefixes(text string) []netip.Prefix {
 	return all
 }
 
-// TestClients asks lists of both families who is let in, at the ends of their networks.
+// Each case has the allowed CIDRs, the denied CIDRs, addresses that must be admitted, and addresses that must be rejected.
+// Most addresses lie at the boundary of a network.
 func TestClients(t *testing.T) {
 	for name, c := range map[string]struct{ allow, deny, in, out string }{
 		"nobody is kept out": {"-", "-", "0.0.0.0 255.255.255.255 :: 2001:db8::1", ""},
@@ -55,18 +57,18 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// TestClientsShared: the same addresses have one ID, however they are written; others have another one.
+// Lists of the same addresses must have the same ID, however their CIDRs are written. The test also checks Intersect and nil lists.
 func TestClientsShared(t *testing.T) {
 	one := model.NewClients(prefixes("10.0.0.0/8 192.0.2.0/24"), nil)
 	if same := model.NewClients(prefixes("192.0.2.0/25 10.0.0.0/9 192.0.2.128/25 10.128.0.0/9 10.1.0.0/16"), nil); same.ID != one.ID {
-		t.Errorf("%s and %s", one.ID, same.ID)
+		t.Errorf("equal lists have the IDs %s and %s", one.ID, same.ID)
 	}
 	if other := model.NewClients(prefixes("10.0.0.0/8"), nil); other.ID == one.ID {
 		t.Error("two lists share an ID")
 	}
 	both := one.Within(model.NewClients(nil, prefixes("10.1.0.0/16")))
 	if both.Holds(netip.MustParseAddr("10.1.0.1")) || !both.Holds(netip.MustParseAddr("10.2.0.1")) || both.Holds(netip.MustParseAddr("1.1.1.1")) {
-		t.Errorf("%+v", both)
+		t.Errorf("wrong intersection: %+v", both)
 	}
 	var everybody *model.Clients
 	if everybody.Within(one) != one || one.Within(nil) != one || !everybody.Holds(netip.MustParseAddr("1.1.1.1")) {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// The proxy and the stored state know hosts by these texts, and lists of routes are in their order.
+// The text of a HostKey is stored on disk and sent to nginx, so it must survive a round trip, and keys must sort like their texts.
+// A text is a hostname, optionally followed by a listener ID. "n/g/l" stands for namespace/gateway/listener.
 func TestHostKeysKeepTheirTextsAndOrder(t *testing.T) {
 	texts := []string{"", "*.a", "*.a/n/g/l", "/n/g/l", "a", "a-b", "a.b", "a.b/n/g/l", "a/n/g/l", "a/n/g/l/set", "a/n/h/l", "a0", "ab/n/g/l"}
 	for _, x := range texts {
@@ -19,6 +20,7 @@ func TestHostKeysKeepTheirTextsAndOrder(t *testing.T) {
 			}
 		}
 	}
+	// "a.b" sorts between "a" and "a/n/g/l". BeforeListeners must skip it, and find the first listener that has the host "a".
 	hosts := []*Host{{Name: "a"}, {Name: "a.b"}, {Name: "a", Listener: "n/g/l"}}
 	if at, _ := FindHost(hosts, HostName("a").BeforeListeners()); at != 2 {
 		t.Errorf("the hosts of listeners begin at %d, want 2", at)

@@ -20,6 +20,7 @@ func TestParseHostName(t *testing.T) {
 			t.Errorf("ParseHostName(%q) = %q, %v, want %q", in, string(got), err, string(want))
 		}
 	}
+	// Each invalid name maps to a text that its error must contain. \u212a is the Kelvin sign, which Unicode lowercases to "k".
 	for in, hint := range map[string]string{
 		"10.0.0.1": "address", "::1": "address", "fe80::1%eth0": "address", "a.example.": "without the dot",
 		".": "without the dot", "a..b": "empty", ".a": "empty", "*": "wildcard", "*.": "empty", "**.a": "wildcard",

@@ -8,6 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
+// Each regex maps to the lower-case prefix that all its matches must start with. "" means that no prefix is certain.
+// Many cases hide a "(" in an escape, a class or a comment, so that a naive parser would miss the top-level "|" after it.
 func TestLiteralStart(t *testing.T) {
 	for pattern, want := range map[string]string{
 		"/":                     "/",
@@ -47,6 +49,7 @@ func TestLiteralStart(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
 		}
+		// The first length bytes of the pattern, without their backslashes, must spell the same prefix.
 		written := regexp.MustCompile(`\\(.)`).ReplaceAllString(strings.TrimPrefix(pattern[:length], inCase), "$1")
 		if strings.ToLower(written) != got {
 			t.Errorf("%s: its first %d bytes write %q", pattern, length, written)
@@ -54,6 +57,8 @@ func TestLiteralStart(t *testing.T) {
 	}
 }
 
+// Joins reports whether a regex can be combined with others by "|". Back references, named or counted groups,
+// options and malformed patterns must prevent that.
 func TestJoins(t *testing.T) {
 	for pattern, want := range map[string]bool{
 		"/a|/b": true, "/[a-z]{2}/x(/|$)(.*)": true, "(?-i)/a(?:/|\\z)": true, "/a(?=b)(?<!c)": true, `/a\(`: true,
@@ -66,7 +71,7 @@ func TestJoins(t *testing.T) {
 	}
 }
 
-// TestPropertyWhatMatchesBeginsWithTheLiteral: a pattern that is passed over could not have matched.
+// The router skips a regex if the path lacks its literal prefix. That is safe only if every matching path has the prefix.
 func TestPropertyWhatMatchesBeginsWithTheLiteral(t *testing.T) {
 	pieces := []string{"/", "a", "B", ".", `\.`, "(", ")", "(?:", "|", "[", "]", "^", "[^", "?", "*", "+", "{2}", `\d`, `\(`, `\|`, `\]`, "-", "$"}
 	paths := rapid.SliceOfN(rapid.SampledFrom([]string{"/", "a", "A", "b", ".", "(", "|", "]", "1"}), 0, 6)

@@ -14,8 +14,9 @@ func TestParseCiphers(t *testing.T) {
 			t.Errorf("%q: %q, %v", good, got, err)
 		}
 	}
+	// These lists are malformed, contain nginx syntax, or exceed the limit of 2,048 bytes.
 	for _, bad := range []string{
-		"", ":", "A::B", "A:", "HIGH;", "HIGH}", "a b", "$x", `"`, "'", "\\", "A\n", "@X", "@SECLEVEL=9", "!", "A+", "+", "é", strings.Repeat("A", 2049), // nginx reads 4 KiB of a word
+		"", ":", "A::B", "A:", "HIGH;", "HIGH}", "a b", "$x", `"`, "'", "\\", "A\n", "@X", "@SECLEVEL=9", "!", "A+", "+", "é", strings.Repeat("A", 2049),
 	} {
 		if got, err := ParseCiphers(bad); !errors.Is(err, ErrCiphers) || got != "" {
 			t.Errorf("%q: %q, %v", bad, got, err)
@@ -23,6 +24,7 @@ func TestParseCiphers(t *testing.T) {
 	}
 }
 
+// A cipher list is written into nginx.conf without quotes, so an accepted list may contain only harmless characters.
 func FuzzParseCiphers(f *testing.F) {
 	f.Add("HIGH:!aNULL")
 	f.Add("HIGH;daemon on")
@@ -49,6 +51,7 @@ func TestParseFastCGIParam(t *testing.T) {
 			t.Errorf("%s=%q: %+v, %v", c.name, c.value, got, err)
 		}
 	}
+	// Each pair of name and value must be rejected.
 	for _, c := range [][2]string{
 		{"", "x"}, {"a", "x"}, {"1A", "x"}, {"A B", "x"}, {"A;", "x"}, {strings.Repeat("A", 200), "x"},
 		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri"}, {"A", "/$uri$http_cookie"}, {"A", "a\nb"}, {"A", "a\x00"}, {"A", "a\x7f"}, {"A", "\xff"},
@@ -65,6 +68,7 @@ func TestParseFastCGIParam(t *testing.T) {
 	}
 }
 
+// Each backend protocol and TLS identity needs its own keepalive pool. The map's keys are the expected pool names.
 func TestPool(t *testing.T) {
 	for want, p := range map[string]Profile{
 		"":                      {Protocol: ProtocolHTTP, Buffering: true},

@@ -4,14 +4,15 @@ import (
 	"strings"
 )
 
-// MaxReplacements is how many texts a route can replace in response bodies.
+// MaxReplacements limits the number of text substitutions that a route can apply to response bodies.
 const MaxReplacements = 16
 
-// Tuning is the part of a Profile that only snippets and filters ask for. It holds numbers and flags, never their text. A zero field inherits.
+// Tuning holds the nginx directives of a location that only snippets and filters can set. It has only numbers and flags,
+// so that no text from a user reaches nginx.conf. A zero field inherits the global setting.
 type Tuning struct {
-	// Headers lets Rules replace the headers that have a HeaderVariable.
+	// Headers lets a snippet override the request headers that nginx.conf sets (see HeaderVariable).
 	Headers bool `json:"Headers"`
-	// Replace lets Rules replace text in response bodies: the first occurrence, or with ReplaceAll each.
+	// Replace lets a snippet substitute text in response bodies. Only the first occurrence is replaced, unless ReplaceAll is set.
 	Replace          bool `json:"Replace"`
 	ReplaceAll       bool `json:"ReplaceAll"`
 	KeepLastModified bool `json:"KeepLastModified"`
@@ -22,9 +23,9 @@ type Tuning struct {
 	GzipVary     Toggle  `json:"GzipVary"`
 	GzipLevel    uint32  `json:"GzipLevel"`
 	GzipMinBytes uint32  `json:"GzipMinBytes"`
-	GzipTypes    WordSet `json:"GzipTypes"`   // of GzipTypeWords
-	GzipProxied  WordSet `json:"GzipProxied"` // of GzipProxiedWords
-	// SkippedRules are IDs of ModSecurity rules, as pairs of first and last: "1-1 5-9 ".
+	GzipTypes    WordSet `json:"GzipTypes"`   // a subset of GzipTypeWords
+	GzipProxied  WordSet `json:"GzipProxied"` // a subset of GzipProxiedWords
+	// SkippedRules lists ranges of ModSecurity rule IDs to disable, such as "1-1 5-9 ".
 	SkippedRules string `json:"SkippedRules"`
 }
 
@@ -51,7 +52,7 @@ func (s WordSet) Of(words []string) []string {
 	return chosen
 }
 
-// GzipTypeWords lists the media types that a route can have compressed. New ones go to the end.
+// GzipTypeWords lists the media types that a route may compress. Append new types at the end, because a WordSet stores positions.
 func GzipTypeWords() []string {
 	return strings.Fields(`* text/html text/plain text/css text/csv text/xml text/javascript text/js text/json text/markdown text/calendar
 		text/vcard text/vtt text/cache-manifest text/event-stream text/x-component text/x-js text/x-cross-domain-policy text/vnd.rim.location.xloc
@@ -69,8 +70,8 @@ func GzipProxiedWords() []string {
 	return strings.Fields("off expired no-cache no-store private no_last_modified no_etag auth any")
 }
 
-// HeaderVariable returns the variable through which Rules replace a request header that nginx.conf sets, or "" for
-// any other name.
+// HeaderVariable returns the nginx variable through which a snippet overrides a request header that nginx.conf sets.
+// It returns "" if nginx.conf does not set that header.
 func HeaderVariable(name string) string {
 	switch name = strings.ToLower(name); name {
 	case "host":

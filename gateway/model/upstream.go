@@ -8,42 +8,42 @@ import (
 	"headgate/internal/sorted"
 )
 
-// UpstreamID names an upstream: "namespace/service/port", followed by "#" and a hash of its policy where
-// that is not the default one: two Ingresses may balance the same Service in different ways.
+// UpstreamID names an upstream as "namespace/service/port". Two Ingresses may balance the same Service differently,
+// so an upstream with non-default settings also has "#" and a hash of those settings.
 type UpstreamID string
 
 // Compare orders IDs as texts.
 func (id UpstreamID) Compare(o UpstreamID) int { return strings.Compare(string(id), string(o)) }
 
-// Upstream is a set of peers that serve the same thing, and how requests are shared among them. The zero
-// value of each policy means the default that its type documents.
+// Upstream holds the endpoints (peers) of one Service port, and the settings for balancing requests among them.
+// The zero value of a setting means the default that its type documents.
 type Upstream struct {
 	ID        UpstreamID
 	Algorithm Algorithm
-	// Hash is what ConsistentHash hashes: the parts are joined. Empty parts of all kinds: the peer is chosen at random.
+	// Hash lists the parts that ConsistentHash joins into its key. If all of them are empty for a request, a random peer is chosen.
 	Hash []HashPart
 	// Subset, when > 0, makes ConsistentHash choose a group of that many peers and then one of them at random.
 	Subset int
 	// SameEndpoints makes ConsistentHash pick the peers that ingress-nginx picks, and writes Cookie as ingress-nginx reads it.
 	SameEndpoints bool `json:",omitzero"`
-	// Cookie binds clients to peers by a cookie; nil does not. It goes before Algorithm.
+	// Cookie enables sticky sessions by cookie, unless it is nil. It takes precedence over Algorithm.
 	Cookie *Cookie
-	// ClientIP binds clients to peers by their address until they were idle for so long (Service
-	// sessionAffinity: ClientIP, timeoutSeconds); 0 does not. Cookie goes before it.
+	// ClientIP enables sticky sessions by client IP, and is their idle timeout (the Service's sessionAffinity). 0 disables them.
+	// Cookie takes precedence.
 	ClientIP  time.Duration
 	Limits    Limits
 	Ejection  Ejection
 	Budget    RetryBudget
-	SlowStart time.Duration // a new or returned peer gets its full share after so long; 0: at once
+	SlowStart time.Duration // the time in which a new or recovered peer ramps up to its full share; 0 means at once
 	Check     *HealthCheck  // active health checks, run by the daemon; nil: none
 	Peers     []Peer        // sorted by address; empty: 503
-	// Reserve is set where the draining peers stand in for one that may be out of reach: it is left alone after a few failures,
-	// although it is the only other one.
+	// Reserve is set if the draining peers are fallbacks for a single regular peer that may be unreachable.
+	// That peer can then be ejected after a few failures, even though it is the only regular peer.
 	Reserve bool
-	// Outside is set where some peers need not be pods: requests to them may come back to the gateway.
+	// Outside is set if some peers may not be pods, so that a request could loop back to the gateway.
 	Outside bool
-	// Reconnect, when > 0, is how long a connection may take before a new one is tried, to the same peer if there is no other. A few of
-	// these count neither as tries nor against the retry budget. Retransmitted SYNs would all go to the same dead pod.
+	// Reconnect, if it is positive, is a short connect timeout after which the proxy opens a new connection, to the same peer if there is
+	// no other. Retransmitted SYNs would all reach the same dead pod. The first few reconnects do not count as retries.
 	Reconnect time.Duration
 	// Pods maps the address of a NodePort peer to the only pod behind it. Affinity uses the pod's address, so that sticky sessions survive
 	// when headgate stops using the NodePort, for example after an overlapping cluster was removed.
@@ -54,7 +54,7 @@ type Upstream struct {
 	Clusters *Clusters `json:",omitempty"`
 }
 
-// SeesEnds reports whether the proxy must see the end of each request to balance this upstream.
+// NeedsLogPhase reports whether Lua must run at the end of each request to balance this upstream.
 func (u *Upstream) SeesEnds() bool {
 	return u.Algorithm == LeastConnections || u.Algorithm == PowerOfTwo || u.Algorithm == EWMA ||
 		u.Limits != (Limits{}) || !u.Ejection.Off
@@ -73,7 +73,7 @@ const (
 	ConsistentHash   Algorithm = "chash"       // by Upstream.Hash
 )
 
-// HashPart is a piece of what is hashed: a literal, or a value of the request.
+// HashPart is one part of a hash key: either a literal, or a value from the request.
 type HashPart struct {
 	Kind HashKind `json:"Kind"`
 	Name string   `json:"Name"` // of the variable (without "$"), header (lower case), cookie or argument; or the literal itself
@@ -91,14 +91,14 @@ const (
 	HashArgument HashKind = "argument"
 )
 
-// Cookie is a sticky cookie, as ingress-nginx has it.
+// Cookie configures a sticky session cookie that works as in ingress-nginx.
 type Cookie struct {
 	Name string `json:"Name"` // a token (RFC 6265 section 4.1.1); "" means INGRESSCOOKIE
 	// Persistent never moves a session while its peer is there; otherwise (balanced) the cookie holds a
 	// random key of a consistent hash, and new peers take their share of the sessions.
 	Persistent bool `json:"Persistent"`
-	// Key keys the hash that names a peer in a persistent cookie, which therefore does not reveal its address. Every
-	// host must have the same; "" means the ID of the upstream, which can be guessed.
+	// Key is the secret for the hash that identifies a peer in a persistent cookie without revealing its address.
+	// All gateway hosts must use the same key. "" means the upstream's ID, which can be guessed.
 	Key    string `json:"Key"`
 	Path   string `json:"Path"`   // "" means Route.CookiePath
 	Domain string `json:"Domain"` // "" leaves it out
@@ -108,11 +108,11 @@ type Cookie struct {
 	SameSite SameSite      `json:"SameSite"`
 	// ConditionalSameSiteNone leaves SameSite=None out for clients that misread it.
 	ConditionalSameSiteNone bool `json:"ConditionalSameSiteNone"`
-	// Secure is nil for "when the request came over https".
+	// If Secure is nil, the attribute is set whenever the request came over HTTPS.
 	Secure *bool `json:"Secure"`
-	// ChangeOnFailure binds the session to the peer that answered when its own failed.
+	// ChangeOnFailure moves the session to another peer when its original peer fails.
 	ChangeOnFailure bool `json:"ChangeOnFailure"`
-	// Mark (hex digits) begins the values of a canary, whose cookie has the same name as that of its main upstream.
+	// Mark is a hex prefix for the cookie values of a canary, which uses the same cookie name as its main upstream.
 	Mark string `json:"Mark,omitzero"`
 	// Port is the port of the backend as the Ingress writes it, if that is not the number in the UpstreamID. The cookies of
 	// ingress-nginx depend on it.
@@ -129,29 +129,29 @@ const (
 	SameSiteStrict SameSite = "Strict"
 )
 
-// Limits bound what is in flight; 0 means no limit.
+// Limits are concurrency limits. 0 means no limit.
 type Limits struct {
 	// PeerRequests bounds the requests in flight to one peer, over all workers of this proxy.
 	PeerRequests uint32 `json:"PeerRequests"`
-	// Queue is how many requests may wait, in all workers together, for a peer below its bound; 0 answers 503 at once.
+	// Queue is how many requests, across all workers, may wait for a peer with a free slot. With 0, such a request gets 503 at once.
 	Queue uint32 `json:"Queue"`
-	// QueueTimeout is how long one waits; 0 means 1 s.
+	// QueueTimeout is the longest time that a request waits in the queue; 0 means 1 s.
 	QueueTimeout time.Duration `json:"QueueTimeout"`
 	// Requests bounds the requests in flight to the whole upstream (circuit breaker): those above get 503.
 	Requests uint32 `json:"Requests"`
 }
 
-// Ejection is passive health: a peer that fails again and again gets no requests for a while. Never more
-// than half of the peers of an upstream are out: beyond that all are used (panic).
+// Ejection configures passive health checks: a peer that fails repeatedly gets no requests for a while.
+// If more than half of the peers would be ejected, all peers are used again (panic mode).
 type Ejection struct {
-	// Off turns it off.
+	// Off disables ejection.
 	Off bool `json:"Off"`
-	// Failures is how many in a row eject a peer; 0 means 3. Connect errors and time-outs count, and answers of Statuses.
+	// Failures is the number of consecutive failures that eject a peer; 0 means 3. Connect errors, timeouts and Statuses count.
 	Failures uint16 `json:"Failures"`
 	// Base is the first back-off, doubled with each ejection, up to Max, with jitter; 0 means 5 s and 300 s.
 	Base time.Duration `json:"Base"`
 	Max  time.Duration `json:"Max"`
-	// Statuses (400–599, sorted) of answers that count as failures; none by default.
+	// Statuses are the sorted response codes (400–599) that count as failures. By default there are none.
 	Statuses []uint16 `json:"Statuses"`
 }
 
@@ -164,17 +164,17 @@ type RetryBudget struct {
 	Unlimited bool `json:"Unlimited"`
 }
 
-// HealthCheck asks each peer of an upstream whether it is well. Zero values mean the defaults in brackets.
+// HealthCheck configures active health checks of each peer. A zero field means the default in brackets.
 type HealthCheck struct {
 	Protocol Protocol      `json:"Protocol"`      // ProtocolHTTP, ProtocolHTTPS (not verified) or ProtocolTCP
-	Port     uint16        `json:"Port,omitzero"` // [that of the peer]
-	Path     string        `json:"Path"`          // of HTTP ["/"]
+	Port     uint16        `json:"Port,omitzero"` // [the peer's port]
+	Path     string        `json:"Path"`          // for HTTP ["/"]
 	Host     string        `json:"Host"`          // Host header of HTTP [the address]
 	Interval time.Duration `json:"Interval"`      // 1 s to 1 h [10 s]
 	Timeout  time.Duration `json:"Timeout"`       // 50 ms to Interval [1 s]
 	Rise     uint8         `json:"Rise"`          // successes that bring a peer back [2]
 	Fall     uint8         `json:"Fall"`          // failures that take it out [3]
-	Statuses []StatusRange `json:"Statuses"`      // of HTTP that are well [200–399]
+	Statuses []StatusRange `json:"Statuses"`      // the HTTP statuses that mean healthy [200–399]
 }
 
 // StatusRange is a range of HTTP statuses, both ends included.

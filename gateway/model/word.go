@@ -7,8 +7,8 @@ import (
 
 var plainWord = regexp.MustCompile(`^[\w./*-]{0,40}$`)
 
-// QuoteWord is for messages about a text that should be a name or a keyword. Anything but one word is not quoted: it may be
-// "X-Key: secret" or "user:password" in the wrong place.
+// QuoteWord quotes user input for an error message, if it is a single short word. Anything else becomes "the text",
+// because it may be a misplaced secret such as "X-Key: secret" or "user:password".
 func QuoteWord(text string) string {
 	if plainWord.MatchString(text) {
 		return strconv.Quote(text)

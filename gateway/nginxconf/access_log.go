@@ -1,7 +1,7 @@
 package nginxconf
 
-// accessLogs writes ingress-nginx's format, or JSON. Queries are left out, of the request and of the referer:
-// they carry tokens, codes and addresses. Requests of a route that asks for it are left out by $headgate_log.
+// writeAccessLog configures the access log in ingress-nginx's format, in JSON, or in a custom format. The built-in formats omit the query
+// of the request and of the referer, because queries carry tokens and personal data. A route can opt out by setting $headgate_log to 0.
 func (c conf) accessLogs(w *writer) {
 	if !c.hasAccessLog {
 		w.lines("access_log off;", "")
@@ -20,8 +20,8 @@ func (c conf) accessLogs(w *writer) {
 	w.lines("")
 }
 
-// verdictVariables declares who sent a request, and why a policy has refused it. Policies set both; see telemetry/verdicts.lua.
-// Without a policy, the user is the name in the Authorization header, as in nginx.
+// declareVerdictVariables declares variables for the authenticated user and for the reason why a policy has rejected the request.
+// Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header, as in nginx.
 func (c conf) verdictVariables(w *writer) {
 	if c.marksMissingValues() {
 		w.lines(`map $remote_user $headgate_user { default $remote_user; "" -; }`)

@@ -2,9 +2,11 @@ package nginxconf
 
 import "path/filepath"
 
-// ACMESocket belongs to the daemon (component/acme). It lies beside the folder of the control socket, which is the proxy's.
+// ACMESocket is the daemon's socket, to which the proxy hands TLS-ALPN-01 challenge connections.
+// It is one level above the folder of the control socket, because that folder belongs to the proxy.
 const ACMESocket = "acme.sock"
 
+// writeACMESettings adds the ACME settings to the Lua configuration table in nginx.conf.
 func (c conf) acme(w *writer) {
 	if c.settings.ACME {
 		w.lines("acme = true,")

@@ -2,9 +2,10 @@ package nginxconf
 
 import "slices"
 
-// autoHTTP declares the argument of proxy_pass for profiles that use the scheme of the client's connection. The router chooses a
-// TLS pool. For http the pool's name is replaced, because a pool must not mix connections with and without TLS; a request target
-// after the name is kept.
+// writeAutoHTTP declares $headgate_auto, the proxy_pass argument for routes that use TLS to the backend only if the client used TLS.
+//
+// The Lua router always sets $hg_pool to a TLS keepalive pool, optionally followed by a request target. A pool must not mix connections
+// with and without TLS. So for plain HTTP, the maps replace the pool's name and keep the target.
 func (c conf) autoHTTP(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.AutoHTTP }) {
 		return

@@ -7,8 +7,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Cache avoids rendering again after a change that is only pushed: each profile takes a fraction of a millisecond. The zero value
-// is ready. It is not safe for concurrent use.
+// Cache remembers the last rendered nginx.conf. Most changes, such as a new endpoint, do not affect that file, and rendering costs a
+// fraction of a millisecond per location. The zero value is ready to use. It is not safe for concurrent use.
 type Cache struct {
 	from   *renderInput
 	config Config

@@ -2,10 +2,11 @@ package nginxconf
 
 import "slices"
 
-// callsSocket receives the requests that Lua itself makes and that need HTTP/2 or verified TLS (calls.lua).
+// callsSocket receives the outgoing requests of Lua filters that need HTTP/2 or verified TLS. nginx then proxies them (calls.lua).
 const callsSocket = "calls.sock"
 
-// callsServer has the locations of the profiles with Calls. Lua has written all headers of these requests.
+// writeCallsServer writes the internal server for callsSocket. It has one location for each profile (set of proxy settings) that
+// is marked with Calls. Lua supplies all headers of these requests.
 func (c conf) callsServer(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Calls }) {
 		return
@@ -31,7 +32,7 @@ func (c conf) callsServer(w *writer) {
 	}, "server")
 }
 
-// largerHeaders makes room for a request that the gateway has lengthened.
+// writeLargerHeaderBuffers raises the header limits of an internal server, because the gateway may have made the request longer.
 func (c conf) largerHeaders(w *writer) {
 	w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)), formatSize(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
 }

@@ -6,16 +6,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// Lua keeps the Ingress classes apart, so nginx.conf normally does not mention them. The exception is a host with a handshake of its
-// own, such as one that asks for client certificates. nginx selects that handshake by address and server name, so the addresses of
-// each class then need servers of their own.
+// Lua separates the Ingress classes, so nginx.conf normally does not mention them. The exception is a host with its own TLS settings,
+// such as client certificates. nginx selects those settings by address and server name, so each class's addresses then need their own
+// server blocks.
 
 // classOf returns the class that a configured listener is reserved for, or "".
 func (c conf) classOf(l model.Listener) model.ClassName {
 	return c.settings.Classes.At(l.Address.Addr())
 }
 
-// classListeners are the https listeners on the addresses of classes. Their connections arrive through a socket for all addresses.
+// classListeners returns an extra HTTPS listener for each address of a class. These listeners share the wildcard listener's socket.
 func (c conf) classListeners() []model.Listener {
 	if len(c.hostTLS.servers) == 0 {
 		return nil

@@ -8,10 +8,11 @@ import (
 
 const badGateway, gatewayTimeout = 502, 504
 
-// errorStatuses are those that lead from a profile to an error page. A 502 may stand for a time-out (see refusedRetry).
+// errorStatuses returns the statuses that need an error_page directive in the profile's location. A page for 504 also needs 502,
+// because nginx reports a timeout as 502 when the Lua balancer declines to retry.
 func (p profile) errorStatuses() []int {
 	statuses := p.ErrorPages.List()
-	if p.Supervised { // these two lead to a retry, and Lua sends their page after the last one
+	if p.Supervised { // here 502 and 504 trigger a retry, and Lua sends the error page after the last retry
 		return slices.DeleteFunc(statuses, func(s int) bool { return s == badGateway || s == gatewayTimeout })
 	}
 	if slices.Contains(statuses, gatewayTimeout) && !slices.Contains(statuses, badGateway) {
@@ -22,13 +23,13 @@ func (p profile) errorStatuses() []int {
 
 func errorLocation(status int) value { return join{literal("@headgate_error_"), number(status)} }
 
-// errorPages writes where the errors of a profile with filters go.
+// writeErrorPages writes the error_page directives of a location that runs filters.
 func errorPages(w *writer, p profile) {
 	statuses := p.errorStatuses()
 	for _, status := range statuses {
 		errorPage(w, status)
 	}
-	// With interception, this would also replace a 502 that a peer sent.
+	// This handler recovers the real status after a declined retry. With InterceptErrors, it would also replace a backend's own 502.
 	if !p.InterceptErrors && !slices.Contains(statuses, badGateway) {
 		w.lines("error_page 502 = @headgate_refused_steps;")
 	}
@@ -49,7 +50,8 @@ func interceptErrors(w *writer, p profile) {
 	}
 }
 
-// errorLocations writes one location for each status in use, because nginx loses the status in the internal redirect.
+// writeErrorLocations writes the locations that fetch custom error pages. Each status needs its own location,
+// because nginx loses the status in the internal redirect.
 func (c conf) errorLocations(w *writer) {
 	var statuses []int
 	for _, p := range c.profiles {

@@ -20,8 +20,8 @@ func (l Layout) ExplainSocket(s model.Scheme) string {
 // explainedSocket is the backend of every explained request. It reports what a real backend would receive.
 const explainedSocket = "explained.sock"
 
-// explainServers writes a copy of each listener's server, with the same router phase, certificate phase and body limits. Only the
-// backend differs, and the copy does not wait for a body that is announced but not sent.
+// writeExplainServers writes one server per scheme for `headgate explain`, with the same routing, certificates and body limits as a real
+// listener. It forwards to a fake backend, and does not wait for a body that is announced but never sent.
 func (c conf) explainServers(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.explained.text}, literal("max_fails=0"))
@@ -31,6 +31,7 @@ func (c conf) explainServers(w *writer) {
 			c.explainServer(w, s)
 		}
 	}
+	// This is the fake backend.
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.explained.text})
 		w.lines(

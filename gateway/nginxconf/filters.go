@@ -2,10 +2,12 @@ package nginxconf
 
 import "slices"
 
-// runFilters is the phase in which the filters of a route see its requests (route/filters.lua).
+// runFilters is the directive that runs a route's filters, such as CORS or authentication (route/filters.lua).
+// The Lua code calls filters "steps".
 const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 
-// filterPhases writes what a location needs for routes with filters.
+// writeFilterPhases writes the Lua phases of a profile's location. A profile is a set of proxy settings that routes share,
+// and p.Steps says whether those routes have filters.
 func (c conf) filterPhases(w *writer, p profile) {
 	if !p.Steps {
 		c.bufferingPhase(w, p)
@@ -21,16 +23,17 @@ func (c conf) filterPhases(w *writer, p profile) {
 	errorPages(w, p)
 }
 
-// responsePhases belong in every location in which a request with filters can end. They replace those of the server.
+// writeResponsePhases writes the header filter and log phases, which override the server's phases.
+// Every location in which a request with filters can end needs them.
 func (c conf) responsePhases(w *writer) { c.responsePhasesWith(w, "") }
 
-// responsePhasesWith adds a call to the end of the header filter.
+// writeResponsePhasesWith is like writeResponsePhases, but appends a Lua call to the header filter.
 func (c conf) responsePhasesWith(w *writer, call literal) {
 	c.headerFilter(w, "headgate.filter_steps() "+call)
 	w.lines("log_by_lua_block { headgate.log_steps() }", "lua_transform_underscores_in_response_headers off;")
 }
 
-// bodyFilter costs a call of Lua for each piece of a response, so only the profiles that need it have it.
+// writeBodyFilter adds the body filter only if the profile needs it, because it costs a Lua call for each chunk of a response.
 func bodyFilter(w *writer, p profile) {
 	if p.BodyFilter {
 		w.lines("body_filter_by_lua_block { return headgate.filter_body() }")
@@ -49,7 +52,8 @@ func (c conf) filterLocations(w *writer) {
 	c.errorLocations(w)
 }
 
-// plainSteps names the profile that only adds the phases of filters to the default one. The router serves some of its requests itself.
+// writePlainFilterProfile tells Lua which profile differs from the default only by having filters.
+// For that profile, the router can often run the filters itself and skip the internal redirect.
 func (c conf) plainSteps(w *writer) {
 	plain := c.settings.DefaultProfile
 	plain.Steps = true
@@ -62,6 +66,7 @@ func (c conf) hasFilters() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
 }
 
+// mayHashPasswords reports whether any route may check passwords. Profiles with only Gateway API filters (p.Filters) never do.
 func (c conf) mayHashPasswords() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps && !p.Filters })
 }

@@ -9,14 +9,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// firewall holds the validated ModSecurity settings of a profile.
+// firewall holds the validated ModSecurity settings of a profile, which is one nginx location.
 type firewall struct {
 	module        path
 	rules         []path
 	transactionID name
 }
 
-// newFirewall returns nil for a profile without ModSecurity. module and rules are those of the Layout.
+// newFirewall returns nil if ModSecurity is disabled. module is the path of the nginx module, and rules is a ":"-separated list of files.
 func newFirewall(asked model.Firewall, module, rules string) (*firewall, error) {
 	if !asked.Enabled {
 		return nil, nil
@@ -43,15 +43,15 @@ func newFirewall(asked model.Firewall, module, rules string) (*firewall, error) 
 
 func (p profile) inspects() bool { return p.firewall != nil }
 
-// loadFirewall loads the module only while it is used: its handlers see every request.
+// loadFirewall loads the module only if a profile uses it, because its handlers slow down every request.
 func (c conf) loadFirewall(w *writer) {
 	if at := slices.IndexFunc(c.profiles, profile.inspects); at >= 0 && !slices.Contains(c.modules, c.profiles[at].firewall.module) {
 		w.directive("load_module", c.profiles[at].firewall.module)
 	}
 }
 
-// firewallRules writes the rules once for all locations: each copy of the Core Rule Set would take about 20 MiB. The package's own
-// modsecurity.conf is not used, because it writes whole requests, with their credentials, to a folder that is not ours.
+// writeFirewallRules writes the rules once for all locations, because each copy of the Core Rule Set takes about 20 MiB. We do not use the
+// distribution's modsecurity.conf, which logs whole requests, including credentials, to a folder that headgate does not manage.
 func (c conf) firewallRules(w *writer) {
 	if !slices.ContainsFunc(c.profiles, profile.inspects) {
 		return
@@ -70,9 +70,9 @@ func (c conf) firewallRules(w *writer) {
 		w.lines("modsecurity_rules '" + rule + "';")
 	}
 	if at := slices.IndexFunc(c.profiles, func(p profile) bool { return p.inspects() && p.Firewall.CoreRules }); at >= 0 {
-		includes := join{literal("'")} // in one directive, so that the rules see the defaults of their setup
+		includes := join{literal("'")} // one directive, so that the setup file's defaults apply to the rule files
 		for _, file := range c.profiles[at].firewall.rules {
-			includes = append(includes, literal("Include "), name(file.text), literal(`\n`)) // a pattern in quotes is not expanded
+			includes = append(includes, literal("Include "), name(file.text), literal(`\n`)) // unquoted, so that globs are expanded
 		}
 		w.directive("modsecurity_rules", append(includes, literal("'")))
 	}
@@ -89,7 +89,7 @@ func (c conf) inspect(w *writer, p profile) {
 	}
 	w.lines("modsecurity on;", "modsecurity_rules 'SecRuleEngine "+engine+"';")
 	if !p.Firewall.CoreRules {
-		w.lines("modsecurity_rules 'SecRuleRemoveById 900000-9999999';")
+		w.lines("modsecurity_rules 'SecRuleRemoveById 900000-9999999';") // the IDs of the Core Rule Set
 	}
 	if id := p.firewall.transactionID; id != "" {
 		w.directive("modsecurity_transaction_id", join{literal(`"`), id, literal(`"`)})
@@ -100,5 +100,5 @@ func (c conf) inspect(w *writer, p profile) {
 	} else if c.stderr {
 		log = literal("stderr")
 	}
-	w.directive("error_log", log, literal("info")) // the level at which the module reports what it finds
+	w.directive("error_log", log, literal("info")) // ModSecurity logs its findings at this level
 }

@@ -6,6 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// forwardingHeaders lists the headers, such as X-Forwarded-User, that only a trusted proxy may send.
 func forwardingHeaders() []name {
 	var names []name
 	for _, h := range model.ForwardingHeaders() {
@@ -14,7 +15,7 @@ func forwardingHeaders() []name {
 	return names
 }
 
-// forwardingSwitches says what forwarding.lua removes, and whether anybody may send it.
+// writeForwardingSettings tells forwarding.lua which headers to remove, and which proxies are trusted.
 func (c conf) forwardingSwitches(w *writer) {
 	assignNames(w, "forwarding", forwardingHeaders())
 	var trusted []name
@@ -30,9 +31,9 @@ func (c conf) forwardingSwitches(w *writer) {
 	}
 }
 
-// cleared removes the forwarding headers if no proxy is trusted. Setting a header to "" costs nothing per request, because nginx
-// looks up each header anyway. If some clients are trusted, or a location sets its own headers, Lua removes them instead: a
-// variable for each would slow down all requests, and gRPC has no room for so many headers.
+// clearedForwardingHeaders returns the forwarding headers with empty values, which makes nginx remove them at no cost per request.
+// This works only if no proxy is trusted and the location sets no headers of its own. Otherwise Lua removes them, because one variable
+// per header would slow down all requests, and gRPC has no room for so many headers.
 func cleared() []header {
 	var headers []header
 	for _, h := range forwardingHeaders() {
@@ -41,8 +42,8 @@ func cleared() []header {
 	return headers
 }
 
-// clientPort returns the port that clients of a listener connect to. If no listener of the scheme has the published port,
-// something in between forwards it to this listener, so the published port is returned.
+// clientPort returns the port that clients use to reach a listener. If no listener is bound to the published port, we assume
+// port forwarding, for example from 443 to 8443, and return the published port.
 func (c conf) clientPort(l model.Listener) number {
 	published := c.settings.HTTPPort
 	if l.Scheme == model.HTTPS {
@@ -57,8 +58,8 @@ func (c conf) clientPort(l model.Listener) number {
 	return number(published)
 }
 
-// forwardedPorts declares the port that the client of a trusted proxy used: the forwarded port, else the port of the forwarded
-// host, else the default of the forwarded scheme. $headgate_port is the port that backends get for any client.
+// declareForwardedPort declares $headgate_port, the client's port as reported to backends. Behind a trusted proxy, it comes from
+// X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto.
 func (c conf) forwardedPorts(w *writer) {
 	w.block(func() {
 		w.lines("default $server_port;")

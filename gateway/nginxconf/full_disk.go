@@ -6,8 +6,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// outgrows reports whether a chunked body can exceed its disk space, and nginx's 500 for that can be turned into 507. Error pages
-// of the route take precedence, and interception would also replace the 500 of a peer.
+// needsFullDiskPage reports whether a profile's location must turn nginx's 500 into 507 when a chunked request body runs out of disk
+// space.
+// Small or streamed bodies cannot run out. A route's own error page for 500 takes precedence, and with InterceptErrors
+// the handler would also catch a backend's 500.
 func (c conf) outgrows(p profile) bool {
 	const internalError = 500
 	return c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.Streams() &&
@@ -19,11 +21,12 @@ func (c conf) fullDisk(w *writer, p profile) {
 		return
 	}
 	if !p.Steps {
-		w.lines(refusedPage) // a level with one error_page inherits none
+		w.lines(refusedPage) // repeat the server's error_page, which a location with its own does not inherit
 	}
 	w.lines("error_page 500 = @headgate_failed;")
 }
 
+// writeFullDiskLocation writes the location in which Lua finds out whether a 500 was caused by a lack of disk space.
 func (c conf) fullDiskLocation(w *writer) {
 	if !c.outgrows(c.standard) && !slices.ContainsFunc(c.profiles, c.outgrows) {
 		return

@@ -7,8 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// servers writes one server for each configured listener. Those of Gateways share one where only the address differs, because each
-// repeats all profiles.
+// writeServers writes one server block for each listener from headgate.yaml. Listeners of Gateways (OpenedBy is set) share a block
+// if they differ only in their IP address, because every block repeats all locations.
 func (c conf) servers(w *writer) {
 	var groups [][]model.Listener
 	places := map[model.Listener]int{}
@@ -36,15 +36,16 @@ func (c conf) servers(w *writer) {
 	}
 }
 
-// sharesSocket reports whether the connections of a Gateway's or a class's listener come through the socket for all addresses. Any
-// socket option would make nginx bind another one, and fail.
+// sharesSocket reports whether a listener of a Gateway or an Ingress class uses the socket of a wildcard listener on the same port.
+// Its listen directive must then have no socket options, because nginx would try to bind a second socket and fail.
 func (c conf) sharesSocket(l model.Listener) bool {
 	return (l.OpenedBy != "" || c.classOf(l) != "") && slices.ContainsFunc(c.listeners, func(other model.Listener) bool {
 		return other.Address != l.Address && other.Covers(l.Address)
 	})
 }
 
-// gatewayPorts lists for Lua the ports that serve no Ingress. Lua needs them even before the push that follows a reload.
+// gatewayPorts lists the addresses that serve only Gateways. They go into nginx.conf, because Lua needs them right after a reload,
+// before the daemon has sent the new routes.
 func (c conf) gatewayPorts() []name {
 	var all []name
 	for _, l := range c.listeners {
@@ -55,7 +56,7 @@ func (c conf) gatewayPorts() []name {
 	return all
 }
 
-// seesHellos reports whether a listener of a Gateway needs the ClientHello phase.
+// needsClientHelloPhase reports whether a Gateway has a TLS listener or verifies client certificates.
 func seesHellos(g *model.Gateways) bool {
 	return g != nil && slices.ContainsFunc(g.Listeners, func(l *model.PortListener) bool { return l.Stream || l.Clients != nil })
 }

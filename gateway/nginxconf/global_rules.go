@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// ruleSwitches tells Lua what to run before the router (global_rules.lua).
+// writeGlobalRuleSettings tells global_rules.lua which of the rules for all hosts it must run before routing.
 func (c conf) ruleSwitches(w *writer) {
 	if c.settings.Rules.SeesRequests() {
 		w.lines("request_rules = true,")
@@ -28,7 +28,7 @@ func (c conf) ruleSwitches(w *writer) {
 	}
 }
 
-// headerFilter writes the header filter phase, if anything needs it. last are the calls of the location itself.
+// writeHeaderFilter writes the header filter phase, if anything needs it. locationCalls is Lua code that runs after the global calls.
 func (c conf) headerFilter(w *writer, last literal) {
 	var calls literal
 	if c.settings.StrictAnswers {
@@ -42,14 +42,14 @@ func (c conf) headerFilter(w *writer, last literal) {
 	}
 }
 
-// formatsUse reports whether a format has a variable whose name begins with prefix.
+// formatsUse reports whether the custom log format or a globally configured header uses a variable that starts with prefix.
 func (c conf) formatsUse(prefix string) bool {
 	uses := func(h model.FormatHeader) bool { return h.Value.Uses(prefix) }
 	return c.hasAccessLog && c.http.LogFormat.Uses(prefix) || slices.ContainsFunc(c.http.RequestHeaders, uses) ||
 		c.settings.Rules != nil && slices.ContainsFunc(c.settings.Rules.ResponseHeaders, uses)
 }
 
-// formatVariables declares the variables that only formats need.
+// declareFormatVariables declares the variables that exist only for the custom log format and for globally configured headers.
 func (c conf) formatVariables(w *writer) {
 	if c.formatsUse(model.RouteVariable) {
 		var all literal
@@ -57,7 +57,7 @@ func (c conf) formatVariables(w *writer) {
 			w.lines(`map "" $` + model.RouteVariable + part + ` { default ""; }`)
 			all += "$" + model.RouteVariable + part
 		}
-		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can only set what nginx.conf reads somewhere
+		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can set a variable only if nginx.conf reads it
 	}
 	declare := func(head, variable, body literal) {
 		if c.formatsUse(string(variable) + "}") {
@@ -79,7 +79,7 @@ func (c conf) formatVariables(w *writer) {
 	}
 }
 
-// customFormat writes the administrator's format in pieces, because nginx reads no word of more than 4 KiB.
+// writeCustomLogFormat writes the log format in pieces, because nginx limits a token to 4 KiB. It never splits a variable.
 func (c conf) customFormat(w *writer) {
 	const most = 1000
 	values := []value{join{literal("escape="), name(c.http.LogEscape)}}

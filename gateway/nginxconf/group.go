@@ -1,11 +1,14 @@
 package nginxconf
 
-// sharesTickets reports whether Lua gives OpenSSL the ticket keys of the group (tickets.lua).
+// sharesTickets reports whether this host uses the same TLS session ticket keys as the other gateway hosts in its group,
+// so that clients can resume a session on any of them. Lua installs the keys (tickets.lua).
 func (c conf) sharesTickets() bool { return c.inGroup && c.issuesTickets() }
 
-// issuesTickets is about the default server. Hosts that verify clients rely on one without tickets (tlsServer.handshake).
+// issuesTickets reports whether nginx's default server issues session tickets. It must not if any virtual host verifies client
+// certificates, because older nginx versions resume those hosts' sessions in the default server.
 func (c conf) issuesTickets() bool { return c.http.TLS.SessionTickets && c.hostTLS.sessions == "" }
 
+// writeTicketSettings adds the ticket lifetime to the Lua configuration table in nginx.conf.
 func (c conf) ticketSwitches(w *writer) {
 	if c.sharesTickets() {
 		c.assignValue(w, "ticket_seconds", number(c.http.TLS.SessionTimeout.Seconds()))

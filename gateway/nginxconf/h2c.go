@@ -2,18 +2,19 @@ package nginxconf
 
 import "headgate/gateway/model"
 
-// switchesToH2C reports whether Lua must tell HTTP/2 from HTTP/1.1 on a listener, because this nginx cannot (lua/headgate/listener/h2c.lua).
+// switchesToH2C reports whether Lua must detect cleartext HTTP/2 (h2c) on a listener. nginx versions without the http2 directive
+// cannot serve it on the same port as HTTP/1.1. See lua/headgate/listener/h2c.lua.
 func (c conf) switchesToH2C(l model.Listener) bool {
 	return l.Scheme == model.HTTP && l.HTTP2 && !c.http2Directive
 }
 
-// routerOf writes the router's phase of a listener.
+// writeRouterPhase writes the directive that runs the Lua router on a listener, and the h2c detection if it is needed.
 func (c conf) routerOf(w *writer, l model.Listener) {
 	if !c.switchesToH2C(l) {
 		w.lines(c.router("route", l.Scheme))
 		return
 	}
-	// A request without a path cannot go to a named location at once.
+	// nginx rejects the HTTP/2 preface with 400. That request has no path, so it must go through "/" before it can enter a named location.
 	w.lines(c.router("route_or_h2c", l.Scheme), "error_page 400 /;")
 	w.block(func() {
 		if l.ProxyProtocol {
@@ -21,6 +22,6 @@ func (c conf) routerOf(w *writer, l model.Listener) {
 		} else {
 			w.lines("rewrite_by_lua_block { headgate.switch_to_h2c(false) }")
 		}
-		w.lines("access_log off;", "log_by_lua_block { return }") // the preface is no request
+		w.lines("access_log off;", "log_by_lua_block { return }") // the preface is not a real request
 	}, "location @headgate_h2c")
 }

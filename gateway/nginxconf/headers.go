@@ -4,7 +4,7 @@ import (
 	"slices"
 )
 
-// header is a request header that the peer gets.
+// header is a request header that nginx sends to a backend (peer).
 type header struct {
 	name  name
 	value value
@@ -34,7 +34,7 @@ func (c conf) standardHeaders() []header {
 	}
 }
 
-// peerHeadersOf are those that a profile sends.
+// peerHeadersOf returns the headers that a profile's location sends.
 func (c conf) peerHeadersOf(p profile) []header {
 	if p.Calls {
 		return []header{{"Host", literal("$http_host")}}
@@ -51,13 +51,13 @@ func (c conf) peerHeadersOf(p profile) []header {
 	return headers
 }
 
-// requestHeaders writes what the peer gets over HTTP/1.
+// writeRequestHeaders writes the proxy_set_header directives for HTTP/1. If the standard headers are unchanged, it uses joinHeaders.
 func (c conf) requestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
 	joins := c.listener != nil && !c.trusts() && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
 	headers = withUpgrade(headers)
 	if joins {
-		joinHeaders(headers[:len(standard)+2])
+		joinHeaders(headers[:len(standard)+2]) // plus Upgrade and Connection
 	}
 	setHeaders(w, headers)
 }
@@ -72,9 +72,9 @@ func setHeaders(w *writer, headers []header) {
 	}
 }
 
-// joinHeaders moves the standard headers into the value of the first one, Host: nginx spends as much on each header that it writes
-// as Lua does on all of them. Those with variables come from $hg_head (http/request_head.lua). The emptied headers still remove the
-// client's, and cost nothing.
+// joinHeaders is an optimization. It packs all standard headers into the value of Host, separated by "\r\n", because nginx spends as much
+// time on each header as Lua spends on all of them. Lua writes the variable headers into $hg_head (http/request_head.lua), and the
+// constant headers are appended here. The other directives stay with empty values, so that they still remove the client's headers.
 func joinHeaders(standard []header) {
 	const none = literal(`""`)
 	lines := join{literal(`"$hg_head`)}

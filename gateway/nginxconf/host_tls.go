@@ -10,19 +10,21 @@ import (
 	"headgate/gateway/model"
 )
 
-// hostTLS is a checked model.HostTLS. docs/design/0011-tls-of-one-host.md explains what is written for it.
+// hostTLS holds the validated settings of the virtual hosts that have their own client certificates or ciphers.
+// Each combination of settings gets its own server block. See docs/design/0011-tls-of-one-host.md.
 type hostTLS struct {
 	servers []tlsServer
 	// hosts are the names of each server.
 	hosts map[serverKey][]model.HostName
-	// authorities are "host=authority" for each of the hosts, which are named by model.HostKey.Text.
+	// authorities has a "host=CA ID" entry for each of those hosts, for use by Lua.
 	authorities []name
-	// sessions changes with everything that the verification of a client depends on; "" if no client is verified.
+	// sessions is a suffix for the name of the TLS session cache. It changes whenever client verification changes, which empties the cache.
+	// It is "" if no client is verified.
 	sessions name
 	files    []File
 }
 
-// serverKey names a server on the addresses of one class. The id "" stands for their default server.
+// serverKey identifies a server block on the addresses of one Ingress class. The id "" means the default server.
 type serverKey struct {
 	id    string
 	class model.ClassName
@@ -38,7 +40,7 @@ var (
 	plainClass  = regexp.MustCompile(`^[\w.-]*$`)
 )
 
-// newHostTLS checks again what compose has checked. Servers that do not pass are left out and added to refused.
+// newHostTLS validates the model again, because its values go into nginx.conf. Invalid servers are skipped and recorded in refused.
 func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 	t := hostTLS{hosts: map[serverKey][]model.HostName{}}
 	known := map[string]bool{"": true}
@@ -68,7 +70,8 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		key := host.In(h.Class).Text()
 		t.hosts[server] = append(t.hosts[server], host)
 		t.authorities = append(t.authorities, name(key+"="+h.Authority))
-		if h.Authority != "" || m.Hosts[0].Name.Wildcard() { // wildcards sort first, and cover what is not listed
+		// wildcards sort first; with a wildcard, every entry affects who is verified
+		if h.Authority != "" || m.Hosts[0].Name.Wildcard() {
 			verified = fmt.Appendf(verified, "%s %s\n", key, h.Server)
 		}
 	}
@@ -145,7 +148,7 @@ func (c conf) equalListeners() [][]model.Listener {
 	return groups
 }
 
-// listenAgain joins listeners whose socket options the default server has set.
+// writeSecondaryListen writes listen directives without socket options, which only the default server may set.
 func (c conf) listenAgain(w *writer, group []model.Listener) {
 	for _, l := range group {
 		flags := literal("ssl")

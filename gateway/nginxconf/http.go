@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// checkHTTP validates again every setting that is written without quotes.
+// checkHTTP validates every HTTP setting that is written into nginx.conf without quotes, and stores the settings in c.
+// brotliModule is the path of the Brotli module, or "" if it is not installed.
 func (c *conf) checkHTTP(s *model.HTTPSettings, brotli string) error {
 	c.http = cmp.Or(s, model.DefaultHTTP())
 	h := c.http
@@ -82,7 +83,7 @@ func (c conf) clientSettings(w *writer) {
 	w.directive("large_client_header_buffers", number(h.LargeHeaderBuffers), formatSize(h.LargeHeaderBufferBytes))
 	w.lines("client_body_buffer_size 8k;")
 	w.directive("http2_max_concurrent_streams", number(h.MaxConcurrentStreams))
-	if !c.includesSetChunkSize { // nginx refuses a second one
+	if !c.includesSetChunkSize { // an included file may set it, and nginx rejects a duplicate
 		w.lines("http2_chunk_size 16k;") // the largest frame that every client accepts; nginx's default is 8k
 	}
 	if c.hasHTTP3() && !c.includesSetStreamBuffer {
@@ -122,9 +123,9 @@ func (c conf) globalCompression(w *writer) {
 	}
 }
 
-// tls13Ciphers are OpenSSL's default ciphers for TLS 1.3, in the order that our default list has for TLS 1.2. OpenSSL itself prefers
-// AES-256, which takes more CPU time. An administrator who has configured a cipher list may depend on that, and so keeps OpenSSL's order.
-// An ssl_conf_command in an included file comes later in nginx.conf, and replaces this one.
+// tls13Ciphers are OpenSSL's default ciphers for TLS 1.3, but with AES-128 first, as in our TLS 1.2 list. OpenSSL prefers AES-256,
+// which takes more CPU time. If a cipher list is configured, we keep OpenSSL's order, because the administrator may rely on it.
+// An ssl_conf_command in an included file comes later in nginx.conf, and overrides this order.
 const tls13Ciphers = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 
 // hasCipherList reports whether anybody has chosen ciphers. The list of a single host counts, too, because the order for TLS 1.3 is
@@ -144,8 +145,8 @@ func (c conf) tls(w *writer) {
 	}
 	w.directive("ssl_ecdh_curve", name(t.Curves))
 	if t.SessionCacheBytes > 0 {
-		// A new name empties the cache. A resumed session would keep the result of a verification with outdated authorities and
-		// revocation lists.
+		// The cache's name changes with the client CAs, which empties it. Otherwise a resumed session would stay verified
+		// against outdated CAs and revocation lists.
 		w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":"), formatSize(t.SessionCacheBytes)})
 	}
 	w.directive("ssl_session_timeout", formatDuration(t.SessionTimeout))
@@ -154,7 +155,7 @@ func (c conf) tls(w *writer) {
 	w.lines("")
 }
 
-// keepNone is for a pool that must keep no connections. nginx keeps them by default since 1.29.7, and refuses "keepalive 0" before.
+// noKeepalive disables keepalive for an upstream. nginx enables it by default since 1.29.7, and older versions reject "keepalive 0".
 const keepNone = literal("keepalive_requests 1;")
 
 func (c conf) keepConnections(w *writer, idle time.Duration) {

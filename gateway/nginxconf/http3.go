@@ -20,7 +20,7 @@ func (c conf) listenQUIC(w *writer, l model.Listener) {
 	}
 }
 
-// offerHTTP3 advertises HTTP/3 to clients of HTTP/1.1 and HTTP/2 (Alt-Svc, RFC 7838), and replaces the Alt-Svc of a peer.
+// offerHTTP3 advertises HTTP/3 to HTTP/1.1 and HTTP/2 clients (Alt-Svc, RFC 7838). It replaces any Alt-Svc header from the backend.
 func (c conf) offerHTTP3(w *writer, l model.Listener) {
 	if l.HTTP3 {
 		w.lines("proxy_hide_header Alt-Svc;")
@@ -28,8 +28,8 @@ func (c conf) offerHTTP3(w *writer, l model.Listener) {
 	}
 }
 
-// hostMap declares the Host that peers get, as the client wrote it. HTTP/3 has no Host header, and nginx drops the port of
-// :authority, so the client's port is appended unless it is 443.
+// declareHostVariable declares $headgate_host, the client's Host header as backends receive it. HTTP/3 has no Host header, and nginx drops
+// the port of :authority, so we append the client's port unless it is 443.
 func (c conf) hostMap(w *writer) {
 	if !c.hasHTTP3() {
 		w.lines(`map "" $headgate_host { default $http_host; }`)
