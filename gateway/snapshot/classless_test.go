@@ -10,12 +10,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+// The gateway hosts record in an annotation of their Lease which Ingresses without a class they serve. A recently renewed Lease
+// without that annotation belongs to an older release, which serves all of them. The last case has a malformed annotation.
 func TestWhatALeaseSaysOfIngressesWithoutAClass(t *testing.T) {
 	now := time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 	web, api := Key{"shop", "web"}, Key{"shop", "api"}
 	for name, c := range map[string]struct {
 		annotations map[string]string
-		renewed     time.Duration // before now
+		renewed     time.Duration // the time since the Lease was renewed
 		want        Classless
 		hasWeb      bool
 	}{
@@ -35,14 +37,15 @@ func TestWhatALeaseSaysOfIngressesWithoutAClass(t *testing.T) {
 		})
 	}
 	if got := FromLease(&coordinationv1.Lease{}, now); got.All {
-		t.Error("a Lease that nobody ever held tells of a former release")
+		t.Error("a Lease that was never held was attributed to an older release")
 	}
 	var none *Classless
 	if none.Has(web) || !none.Equal(nil) || none.Equal(&Classless{}) || (&Classless{}).Equal(none) {
-		t.Error("nil is not like nothing noted")
+		t.Error("a nil record must contain nothing, and must differ from an empty record")
 	}
 }
 
+// Only the full list of 20,000 keys exceeds the size limit of the annotation.
 func TestClasslessTextIsReadAgain(t *testing.T) {
 	var keys []Key
 	for i := range 20_000 {

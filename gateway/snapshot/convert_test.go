@@ -64,7 +64,7 @@ status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ports: [{port: 80, protocol: T
 	if diff := cmp.Diff(want, got, cmp.Comparer(time.Time.Equal)); diff != "" {
 		t.Errorf("Ingress (-want +got):\n%s", diff)
 	}
-	// Nothing of the source may be shared that somebody could still change.
+	// Changing the source afterwards must not affect the copy.
 	src.Spec.Rules[0].HTTP.Paths[0].Path = "/changed"
 	src.Spec.TLS[0].Hosts[0] = "changed"
 	src.Spec.Rules[0].HTTP.Paths[1].Backend.Resource.Name = "changed"
@@ -132,7 +132,8 @@ func TestFromService(t *testing.T) {
 
 func TestFromEndpointSlice(t *testing.T) {
 	got := snapshot.FromEndpointSlice(read[discoveryv1.EndpointSlice](t, `
-metadata: {namespace: ns, name: s-1, labels: {kubernetes.io/service-name: s, endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}
+metadata: {namespace: ns, name: s-1, labels: {kubernetes.io/service-name: s,
+    endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}
 addressType: IPv4
 ports: [{name: web, port: 8080, protocol: TCP}, {}]
 endpoints:
@@ -162,7 +163,7 @@ endpoints:
 		t.Errorf("EndpointSlice (-want +got):\n%s", diff)
 	}
 	if got := snapshot.FromEndpointSlice(&discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeFQDN}); got != nil {
-		t.Errorf("a slice of names gave %+v", got)
+		t.Errorf("an FQDN slice gave %+v", got)
 	}
 }
 
@@ -183,7 +184,7 @@ func TestFromSecret(t *testing.T) {
 	}
 }
 
-// TestInterning proves that what repeats is held once: decoders make a copy each time.
+// TestInterning checks that a repeated string is stored only once, although the JSON decoder allocates a new copy for each object.
 func TestInterning(t *testing.T) {
 	node := func() *snapshot.EndpointSlice {
 		name := strings.Clone("node-1")

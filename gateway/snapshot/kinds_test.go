@@ -16,6 +16,8 @@ func asSlice(v reflect.Value) reflect.Value {
 	return v
 }
 
+// This test uses reflection to check that each list of objects in Snapshot has exactly one entry in Kinds, and that the entry writes
+// to that list.
 func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 	lists := 0
 	for field := range reflect.TypeFor[snapshot.Snapshot]().Fields() {
@@ -46,6 +48,7 @@ func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 	}
 }
 
+// The policies of other products ("foreign" kinds) share one map in Snapshot. Each kind must have its own entry in it.
 func TestEachForeignKindHasAListOfItsOwn(t *testing.T) {
 	s := &snapshot.Snapshot{}
 	for _, kind := range slices.DeleteFunc(slices.Clone(snapshot.Kinds()), func(k snapshot.Kind) bool { return !k.Foreign() }) {
@@ -58,7 +61,8 @@ func TestEachForeignKindHasAListOfItsOwn(t *testing.T) {
 	}
 }
 
-// The roles of the first release allow these kinds and no others.
+// The RBAC roles of the first release allow only these kinds. Any other kind must be optional, or an upgrade would break those
+// installations.
 func TestNewKindsAreOptional(t *testing.T) {
 	var required []string
 	for _, kind := range snapshot.KindsFor(nil) {

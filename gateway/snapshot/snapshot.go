@@ -1,6 +1,6 @@
-// Package snapshot holds trimmed, immutable copies of the Kubernetes objects that headgate reads.
-// A source (sync/source/kubewatch, sync/source/manifests) makes a Snapshot; gateway/compose turns it into the model.
-// The package does no I/O and reads no clock. Nothing in a Snapshot is changed once it is made.
+// Package snapshot holds immutable copies of the Kubernetes objects that headgate reads, trimmed to the fields that it needs. A source
+// (the API server or manifest files) produces a Snapshot, and gateway/compose builds the gateway's configuration from it. Comments
+// call that step a "build". The package does no I/O and reads no clock.
 package snapshot
 
 import (
@@ -53,7 +53,7 @@ type Snapshot struct {
 	Services       []*Service                  `json:"Services"`
 	EndpointSlices sorted.List[*EndpointSlice] `json:"EndpointSlices"`
 	Secrets        []*Secret                   `json:"Secrets"`
-	// ConfigMaps holds at least those that the last build asked for.
+	// ConfigMaps includes at least the ConfigMaps that objects referenced in the last build.
 	ConfigMaps []*ConfigMap `json:"ConfigMaps"`
 	// Nodes, BlockAffinities and CiliumNodes say which pod addresses are behind which node.
 	Nodes             []*Node          `json:"Nodes"`
@@ -69,7 +69,7 @@ type Snapshot struct {
 	BGPAdvertisements []*BGPAdvertisement `json:"BGPAdvertisements,omitempty"`
 	BFDProfiles       []*BFDProfile       `json:"BFDProfiles,omitempty"`
 	Communities       []*Community        `json:"Communities,omitempty"`
-	// The objects of Gateway API. From a cluster, all but the classes are read only once a class is ours.
+	// The objects of Gateway API. From a cluster, only GatewayClasses are read until one of them names headgate's controller.
 	GatewayClasses     []*GatewayClass     `json:"GatewayClasses"`
 	Gateways           []*Gateway          `json:"Gateways"`
 	ListenerSets       []*ListenerSet      `json:"ListenerSets"`
@@ -80,36 +80,34 @@ type Snapshot struct {
 	UDPRoutes          []*UDPRoute         `json:"UDPRoutes"`
 	ReferenceGrants    []*ReferenceGrant   `json:"ReferenceGrants"`
 	BackendTLSPolicies []*BackendTLSPolicy `json:"BackendTLSPolicies"`
-	// EdgePolicies are headgate's own.
+	// EdgePolicies are headgate's custom resources for authentication, rate limits and similar features.
 	EdgePolicies []*EdgePolicy `json:"EdgePolicies,omitempty"`
-	// ForeignPolicies has a list for each Kind.Name that has objects. Policies are read along with Gateway API, and filters
-	// with the feature ForeignFilters.
+	// ForeignPolicies holds the policies and filters of other gateway products, by Kind.Name. Policies are read along with Gateway API,
+	// and filters with the feature ForeignFilters.
 	ForeignPolicies map[string][]*ForeignPolicy `json:"ForeignPolicies,omitempty"`
 	// Plugins are sorted by name.
 	Plugins []*Plugin `json:"Plugins,omitempty"`
-	// Unread names the optional kinds that were asked for and cannot be read, sorted by kind.
+	// Unread lists the optional kinds that are needed but cannot be read, sorted by kind.
 	Unread []Unread `json:"Unread"`
 	// SecretGrants is nil if headgate may read the Secrets of all namespaces that it serves.
 	SecretGrants *SecretGrants `json:"SecretGrants,omitempty"`
-	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.
-	// A name that is missing has not been asked yet.
+	// Resolutions holds the DNS results for the ExternalNames of the last build, sorted by name. A missing name has not been looked up yet.
 	Resolutions []*Resolution `json:"Resolutions"`
-	// Providers are what the daemon has fetched of identity providers, sorted by ID.
+	// Providers holds the endpoints and keys of identity providers, sorted by ID.
 	Providers []*Provider `json:"Providers,omitempty"`
-	// Verdicts are the results of the active health checks that the last build asked for, sorted by upstream and address. A peer
-	// without a result is assumed healthy.
+	// Verdicts are the results of active health checks, sorted by upstream and address. An endpoint without a result counts as healthy.
 	Verdicts []Verdict `json:"Verdicts"`
 	// Faults are inputs that could not be read as objects at all, such as a broken YAML file.
 	Faults []Fault `json:"Faults"`
-	// Classless is the record that the edge hosts share; nil if there is none.
+	// Classless is the hosts' shared record of the served Ingresses that have no class, or nil.
 	Classless *Classless `json:"Classless"`
-	// FreedAddresses is the value of FreedAddressesAnnotation.
+	// FreedAddresses records the previous owners of released load balancer addresses (FreedAddressesAnnotation).
 	FreedAddresses string `json:"FreedAddresses,omitempty"`
 
 	// Kubeconfig is the absolute path of the file with which the objects were read. It tells which of several clusters they come from.
 	Kubeconfig string `json:"Kubeconfig,omitempty"`
-	// Clusters is empty unless several clusters are configured. It includes the home, and has the clusters in the order in which they
-	// joined the gateway.
+	// Clusters is empty unless several clusters are configured. It lists all of them in the order in which they were added, including the
+	// cluster that this Snapshot's objects come from.
 	Clusters []*Cluster `json:"Clusters,omitempty"`
 	// ClusterTestNetworks are the client IPs that may select one of the Clusters with a request header.
 	ClusterTestNetworks []netip.Prefix `json:"ClusterTestNetworks,omitempty"`
@@ -125,14 +123,14 @@ type Unread struct {
 // Cause is why a kind cannot be read.
 type Cause string
 
-// With Forbidden and Failed, the kind's list holds what was read last, if anything. With NotInstalled it is empty.
+// With Forbidden and Failed, the Snapshot keeps the objects that were last read. With NotInstalled, the kind's list is empty.
 const (
-	Forbidden    Cause = "Forbidden"    // the roles do not allow it
+	Forbidden    Cause = "Forbidden"    // RBAC denies the access
 	NotInstalled Cause = "NotInstalled" // the cluster has no such custom resource, which is normal
 	Failed       Cause = "Failed"       // any other error, or no answer yet
 )
 
-// Meta is what we keep of an object's metadata.
+// Meta holds the parts of an object's metadata that headgate needs.
 type Meta struct {
 	Key
 	UID             string `json:"UID"`             // "" for objects from manifests
@@ -143,17 +141,18 @@ type Meta struct {
 	Created time.Time `json:"Created"`
 	// Origin is the position of an object in a manifest ("shop.yaml:12"); "" for objects from the API.
 	Origin string `json:"Origin"`
-	// FormerUID is the UID that an object with sticky sessions had in the cluster that was the home before, or "". The keys of its
-	// cookies are derived from that UID, so that sessions survive a change of the home.
+	// FormerUID is set for an object with sticky sessions after a move to another cluster. It is the object's UID in the old cluster.
+	// Cookie keys are derived from it, so that sessions survive the move.
 	FormerUID string `json:"FormerUID,omitempty"`
 	// UnknownFields are the fields in the spec of a Gateway API object that the cluster's CRDs have, and headgate does not know.
 	UnknownFields FieldPaths `json:"UnknownFields,omitempty"`
-	// Draft is set while the object's manifest has a mistake. It holds what could be read, with the same Meta. It is only used to
-	// find what is protected, and is never served. The object itself is the last good version, or the draft if there is none.
+	// Draft is set while the object's manifest is invalid. It holds the parts of the invalid version that could be parsed. It is never
+	// served, and is only used to decide which routes must fail closed. The object itself is the last good version, or the draft if there
+	// is none.
 	Draft Object `json:"-"`
 }
 
-// HasDraft says why an object with a Draft cannot admit clients.
+// HasDraft is the message for access control that fails closed because its object has a Draft.
 const HasDraft = "its manifest has a mistake, and its last good version may admit somebody who was removed; fix the manifest"
 
 // OnlyDraft reports whether the object has no good version.
@@ -163,7 +162,7 @@ func (m *Meta) OnlyDraft() bool { return m.Draft != nil && m.Draft.Metadata() ==
 type Ingress struct {
 	Meta
 	Annotations map[string]string `json:"Annotations"`
-	// PolicyLabel is set if it has PoliciesAnnotation as a label.
+	// PolicyLabel is set if headgate.io/policies was written as a label instead of an annotation.
 	PolicyLabel bool                     `json:"PolicyLabel,omitempty"`
 	Spec        networkingv1.IngressSpec `json:"Spec"`
 	// Published is status.loadBalancer as read, for the status writer to compare.
@@ -209,7 +208,7 @@ type Service struct {
 	LoadBalancer *LoadBalancer `json:"LoadBalancer"`
 	// HasSelector is true if a controller writes its EndpointSlices.
 	HasSelector bool `json:"HasSelector"`
-	// CompanionOf is the name of the Service whose companion this one is (see CompanionLabel), or "".
+	// CompanionOf is set if headgate has created this Service to provide a NodePort for another Service. It is that Service's name.
 	CompanionOf string `json:"CompanionOf,omitempty"`
 	// ClientIP is the timeout of spec.sessionAffinity: ClientIP; 0 for None.
 	ClientIP time.Duration `json:"ClientIP"`
@@ -300,13 +299,13 @@ func (SecretData) GoString() string { return "[redacted]" }
 // MarshalJSON implements json.Marshaler.
 func (SecretData) MarshalJSON() ([]byte, error) { return []byte(`"[redacted]"`), nil }
 
-// Resolution is the answer for one ExternalName. Addresses is the last good answer, also when Err
-// reports that the newest attempt failed; it is empty when there never was one.
+// Resolution is the DNS result for one ExternalName. If the latest lookup has failed, Err says why, and Addresses keeps the last good
+// result, if any.
 type Resolution struct {
 	Name      string       `json:"Name"`
 	Addresses []netip.Addr `json:"Addresses"`
 	Err       string       `json:"Err"`
-	// Unknown is set if Err is the answer of a DNS server that the name has no address, and not a failure to get an answer.
+	// Unknown is set if DNS has responded that the name has no address, as opposed to a timeout or another failure.
 	Unknown bool `json:"Unknown,omitzero"`
 }
 

@@ -13,11 +13,15 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file translates the access control directives of nginx snippets: allow, deny, limit_except, internal, limit_req and limit_conn.
+// Each method adds its rule to b.scope, and a line to the summary that `headgate explain` shows.
 const (
 	maxLimits = 4 // lua/headgate/filter/snippet/access.lua has as many counters
 	maxCount  = 1_000_000
 )
 
+// addressRule parses an address, a network or "all" into a range. The bounds are strings that Lua can compare: "4" or "6", followed by
+// the address in hex. So the range from "" to "z" contains every address.
 func addressRule(text, value string) (model.AddressRule, error) {
 	if text == "all" {
 		return model.AddressRule{Last: "z", Value: value}, nil
@@ -96,7 +100,7 @@ func parseNumber(text string, least, most int) (int, error) {
 	return n, nil
 }
 
-// limitOf finds the zone of limit_req or limit_conn.
+// limitOf looks up the zone that a limit_req or limit_conn names, and returns a limit with that zone's key.
 func (b block) limitOf(d directive, name string) (limit model.Limit, zone directive, err error) {
 	if zone = b.zones[name]; zone.Name != d.Name+"_zone" {
 		return limit, zone, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone", name, d.Name)

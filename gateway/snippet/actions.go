@@ -13,10 +13,13 @@ import (
 	"headgate/gateway/redact"
 )
 
+// This file translates the directives of nginx snippets that control the flow of a request, such as set, if, return, rewrite and
+// error_page, into actions that the proxy's Lua code interprets. b.summarize describes each for `headgate explain`.
 const movedPermanently, found, firstError, notFound = 301, 302, 400, 404
 
 var absoluteURL = regexp.MustCompile(`^(https?://|\$scheme)`)
 
+// act appends an action to the block, and records whether the snippet can affect routing.
 func (b block) act(a model.Action) {
 	b.scope.Actions = append(b.scope.Actions, a)
 	b.Rules.Routes = b.Rules.Routes || a.Verb != model.DoSet && a.Verb != model.DoIf
@@ -77,7 +80,8 @@ func (b block) answer(d directive) (err error) {
 
 const singlePage = "proxy_intercept_errors on; error_page 404 =200 /index.html;"
 
-// tryFiles finds no file, as in ingress-nginx, so that only its last argument counts. block.location applies it.
+// tryFiles validates a try_files directive. As in ingress-nginx, no file ever exists, so only the last argument matters.
+// block.location adds the resulting response.
 func (b block) tryFiles(d directive) error {
 	if b.level != inLocation || statusWithoutFiles(d) == 0 {
 		return errors.New(`the gateway has no files; for a single-page application write "` + singlePage + `"`)
@@ -86,7 +90,7 @@ func (b block) tryFiles(d directive) error {
 	return nil
 }
 
-// statusWithoutFiles returns the error that a try_files ends in, and 0 for any other directive.
+// statusWithoutFiles returns the error status at the end of a try_files, such as 404 for "=404". It returns 0 for anything else.
 func statusWithoutFiles(d directive) int {
 	if d.Name != "try_files" || len(d.Args) == 0 {
 		return 0
@@ -98,6 +102,7 @@ func statusWithoutFiles(d directive) int {
 	return 0
 }
 
+// withoutQuery prepares a URL for the summary by removing the parts that may be secret.
 func withoutQuery(target string) string {
 	path, _, _ := strings.Cut(target, "?")
 	return redact.URL(path)
@@ -118,6 +123,7 @@ func (b block) rewrite(d directive) error {
 	case "permanent":
 		a.Status = movedPermanently
 	default:
+		// headgate's own annotations (typed sources) may also give a redirect status as the flag.
 		if a.Status, _ = strconv.Atoi(flag); !b.src.typed || !isRedirect(a.Status) {
 			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
 		}
@@ -138,7 +144,7 @@ func (b block) rewrite(d directive) error {
 	return nil
 }
 
-// public matches the variables whose operand in a condition is not a secret.
+// public matches the variables that are never compared with a secret. In all other conditions, the summary hides the operand.
 var public = regexp.MustCompile(`^\$(host|http_host|scheme|uri|request_method|remote_addr|http_x_forwarded_proto|http_origin|http_user_agent)$`)
 
 func (b block) condition(d directive) error {
@@ -150,6 +156,7 @@ func (b block) condition(d directive) error {
 	if len(words) == 3 && !public.MatchString(words[0]) && (words[0] != "$request_uri" || strings.Contains(words[2], "=")) {
 		words[2] = "(hidden)"
 	}
+	// A condition that blocks a raw URI is also tested against the normalized path, so that encoding cannot evade it.
 	a.Normalized = a.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
 	b.inner(inIf, a.Then, "if "+strings.Join(words, " ")).read(d.Block)
 	b.act(a)
@@ -159,7 +166,7 @@ func (b block) condition(d directive) error {
 	return nil
 }
 
-// withoutParentheses returns nil if they are missing.
+// withoutParentheses strips the parentheses around the words of a condition. It returns nil if there are none.
 func withoutParentheses(args []string) []string {
 	words := slices.Clone(args)
 	last := len(args) - 1
@@ -230,6 +237,7 @@ func (b block) errorPage(d directive) (err error) {
 	return nil
 }
 
+// ownBackend matches upstream_balancer, which is ingress-nginx's name for the backend of the current path.
 var ownBackend = regexp.MustCompile(`^https?://upstream_balancer([/$].*)?$`)
 
 func (b block) proxyPass(d directive) (err error) {

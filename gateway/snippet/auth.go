@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// AuthHeaders translates an auth-snippet into headers of the request to the authentication server.
+// AuthHeaders translates the annotation auth-snippet of ingress-nginx into headers for the request to the authentication server. Only
+// proxy_set_header is supported.
 func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 	if len(text) > model.MaxTemplateBytes {
 		return nil, fmt.Errorf("the snippet is %d bytes long; write at most %d", len(text), model.MaxTemplateBytes)
@@ -33,7 +34,8 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 	return headers, nil
 }
 
-// ineffectiveInAuth reports whether a directive only asks for the default. auth_request_set has no effect in an auth-snippet.
+// ineffectiveInAuth reports whether a directive of an auth-snippet can be ignored. It either repeats a default, or it is
+// auth_request_set, which has no effect there.
 func ineffectiveInAuth(d directive) bool {
 	switch d.Name + " " + strings.Join(d.Args, " ") {
 	case "proxy_set_header Content-Length ", "proxy_pass_request_body off", "access_log off", "proxy_ssl_verify off", "proxy_ssl_server_name on":

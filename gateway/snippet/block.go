@@ -10,28 +10,29 @@ import (
 	"headgate/gateway/model"
 )
 
-// level is a set of contexts in which a directive is allowed.
+// level is a bit set of the nginx contexts in which a directive is allowed.
 type level uint8
 
 const (
 	inHTTP level = 1 << iota
 	inServer
-	inPaths
+	inPaths // the top level of a configuration-snippet, which applies to the Ingress's own paths
 	inLocation
 	inIf
 	inLimitExcept
 
 	inBlocks = inHTTP | inServer | inPaths | inLocation
-	inScript = inServer | inPaths | inLocation | inIf
+	inScript = inServer | inPaths | inLocation | inIf // where set, return and rewrite are allowed
 	anywhere = inBlocks | inIf
 )
 
-// block translates directives into one scope.
+// block translates the directives of one block of an nginx snippet, such as a location or an if, into a model.Scope. A "typed" source
+// is a headgate.io annotation that was converted into directives.
 type block struct {
 	*translation
 	level level
 	scope *model.Scope
-	// within describes the blocks around it for the summary; "" if it applies to all requests.
+	// within describes the enclosing blocks for the summary, such as "path /admin: ". It is "" at the top level.
 	within string
 }
 
@@ -47,7 +48,8 @@ func (b block) read(list []directive) {
 	}
 }
 
-// mention names a directive in a message. An unknown word that stands alone may be the rest of a secret with a ";" in it.
+// mention names a directive in an error message. A single unknown word is not quoted, because it may be the rest of a secret that
+// contains ";".
 func mention(d directive, known bool) string { //nolint:revive // flag-parameter: a property of the directive
 	if !known && len(d.Args) == 0 && !d.HasBlock && d.Lua == "" {
 		return "a directive without arguments"
@@ -55,6 +57,7 @@ func mention(d directive, known bool) string { //nolint:revive // flag-parameter
 	return fmt.Sprintf("directive %.40q", d.Name)
 }
 
+// fail records that a directive could not be translated, with the facts that decide later whether the route must fail closed.
 func (b block) fail(d directive, err error) {
 	if !b.src.typed {
 		_, known := b.kinds[d.Name]
@@ -65,7 +68,8 @@ func (b block) fail(d directive, err error) {
 	b.failures = append(b.failures, failure{b.src, err, shared, dispensable})
 }
 
-// standsAlone reports whether no other directive is lost with this one, as it would be in a block or after a missing semicolon.
+// standsAlone reports whether dropping this directive drops no other. It could contain others in its block, or in its arguments after
+// a missing semicolon.
 func (b block) standsAlone(d directive) bool {
 	return !d.HasBlock && !slices.ContainsFunc(d.Args, func(arg string) bool {
 		_, known := b.kinds[arg]
@@ -93,7 +97,7 @@ func (b block) translate(d directive) error {
 	return k.read(b, d)
 }
 
-// summarize adds a line to the summary.
+// summarize adds a line to the snippet's summary, which `headgate explain` shows.
 func (b block) summarize(format string, args ...any) {
 	b.Rules.Summary = append(b.Rules.Summary, b.line(fmt.Sprintf(format, args...)))
 }
@@ -123,13 +127,14 @@ func (b block) location(d directive) error {
 	}
 	inner.read(d.Block)
 	b.Rules.Routes = true
-	// A location whose content cannot be translated is served as if it did not exist.
+	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
 	lost := slices.ContainsFunc(b.failures[failed:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
 	l.Proxies = l.Match != "@" && !answersAll(d.Block) && (lost || slices.ContainsFunc(d.Block, expectsBackend))
 	for _, one := range d.Block {
 		status := statusWithoutFiles(one)
 		l.Proxies = l.Proxies && status == 0
-		if status != 0 && (status != notFound || l.Match == "@") { // a location without a backend answers 404, after its lists of addresses
+		// 404 needs no action: a location without a backend responds with 404 anyway, after its allow and deny rules.
+		if status != 0 && (status != notFound || l.Match == "@") {
 			inner.act(model.Action{Verb: model.DoAnswer, Status: status})
 		}
 	}
@@ -145,6 +150,7 @@ func (b block) location(d directive) error {
 
 func named(name string) func(directive) bool { return func(d directive) bool { return d.Name == name } }
 
+// answersAll reports whether a location responds to every request itself, with "return" or "deny all".
 func answersAll(list []directive) bool {
 	deniesAll := func(d directive) bool { return d.Name == "deny" && slices.Contains(d.Args, "all") }
 	return slices.ContainsFunc(list, named("return")) || slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, named("allow"))
@@ -155,6 +161,7 @@ func expectsBackend(d directive) bool {
 	return !slices.Contains([]string{"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
 }
 
+// outside reports whether a location's path is outside of all paths of the Ingress.
 func (b block) outside(l model.Location) bool {
 	return l.Match != "~" && l.Match != "@" && !l.Internal && b.in.Paths != nil && !slices.ContainsFunc(b.in.Paths, func(own string) bool {
 		return strings.HasPrefix(l.Path, strings.TrimSuffix(own, "/"))

@@ -10,18 +10,21 @@ import (
 	"headgate/gateway/model"
 )
 
-// many bounds the arguments of a directive that takes a list.
+// This file lists all nginx directives that headgate knows in snippet annotations: the translated ones, the ignored ones, and the
+// unsupported ones with their advice. The compatibility page of the manual is generated from these tables.
+//
+// many is the maximum number of arguments for a directive that takes a list.
 const many = 100
 
 type reader func(block, directive) error
 
-// kind describes directives that are translated in the same way.
+// kind describes directives that are translated in the same way. The rows of the tables below have these fields in order.
 type kind struct {
-	names       string
-	usage       string // ends in "}" for a block
-	least, most int    // arguments
-	levels      level
-	difference  string // from ingress-nginx
+	names       string // separated by spaces
+	usage       string // the syntax for error messages; it ends in "}" for a block
+	least, most int
+	levels      level  // the contexts in which it is allowed
+	difference  string // how its behaviour differs from ingress-nginx
 	read        reader
 }
 
@@ -51,7 +54,7 @@ func requestKinds() []kind {
 		{"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks, "Each namespace has its own counters. A request that would wait over a minute is refused.", block.limitRate},
 		{"limit_conn", "ZONE NUMBER", 2, 2, inBlocks, "Each namespace has its own counters.", block.limitInFlight},
 		{"limit_req_status limit_conn_status", "STATUS", 1, 1, inBlocks, "", block.limitStatus},
-		// These two are read where they are used.
+		// The following definitions are translated when a limit or a variable refers to them.
 		{"limit_req_zone limit_conn_zone", "KEY zone=NAME:SIZE [rate=RATE]", 2, 3, inBlocks, "Also valid in annotations. The size is ignored.", nothing},
 		{"map geo", "VALUE $name { … }", 1, 2, inBlocks, "Also valid in annotations. No include, volatile, ranges or proxy.", nothing},
 	}
@@ -87,6 +90,8 @@ func responseKinds() []kind {
 	}
 }
 
+// settingKinds lists the directives that change proxy settings. sameAsAnnotation takes the directives' names, the equivalent
+// annotation, and a title for the summary.
 func settingKinds() []kind {
 	return []kind{
 		{"client_body_timeout send_timeout", "TIME", 1, 1, inBlocks, "At most a day.", forAll(block.clientTimeout)},
@@ -140,7 +145,8 @@ var kindsByName = sync.OnceValue(func() map[string]kind { //nolint:gochecknoglob
 	return byName
 })
 
-// refusal says what to write instead of some directives. Names may have wildcards.
+// refusal holds the advice for unsupported directives. Names may have wildcards. An error of type harmlessError means that the route
+// is safe to serve without the directive.
 type refusal struct {
 	names string
 	why   error
@@ -177,7 +183,7 @@ func refusals() []refusal {
 	}
 }
 
-// refuse explains a directive that has no kind. It returns nil for one that only repeats a default.
+// refuse returns the error for a directive that is not translated, or nil if the directive only repeats a default.
 func refuse(d directive) error {
 	switch d.Name + " " + strings.Join(d.Args, " ") {
 	case "proxy_cache off", "autoindex off", "rewrite_log off", "opentracing off", "merge_slashes on", "proxy_pass_request_headers on",
@@ -204,7 +210,7 @@ type Support struct {
 	Test       string
 }
 
-// Directives lists all that are known, sorted by name. Names of reported ones may have wildcards.
+// Directives lists all known directives, sorted by name. The names of unsupported ("reported") directives may have wildcards.
 func Directives() []Support {
 	var all []Support
 	add := func(names, support, difference, test string) {

@@ -7,23 +7,26 @@ import (
 	"strings"
 )
 
-// harmless is the error of a directive whose loss cannot change who is admitted. It closes nothing.
+// This file decides what happens if part of an nginx snippet cannot be translated. If the snippet may restrict access, its paths fail
+// closed with 503. Otherwise they are served without that part. Both cases are reported as a Finding.
+//
+// harmlessError is the error of a directive that cannot affect access control, so the paths do not fail closed.
 type harmless string
 
 func (h harmless) Error() string { return string(h) }
 
-// remark is a warning about a directive that is served, but perhaps not as its author expects.
+// remark is a warning about a directive that is translated, but may not behave as its author expects.
 type remark string
 
 func (r remark) Error() string { return string(r) }
 
-// failure is a directive, or a whole source, that was not translated as written.
+// failure is a directive, or a whole snippet, that could not be translated as written.
 type failure struct {
 	src *source
 	err error
 	// shared is set if other snippets may depend on the directive: it sets variables or the path.
 	shared bool
-	// dispensable is set if nobody is admitted for lack of it.
+	// dispensable is set if dropping the directive cannot let any additional client in.
 	dispensable bool
 }
 
@@ -32,6 +35,7 @@ const (
 	closed        = "; until then the paths return 503, because the snippet may restrict access"
 )
 
+// report turns the failures into Findings. Their number is limited, but the first one that closes the paths is always included.
 func (x *translation) report() {
 	closes := false
 	for _, failed := range x.failures {
@@ -40,7 +44,7 @@ func (x *translation) report() {
 		switch {
 		case errors.As(failed.err, new(remark)):
 			f.Remark = true
-		case s.typed:
+		case s.typed: // a headgate.io annotation, not a snippet
 			f.Invalid = true
 			f.Closes = s.restricts
 		case !failed.dispensable && (s.restricts || failed.shared && x.Rules.Restricts):
@@ -56,7 +60,8 @@ func (x *translation) report() {
 	}
 }
 
-// ignore reports a snippet while translation is off. It returns false for a typed annotation.
+// ignore reports that a snippet is skipped because snippets are turned off. For a headgate.io annotation, which still applies, it
+// returns false.
 func (x *translation) ignore(s source) bool {
 	if s.typed {
 		return false
@@ -72,7 +77,7 @@ func (x *translation) ignore(s source) bool {
 }
 
 var (
-	// guardName matches directives that protect something, including those of modules that headgate does not know.
+	// guardName matches the names of directives that restrict access, including directives of modules that headgate does not know.
 	guardName = regexp.MustCompile(`(?i)^(deny|internal|include|limit_(except|req|conn)|more_clear_input_headers|valid_referers|` +
 		`ssl_(verify_client|client_certificate|crl|reject_handshake)|(proxy|grpc)_ssl_verify|js_(access|content)|perl|Sec(Rule|Action)|` +
 		`modsecurity(_rules.*)?|(auth_|secure_link|app_protect|(access|rewrite|server_rewrite|content)_by_lua).*|.*(waf|jwt|oidc).*)$`)
@@ -82,7 +87,7 @@ var (
 	harmlessReturn = regexp.MustCompile(`^([23]\d\d$|https?://|\$scheme)`)
 )
 
-// restricts reports whether a directive may keep somebody out. It must not rely on the directive being valid.
+// restricts reports whether a directive may reject some clients. It must also work for invalid directives.
 func restricts(d directive) bool {
 	switch {
 	case d.Name == "server" || d.Name == "map" || d.Name == "geo" || passesSplitCookie(d):
@@ -105,7 +110,8 @@ func diverts(d directive) bool {
 
 var swallowedName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|auth_(basic|request)|access_by_lua\w*|include)$`)
 
-// swallowed returns a restriction that a missing semicolon has made an argument, or "".
+// swallowed detects a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;". It returns
+// the name of that rule, or "".
 func swallowed(d directive) string {
 	if d.Name == "if" {
 		return ""
@@ -120,7 +126,8 @@ func swallowed(d directive) string {
 
 var splitCookie = regexp.MustCompile(`^(ifngx\.var\.\w+~=""thenngx\.header\["Set-Cookie"\]="[\w-]+="\.\.ngx\.var\.\w+\.\.ngx\.var\.auth_cookie:match\("\(;\.\*\)"\)end)+$`)
 
-// passesSplitCookie recognizes the Lua that oauth2-proxy documents for large sessions. headgate passes all cookies of auth-url anyway.
+// passesSplitCookie recognizes the Lua code that oauth2-proxy's documentation recommends for session cookies that are split into
+// parts. It can be ignored, because headgate passes on all cookies from auth-url anyway.
 func passesSplitCookie(d directive) bool {
 	return d.Name == "access_by_lua_block" && splitCookie.MatchString(strings.Join(strings.Fields(d.Lua), ""))
 }

@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// noteForgeable records a variable that a condition or limit may depend on, if it holds a header that only proxies should send.
-// Conditions and limits see what the client sent (lua/headgate/filter/snippet/claims.lua).
+// noteForgeable records a warning if the current directive of a snippet (x.at) bases a condition or a limit on a header such as
+// X-Forwarded-For. Only proxies should send such headers, but conditions and limits see the client's own value, which may be forged.
 func (x *translation) noteForgeable(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
 	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.at.Name) {
@@ -28,6 +28,7 @@ func (x *translation) noteForgeable(variable string) {
 		"restrict access by $remote_addr, $host or auth-url instead", x.at.Line, x.at.Name, name))}
 }
 
+// reportForgeable adds the recorded warnings to the result, but only if the snippet restricts access.
 func (x *translation) reportForgeable() {
 	if !x.Rules.Restricts {
 		return
