@@ -8,13 +8,21 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// These tests check how routes attach to the Gateway a/edge. The expected strings have these forms:
+//   - "shop = ok, !Accepted:Reason" lists the status of the route shop for each parent. "!" marks a False condition.
+//   - "edge.web = 1 ok" gives the number of attached routes and the status of the listener web.
+//   - "hosts = a.example@web" lists the served host names with their listeners, and "upstreams = a/app/80" the backends in use.
+//
+// In this test, the last two parents are not served by headgate, so they get no status entry.
 func TestEachParentHasItsOwnVerdict(t *testing.T) {
 	s := newScene(t)
 	s.edge("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, hostname: a.blog.example}, "+
 		"{name: other, port: 80, protocol: HTTP, hostname: other.example}, {name: tcp, port: 25, protocol: TCP}", anySet)
 	s.Spec("ListenerSet a/team", "parentRef: {name: edge}", "listeners: ["+webListener+"]")
-	s.Spec("HTTPRoute a/shop", toApp, "hostnames: [a.b.shop.example, shop.example, '*.blog.example']", `parentRefs: [{name: edge}, {name: edge, port: 81},
-		{name: edge, sectionName: other}, {name: edge, sectionName: tcp}, {name: edge, sectionName: web}, {name: edge, kind: Service, group: ""}, {name: foreign}]`)
+	s.Spec("HTTPRoute a/shop", toApp, "hostnames: [a.b.shop.example, shop.example, '*.blog.example']",
+		`parentRefs: [{name: edge}, {name: edge, port: 81},
+		{name: edge, sectionName: other}, {name: edge, sectionName: tcp}, {name: edge, sectionName: web},
+		{name: edge, kind: Service, group: ""}, {name: foreign}]`)
 	s.expect("shop = ok, ok, !Accepted:NoMatchingListenerHostname, !Accepted:NotAllowedByListeners, !Accepted:NoMatchingParent",
 		"hosts = a.b.shop.example@wild, a.blog.example@exact", "edge.exact = 1 ok", "team.web = 0 ok")
 	s.Spec("HTTPRoute a/shop", toApp, "parentRefs: [{name: team, kind: ListenerSet}]")
@@ -32,6 +40,7 @@ func TestRoutesOfEveryKindAttach(t *testing.T) {
 	s.expect("edge.web = 1 ok", "edge.tcp = 2 ok", "edge.udp = 1 ok", "edge.tls = 1 ok", "second = ok", "udp = !ResolvedRefs:BackendNotFound")
 }
 
+// An invalid route keeps serving its last valid rules. Revoking its ReferenceGrant or its access to the listener must still take effect.
 func TestWhatIsWithdrawnEndsEvenWhileTheRouteIsBroken(t *testing.T) {
 	s := newScene(t)
 	s.edge("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchExpressions: [{key: banned, operator: DoesNotExist}]}}}}")
@@ -39,6 +48,7 @@ func TestWhatIsWithdrawnEndsEvenWhileTheRouteIsBroken(t *testing.T) {
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+"]")
 	s.expect("shop = !Accepted:NotAllowedByListeners !ResolvedRefs:RefNotPermitted") // the labels of b are not known
 	s.Apply("Namespace b", "")
+	// These ReferenceGrants have the wrong route kind, the wrong Service name and the wrong namespace.
 	s.grant("a/kind", "GRPCRoute", "b", "kind: Service")
 	s.grant("a/name", "HTTPRoute", "b", "kind: Service, name: other")
 	s.grant("b/place", "HTTPRoute", "b", "kind: Service")
@@ -99,6 +109,7 @@ func TestAncestorsOfAPolicyFollowTheRoutes(t *testing.T) {
 	s.expect("tls =")
 }
 
+// numbered formats the numbers 1 to n, and joins the results with commas.
 func numbered(n int, format string) string {
 	var items []string
 	for i := range n {
@@ -107,6 +118,7 @@ func numbered(n int, format string) string {
 	return strings.Join(items, ", ")
 }
 
+// The limits are 1,024 listener and host name pairs and 16,384 paths per route, and 2,048 ListenerSet listeners per namespace.
 func TestFanOutIsBounded(t *testing.T) {
 	s := newScene(t)
 	s.edge(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), anySet)

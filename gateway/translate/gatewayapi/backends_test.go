@@ -14,15 +14,18 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Two values for spec.validation of a BackendTLSPolicy.
 const (
 	bySystem = "hostname: app.example, wellKnownCACertificates: System"
 	byBundle = "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 )
 
+// policyOfApp creates a BackendTLSPolicy for the Service a/app. section is "" or, for example, "sectionName: tcp".
 func (s scene) policyOfApp(name, section, validation string) {
 	s.Spec("BackendTLSPolicy a/"+name, "targetRefs: [{kind: Service, name: app, "+section+"}]", "validation: {"+validation+"}")
 }
 
+// ruleToApp creates the route a/route with one rule that leads to a/app and has the extra fields.
 func (s scene) ruleToApp(kind, fields string) {
 	s.Spec(kind+" a/route", toEdge, "rules: [{backendRefs: [{name: app, port: 80}], "+fields+"}]")
 }
@@ -31,11 +34,14 @@ func (s scene) putBundle() {
 	s.Put("ConfigMap a/ca", &snapshot.ConfigMap{Data: map[string]string{"ca.crt": string(aCertificate().Data["tls.crt"])}})
 }
 
+// In expected strings, "policy = edge !Accepted:Invalid" means that the policy's condition Accepted is False with the reason Invalid
+// for the Gateway edge. "upstreams =" means that no backend receives requests.
 func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 	s := newScene(t)
 	s.edge(webListener)
 	s.ruleToApp("HTTPRoute", "")
 	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid"
+	// Each case is {spec.validation, expected conditions}.
 	for _, c := range [][2]string{
 		{"hostname: app.example", invalid},
 		{"hostname: 10.0.0.1, wellKnownCACertificates: System", invalid},
@@ -55,6 +61,7 @@ func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 	s.expect("policy = edge !ResolvedRefs:InvalidCACertificateRef", "upstreams = a/app/80")
 }
 
+// The policies are added one after another. The oldest policy wins, and a policy for a port wins over a policy for the whole Service.
 func TestPrecedenceOfPolicies(t *testing.T) {
 	s := newScene(t)
 	s.edge(webListener)
@@ -125,7 +132,10 @@ func TestInvalidSettingsOfRules(t *testing.T) {
 	}
 }
 
+// Timeouts, retries, sessions and backend TLS must not need a new profile, because a profile is an nginx location and causes a reload.
+// The redacted configuration dump must contain neither the client's private key nor the session key.
 func TestDeliveryNeedsNoReloadAndShowsNoKey(t *testing.T) {
+	// Each case is {route kind, appProtocol, extra fields of the rule}.
 	for _, c := range [][3]string{
 		{"HTTPRoute", "http", "timeouts: {request: 2h}, retry: {codes: [418]}"},
 		{"HTTPRoute", "kubernetes.io/h2c", "timeouts: {request: 0s}"},
@@ -151,7 +161,7 @@ func TestDeliveryNeedsNoReloadAndShowsNoKey(t *testing.T) {
 	}
 }
 
-// deliveryOf returns the filter of the first route of a host, and the TLS that it names.
+// deliveryOf returns the backend settings (the delivery filter) of a host's first route, and the TLS settings that they refer to.
 func deliveryOf(m *model.Model, h *model.Host) (delivery.Filter, delivery.TLS) {
 	d, _ := model.FilterOf[delivery.Filter](h.Routes[0].Filters)
 	return d, m.Shared[slices.IndexFunc(m.Shared, func(s *model.Shared) bool { return s.Name == d.TLS })].Value.(delivery.TLS)
@@ -176,6 +186,7 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	s := newScene(t)
 	s.edge(webListener)
 	s.ruleToApp("HTTPRoute", "")
+	// Each case is {extra targetRef field, spec.tls, fields with problems, upstreams in use}.
 	for _, c := range [][4]string{
 		{"", "hostname: app.example", "spec.tls.caCertRefs"},
 		{"", "hostname: app.example, wellKnownCACerts: Ours", "spec.tls.wellKnownCACerts"},
@@ -188,6 +199,8 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	}
 }
 
+// A cross-namespace policy is unsupported. It blocks only the routes and Gateways of its own namespace, until the Service has a policy.
+// In "b/ c/!", the host b is served and the host c returns an error.
 func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	const toB = "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: foreign.example, wellKnownCACerts: System}"
 	s := newScene(t)

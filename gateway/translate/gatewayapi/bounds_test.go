@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// listOf repeats an entry of a list, with its index for each #.
+// listOf returns a YAML list with n copies of entry. Each "#" is replaced by the index of the copy.
 func listOf(n int, entry string) string {
 	entries := make([]string, n)
 	for i := range entries {
@@ -16,6 +16,8 @@ func listOf(n int, entry string) string {
 	return "[" + strings.Join(entries, ", ") + "]"
 }
 
+// One route attaches to four Gateways, of which only g2 presents a client certificate to backends.
+// The first two must share the translated route, and only g2 may get the private key.
 func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 	s := newScene(t)
 	for i, tls := range []string{"", "", "backend: {clientCertificateRef: {name: cert}}", ""} {
@@ -35,7 +37,8 @@ func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 	}
 }
 
-// The CRDs accept these routes, and no other change is served while one is read.
+// These routes are valid by the CRDs, but their lists (parents, listeners, host names, matches, backends, filters) multiply to millions
+// of combinations. Translating them must stay cheap, because it blocks all other updates. Allocated memory measures the work.
 func TestTheWorkForARouteIsNoProductOfItsLists(t *testing.T) {
 	mirrors := listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: gone#, port: 80}}}")
 	for kind, c := range map[string]struct{ listeners, spec string }{

@@ -11,18 +11,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// lasting returns a Secret whose certificate expires some time after composetest.Now.
+// lasting returns a Secret with a certificate for the names that expires d after composetest.Now.
 func lasting(d time.Duration, names ...string) *snapshot.Secret {
 	return composetest.Certificate(composetest.CertificateSpec{DNSNames: names, NotAfter: composetest.Now().Add(d).Format(time.RFC3339)})
 }
 
+// fromStaging returns a certificate from an ACME staging CA, which clients do not trust.
 func fromStaging(names ...string) *snapshot.Secret {
 	secret := lasting(1000*time.Hour, names...)
 	secret.Data[claim.StagingMark] = nil
 	return secret
 }
 
-// presents checks what the first listener gives to clients, and the reasons of all problems.
+// presents checks the certificates of the first listener. want lists these parts, separated by "; ":
+//   - "closed" if the listener rejects connections;
+//   - each certificate, with the names it is used for, as in "a/cert [*.example]" ("@acme/" marks certificates issued by ACME);
+//   - "placeholder [names]" for the names that get a fallback certificate while they wait for ACME;
+//   - the reason of each problem.
 func (s scene) presents(want string) {
 	s.t.Helper()
 	r := s.Build()
@@ -60,7 +65,8 @@ func TestAWaitingListenerHasAPlaceholder(t *testing.T) {
 	s.presents("@acme/x.example [x.example]; placeholder [y.example]")
 }
 
-// A listener of the protocol TLS without a certificate would pass TLS through, and it has no token to serve.
+// Unlike an HTTPS listener, a TLS listener stays closed while it waits. Without a certificate, it would act as a passthrough listener,
+// and it is not needed for serving ACME challenges.
 func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true, Domains: []string{"example"}})
@@ -73,6 +79,7 @@ func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 }
 
 func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
+	// The two values are the expected certificates before and after the wildcard certificate is issued.
 	for hostname, want := range map[string][2]string{
 		"hostname: x.example, ": {"@acme/x.example", "@acme/*.example"},
 		"":                      {"@acme/x.example [x.example]", "@acme/*.example [*.example]"},
@@ -91,6 +98,8 @@ func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
 	}
 }
 
+// The listener prefers its ACME certificate. It uses its own Secret if that certificate is about to expire or comes from staging.
+// s.Later moves the test's clock forward.
 func TestAListenerFallsBackToItsSecret(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
@@ -116,6 +125,7 @@ func TestAListenerWithSeveralSecretsPrefersTheValidOnes(t *testing.T) {
 	s.presents("a/cert [*.example]; a/old [other.test]; CertificateExpired")
 }
 
+// The listener's domain is no longer among the configured ACME domains. It keeps its certificate, with a warning.
 func TestAListenerThatLeavesTheListsIsWarned(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})

@@ -8,6 +8,10 @@ import (
 	"headgate/gateway/compose/composetest"
 )
 
+// If a Secret becomes malformed, the listener keeps serving the previous certificate, even across restarts.
+// Deleting the Secret closes the listener and discards that certificate.
+//
+// An expected string is "<gateway>.<listener> = <attached routes> <conditions>", where "!Type:Reason" is a False condition.
 func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 	const (
 		malformed = "{type: kubernetes.io/tls, stringData: {tls.crt: garbage}}"
@@ -17,6 +21,7 @@ func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 	s := newScene(t)
 	s.edge("{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
 	s.Build()
+	// Restart returns the state that is saved to disk.
 	if len(s.Restart().Certificates) > 0 {
 		t.Error("the key of a healthy Secret is stored")
 	}
@@ -32,6 +37,7 @@ func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 	s.expect(closed)
 }
 
+// Listeners on the same port get the condition OverlappingTLSConfig if their host names or their certificates overlap.
 func TestOverlappingHostNamesAndCertificates(t *testing.T) {
 	s := newScene(t)
 	certify := func(name string, names ...string) {

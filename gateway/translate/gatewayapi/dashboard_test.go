@@ -10,6 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The host name of headgate's dashboard, edge.example, is reserved. A tenant's TLSRoute must not receive its connections,
+// not even through a wildcard. Each expected entry is a stream's server names, and whether that stream has a backend.
 func TestTLSRoutesDoNotGetTheHostOfTheDashboard(t *testing.T) {
 	for hostnames, want := range map[string]string{
 		"edge.example, x.example": "[edge.example] false, [x.example] true",

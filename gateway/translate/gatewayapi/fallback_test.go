@@ -15,7 +15,7 @@ import (
 const (
 	authFilter  = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: app, port: 80}, http: {allowedHeaders: []}}}"
 	extension   = "{type: ExtensionRef, extensionRef: {kind: Login, name: x}}"
-	invalidRule = "{matches: [{path: {value: /x}, method: get}]}"
+	invalidRule = "{matches: [{path: {value: /x}, method: get}]}" // invalid because the method must be in upper case
 )
 
 func regexRule(pattern string, filters ...string) string {
@@ -24,7 +24,7 @@ func regexRule(pattern string, filters ...string) string {
 
 func rules(list ...string) string { return "rules: [" + strings.Join(list, ", ") + "]" }
 
-// servedPaths lists host and path of all routes, with "!" after those that fail.
+// servedPaths lists all served routes as host and path. "!" marks a route that returns an error, as in "/a /x!".
 func servedPaths(r *compose.Result) string {
 	var paths []string
 	for _, h := range r.Model.Hosts {
@@ -43,6 +43,8 @@ func (s scene) serves(want string) {
 	}
 }
 
+// Each case edits a route from before to after. If the edit is invalid, the last valid rules normally stay in service.
+// They must not if that could bypass a new or changed access check (a "guard"). The result must be the same after a restart.
 func TestWhenARouteFallsBack(t *testing.T) {
 	a, b, guarded, typo := regexRule("/a"), regexRule("/b"), regexRule("/a", authFilter), regexRule("/b(broken")
 	for name, c := range map[string]struct{ before, after, want string }{
@@ -78,6 +80,8 @@ func TestWhenARouteFallsBack(t *testing.T) {
 	}
 }
 
+// The fallback appears in the route's status and survives restarts. It ends when the route is deleted, or recreated with another UID.
+// In expected strings, "Type:Reason" is a True condition and "!Type:Reason" is a False condition.
 func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 	const good, bad = "{backendRefs: [{name: app, port: 80}]}", "{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
 	for _, kind := range []string{"HTTPRoute", "GRPCRoute"} {
@@ -122,6 +126,7 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 	}
 }
 
+// The proxy has to validate a new regex first. Until then, the previous rules are served, and no problem is reported.
 func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 	s := newScene(t)
 	s.edge(webListener)
@@ -131,7 +136,7 @@ func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 	s.Spec("HTTPRoute a/shop", toEdge, rules(regexRule("/a+")))
 	waiting, verdicts := b.Build(s.Snapshot, composetest.Now()), map[string]string{}
 	for _, pattern := range waiting.UnknownRegexes {
-		verdicts[pattern] = ""
+		verdicts[pattern] = "" // an empty error means that the regex is valid
 	}
 	b.LearnRegexes(verdicts)
 	if checked := b.Build(s.Snapshot, composetest.Now()); servedPaths(waiting) != "/" || servedPaths(checked) != "/a+" || len(waiting.Problems) > 0 {

@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
+// If RBAC forbids headgate to read the Secrets of the Gateway's namespace (a), both the problem and the listener's status must show
+// the kubectl command that grants access. Otherwise the Secret is simply missing, and the command must not appear.
 func TestAListenerWithAForbiddenSecretNamesTheGrant(t *testing.T) {
 	s := newScene(t)
 	s.edge("{name: secure, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: hidden}]}}")

@@ -14,6 +14,8 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
+// These tests cover "foreign" access control: policies and annotations for other gateway products, which headgate cannot enforce.
+// The routes that they protect must fail closed, unless the user accepts the risk.
 const (
 	securityPolicy = "SecurityPolicy.gateway.envoyproxy.io "
 	istioPolicy    = "AuthorizationPolicy.security.istio.io "
@@ -22,7 +24,7 @@ const (
 	toBackend      = "backendRefs: [{name: app, port: 80}]"
 )
 
-// foreignObjects are a Gateway with a ListenerSet, and routes on them, each with its spec.
+// foreignObjects returns the test's objects as {name, spec}: a Service, a Gateway with a ListenerSet, and routes of every kind.
 func foreignObjects() [][2]string {
 	const all = "allowedRoutes: {namespaces: {from: All}}"
 	on := func(section string) string {
@@ -43,7 +45,7 @@ func foreignObjects() [][2]string {
 	}
 }
 
-// mark writes one of foreignObjects with other metadata.
+// mark writes one of foreignTestObjects with the given metadata. An empty name writes all of them.
 func (s scene) mark(name, metadata string) {
 	for _, o := range foreignObjects() {
 		if o[0] == name || name == "" {
@@ -71,6 +73,7 @@ func closedRoutes(r *compose.Result) string {
 	return strings.Join(slices.Compact(closed), " ")
 }
 
+// closes checks which routes are closed, both in an incremental and in a fresh build, and that a problem explains it.
 func (s scene) closes(want string) *compose.Result {
 	s.t.Helper()
 	r := s.Build()
@@ -92,6 +95,7 @@ func (s scene) closes(want string) *compose.Result {
 	return r
 }
 
+// All routes of the Gateway a/edge, and all routes that lead to the Service a/app.
 const allOfEdge, allOfApp = "blog extra rpc shop shop/admin tcp tls udp", "extra rpc shop shop/admin tcp tls udp"
 
 func TestForeignPolicies(t *testing.T) {
@@ -102,6 +106,7 @@ func TestForeignPolicies(t *testing.T) {
 	for _, c := range []struct{ policy, spec, want, warns string }{
 		{securityPolicy + "a/p", jwt + to("HTTPRoute", "shop"), shop, ""},
 		{securityPolicy + "a/p", jwt + to("HTTPRoute", "shop, sectionName: admin"), "shop/admin", ""},
+		// a misspelled rule name closes the whole route
 		{securityPolicy + "a/p", jwt + to("HTTPRoute", "shop, sectionName: amdin"), shop, ""},
 		{securityPolicy + "a/p", jwt + to("GRPCRoute", "rpc"), "rpc", ""},
 		{securityPolicy + "a/p", jwt + to("GRPCRoute", "shop"), "", ""},
@@ -117,7 +122,7 @@ func TestForeignPolicies(t *testing.T) {
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchLabels: {team: red}}]", shop, ""},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchExpressions: [{key: team, operator: DoesNotExist}]}]", "extra", ""},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: Gateway}]", allOfEdge, ""},
-		{securityPolicy + "a/p", "jtw: {}, tragetRefs: {kind: httproute, name: shop}", shop, ""},
+		{securityPolicy + "a/p", "jtw: {}, tragetRefs: {kind: httproute, name: shop}", shop, ""}, // misspelled on purpose
 		{securityPolicy + "a/p", "cors: {}, " + to("HTTPRoute", "shop"), "", "has no effect"},
 		{securityPolicy + "b/p", jwt + to("Gateway", "edge, namespace: a"), "", ""},
 		{securityPolicy + "b/p", jwt + to("GatewayClass", "us"), "", ""},
@@ -156,6 +161,7 @@ func TestForeignPolicies(t *testing.T) {
 
 func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 	const nginx, shop = "nginx.ingress.kubernetes.io/", "shop shop/admin"
+	// Each case is {object, its annotations, closed routes}.
 	for _, c := range [][3]string{
 		{"HTTPRoute a/shop", nginx + "whitelist-source-range: 198.51.100.0/24", shop},
 		{"HTTPRoute a/shop", nginx + "configuration-snippet: 'deny all;'", shop},
@@ -207,6 +213,8 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 	}
 }
 
+// A route cannot waive its Gateway's access control. The administrator can, with IgnoreForeign,
+// but that does not open a route whose own EdgePolicy is missing.
 func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
 	s := newScene(t)
 	s.mark("", "")
@@ -235,6 +243,8 @@ func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 	}
 }
 
+// If a manifest has a mistake, its last good version is served. An annotation that only the broken version (the draft) has must still
+// count.
 func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 	for name, want := range map[string]string{"Gateway a/edge": allOfEdge, "ListenerSet a/more": "extra", "TCPRoute a/tcp": "tcp", "Service a/app": allOfApp} {
 		s := newScene(t)

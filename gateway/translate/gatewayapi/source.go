@@ -1,6 +1,9 @@
-// Package gatewayapi turns the objects of Gateway API into claims, and computes their status. Which listeners a route attaches to,
-// and which references it may follow, depends on other objects: each evaluation records what it reads, and runs again only when
-// some of that changes. Of earlier snapshots, only the last valid rules of routes count.
+// Package gatewayapi translates Gateway API objects into claims, and computes their status. A claim is headgate's kind-independent
+// description of the listeners, hosts and paths that an object asks to have served.
+//
+// Translation is incremental. It depends on other objects, such as Gateways and ReferenceGrants, so each translation records what it
+// reads and runs again only when one of those objects changes. The result depends only on the current objects,
+// except that an invalid route keeps its last valid rules.
 package gatewayapi
 
 import (
@@ -36,18 +39,19 @@ const (
 	kindNamespace = "Namespace"
 )
 
-// Source is the claim.Source of all kinds of Gateway API.
+// Source holds the settings for translating Gateway API objects. It implements claim.Source.
 type Source struct {
-	// ControllerNames are the values of spec.controllerName that make a GatewayClass ours.
+	// ControllerNames lists the values of spec.controllerName for which headgate serves a GatewayClass.
 	ControllerNames []string `json:"ControllerNames"`
-	// AnnotationPrefix is that of Ingresses, whose access control closes a route that has it; "" means annotations.DefaultPrefix.
+	// AnnotationPrefix is the prefix of Ingress annotations; "" means annotations.DefaultPrefix. Those annotations do not work on
+	// Gateway API routes, so a route with an access control annotation fails closed.
 	AnnotationPrefix string `json:"AnnotationPrefix,omitempty"`
-	// IgnoreForeign serves routes although other products restrict access to them.
+	// IgnoreForeign serves routes even if they have access rules for other gateway products, which headgate does not enforce.
 	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
 	ACME          claim.ACME `json:"ACME,omitzero"`
-	// Adopted are the Gateways of other controllers that are served, too.
+	// Adopted lists Gateways of other controllers that headgate also serves.
 	Adopted []Adopted `json:"Adopted,omitempty"`
-	// Mappings attach policies to objects that do not name them.
+	// Mappings attach EdgePolicies to objects through headgate.yaml, without editing the objects.
 	Mappings foreign.Mappings `json:"Mappings,omitzero"`
 }
 
@@ -57,7 +61,7 @@ func (Source) Kind() string { return KindGateway }
 // NewReader implements claim.Source.
 func (s Source) NewReader() claim.Reader { return newReader(s) }
 
-// value returns an optional field, or the default of its CRD.
+// value returns *field, or defaultValue if field is nil.
 func value[T any](field *T, otherwise T) T {
 	if field == nil {
 		return otherwise
@@ -65,12 +69,13 @@ func value[T any](field *T, otherwise T) T {
 	return *field
 }
 
-// named returns the key of the object that a reference in a namespace leads to.
+// named returns the key of the object that a reference points to. The reference's namespace is optional.
 func named[N, O ~string](from string, namespace *N, name O) snapshot.Key {
 	return snapshot.Key{Namespace: safeName(cmp.Or(string(value(namespace, "")), from)), Name: safeName(name)}
 }
 
-// safeName quotes a name that no object can have. A reference may hold any text, and messages repeat it.
+// safeName returns a valid object name unchanged, and quotes any other name. References can hold arbitrary text, which ends up in
+// messages.
 func safeName[T ~string](name T) string {
 	if len(validation.IsDNS1123Subdomain(string(name))) > 0 {
 		return problem.Quote(string(name))
@@ -78,7 +83,7 @@ func safeName[T ~string](name T) string {
 	return string(name)
 }
 
-// impossible reports whether safeName has quoted a part of a key.
+// impossible reports whether a key contains an invalid name, which safeName has quoted.
 func impossible(key snapshot.Key) bool {
 	return strings.HasPrefix(key.Namespace, `"`) || strings.HasPrefix(key.Name, `"`)
 }

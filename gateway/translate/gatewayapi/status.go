@@ -13,8 +13,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Statuses are the verdicts on all objects of ours, as they hold once the model is applied. They have only our entries, and no
-// transition times. Nothing is changed later; lists are sorted by key, and an entry keeps its pointer while it stays the same.
+// Statuses holds the computed status of every Gateway API object that headgate serves. It describes the state after the configuration
+// has been applied. It contains neither the entries of other controllers nor transition times.
+//
+// A Statuses value is immutable. The lists are sorted by key, and an unchanged entry keeps its pointer from one build to the next.
 type Statuses struct {
 	Controllers  []string
 	Classes      []*Status[gatewayv1.GatewayClassStatus]
@@ -30,26 +32,27 @@ type Status[T any] struct {
 	Status T
 	// Parent is set for Gateways and ListenerSets.
 	*Parent
-	// On are the listeners that count a route as attached.
+	// On lists the listeners that a route is attached to.
 	On []model.ListenerID
 	// Fallback is the earlier version of a route whose rules are served, or nil.
 	Fallback snapshot.Object
 }
 
-// Parent is what the status of a Gateway or ListenerSet does not say.
+// Parent holds additional information about a Gateway or ListenerSet that is not part of its Kubernetes status.
 type Parent struct {
-	// Gateway is the object itself, or the parent of the set.
+	// Gateway is the object itself, or the Gateway that the ListenerSet belongs to.
 	Gateway *snapshot.Gateway
-	// Listeners belong to those of the status, one by one.
+	// Listeners holds the spec of each listener, in the same order as the listeners in the status.
 	Listeners []gatewayv1.Listener
-	// OnHosts is set for a Gateway without an address of its own. The addresses of Ingresses belong before those in its status.
+	// OnHosts is true if the Gateway has no address of its own and shares the addresses of the Ingresses.
+	// The writer of the status must then put those addresses first.
 	OnHosts bool
-	Wishes  []AddressVerdict
+	Wishes  []AddressVerdict // the result for each entry of spec.addresses
 	// Shadow is set while another controller still writes the status of the Gateway.
 	Shadow bool
 }
 
-// StatusesOf takes compose.Result.Report. It never returns nil.
+// StatusesOf extracts the statuses from compose.Result.Report. It never returns nil.
 func StatusesOf(report claim.Report) *Statuses {
 	if s, ok := report.(*Statuses); ok {
 		return s
@@ -60,7 +63,7 @@ func StatusesOf(report claim.Report) *Statuses {
 // FindStatus returns the entry of a key in a list of Statuses, or nil.
 func FindStatus[T any](list []*Status[T], key snapshot.Key) *Status[T] { return find(list, key) }
 
-// statusList collects changes to a sorted list that others may hold.
+// statusList is a sorted copy-on-write list. Changes are collected until commit, because readers may still hold the current list.
 type statusList[T any] struct {
 	list    []*Status[T]
 	changes map[snapshot.Key]*Status[T]
@@ -78,7 +81,7 @@ func (l *statusList[T]) set(key snapshot.Key, status *Status[T]) {
 	l.changes[key] = status
 }
 
-// commit applies the changes to a copy, and sets changed if there are any.
+// commit merges the changes into a copy of the list, and returns the new list. It sets *changed to true if there were any changes.
 func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 	if len(l.changes) == 0 {
 		return l.list
@@ -101,7 +104,7 @@ func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 	return l.list
 }
 
-// board holds the statuses, and what they were made from.
+// board holds the current statuses and their inputs, so that only stale statuses have to be computed again.
 type board struct {
 	last     *Statuses
 	classes  statusList[gatewayv1.GatewayClassStatus]
@@ -110,13 +113,13 @@ type board struct {
 	routes   map[string]*statusList[gatewayv1.RouteStatus]
 	policies statusList[gatewayv1.PolicyStatus]
 
-	staleGateways             map[snapshot.Key]struct{} // with all their sets
+	staleGateways             map[snapshot.Key]struct{} // a stale Gateway makes all its ListenerSets stale too
 	staleParents, staleRoutes map[claim.Key]struct{}
 
 	outcomes map[snapshot.Key]*gatewayOutcome
-	attached map[model.ListenerID]int32
+	attached map[model.ListenerID]int32 // the number of routes on each listener
 	problems []problem.Problem
-	// rejected are the rules that gateway/compose or the proxy did not take, and unresolved the policies that cannot be used.
+	// Errors that later stages found in each route: rules that gateway/compose or the proxy rejected, and policies that cannot be used.
 	rejected, unresolved map[claim.Key][]*fault
 }
 
@@ -132,7 +135,7 @@ func newBoard(s Source) board {
 	return b
 }
 
-// Report implements claim.Reporter.
+// Report updates the statuses with the results of the later stages, and returns them. It implements claim.Reporter.
 func (r *reader) Report(found claim.Findings) claim.Report {
 	b := &r.board
 	if len(r.routes) > 0 {

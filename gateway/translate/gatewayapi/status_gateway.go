@@ -15,21 +15,23 @@ import (
 // conditionDefault is defined by GEP-3793.
 const conditionDefault = "DefaultGateway"
 
-// gatewayOutcome is what the statuses of a Gateway and its sets have in common.
+// gatewayOutcome holds the inputs that the statuses of a Gateway and of its ListenerSets share.
+// The Placement comes from gateway/compose, and has the assigned addresses and any port conflicts or certificate errors.
 type gatewayOutcome struct {
-	from *claim.Placement // nil for a Gateway that asks for nothing
+	from *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
 	claim.Placement
 	address *fault
-	sets    int32 // accepted
+	sets    int32
 }
 
-// listenerVerdict joins what the snapshot says about a listener with what gateway/compose has found.
+// listenerVerdict combines the errors in a listener's spec with the errors that gateway/compose has found.
 type listenerVerdict struct {
-	refused, unresolved, conflict *fault
-	// invalid says why it would not serve even on a usable address.
+	refused, unresolved, conflict *fault // for the conditions Accepted, ResolvedRefs and Conflicted
+	// invalid says why the listener could not serve traffic even if its Gateway had a usable address.
 	invalid *fault
 }
 
+// faultIf returns a fault, or nil if the message is empty.
 func faultIf[R ~string](field string, reason R, message string) *fault {
 	if message == "" {
 		return nil
@@ -49,6 +51,7 @@ func (o *gatewayOutcome) judge(l *listener) listenerVerdict {
 	if found.NoAuthority {
 		v.refused = cmp.Or(v.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, found.Authority))
 	}
+	// An unresolved reference makes the listener invalid only if it leaves the listener closed or without a certificate.
 	switch cause := cmp.Or(v.refused, v.unresolved); {
 	case v.conflict != nil:
 		v.invalid = v.conflict
@@ -58,7 +61,7 @@ func (o *gatewayOutcome) judge(l *listener) listenerVerdict {
 	return v
 }
 
-// listenerSummary is the verdict on all listeners of one object.
+// listenerSummary sums up the state of all listeners of a Gateway or ListenerSet.
 type listenerSummary struct {
 	accepted, valid     int
 	invalid, unresolved *fault
@@ -89,7 +92,8 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	return s
 }
 
-// waiting says why valid listeners do not serve. A Gateway that cannot have a new address goes on serving on its old one.
+// waiting returns the reason why valid listeners are still pending, or nil.
+// A Gateway that cannot get a new address is not pending, because it keeps serving on its old address.
 func (o *gatewayOutcome) waiting() *fault {
 	if o.address == nil || !o.Pending && (o.OnHosts || len(o.Addresses) > 0) {
 		return nil
@@ -97,6 +101,7 @@ func (o *gatewayOutcome) waiting() *fault {
 	return newFault("", gatewayv1.ListenerReasonPending, o.address.message)
 }
 
+// reportParents recomputes the statuses of the Gateways and ListenerSets that are stale, or whose placement has changed.
 func (r *reader) reportParents(placements map[snapshot.Key]*claim.Placement) {
 	b := &r.board
 	for key := range b.staleGateways {
@@ -126,7 +131,8 @@ func (r *reader) reportParents(placements map[snapshot.Key]*claim.Placement) {
 	clear(b.staleParents)
 }
 
-// acceptance is true with the reason of invalid where only a part is served. Listeners and their owners have the same condition.
+// acceptance builds the Accepted condition of a Gateway, ListenerSet or listener. It is False if refused is set.
+// If only invalid is set, the object is partly served, and the condition is True with that reason.
 func acceptance(meta *snapshot.Meta, refused, invalid *fault) metav1.Condition {
 	if refused == nil && invalid != nil {
 		return holdsBecause(meta, gatewayv1.GatewayConditionAccepted, invalid)

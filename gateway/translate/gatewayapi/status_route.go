@@ -17,7 +17,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// takeProblems finds the rules that failed after their translation.
+// takeProblems records the errors that later stages found in routes, such as an invalid regex or a missing policy.
+// It marks the status of a route as stale if its errors have changed.
 func (b *board) takeProblems(problems []problem.Problem) {
 	if sorted.SameSlice(problems, b.problems) {
 		return
@@ -28,7 +29,7 @@ func (b *board) takeProblems(problems []problem.Problem) {
 	for i := range problems {
 		p := &problems[i]
 		switch key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}); {
-		case p.Warning || b.routes[p.Object.Kind] == nil:
+		case p.Warning || b.routes[p.Object.Kind] == nil: // ignore warnings, and objects that are not routes
 		case slices.Contains(closing, p.Reason):
 			rejected[key] = append(rejected[key], newFault(p.Field, gatewayv1.RouteReasonUnsupportedValue, p.Message))
 		case lacksPolicy(p):
@@ -47,6 +48,7 @@ func (b *board) takeProblems(problems []problem.Problem) {
 	b.unresolved = unresolved
 }
 
+// reportRoutes recomputes the stale route statuses, and updates the number of attached routes of each listener.
 func (r *reader) reportRoutes() {
 	b := &r.board
 	if len(b.staleRoutes) == 0 {
@@ -69,7 +71,7 @@ func (r *reader) reportRoutes() {
 		}
 		list.set(key.Key, status)
 	}
-	b.staleRoutes = map[claim.Key]struct{}{} // a cleared map would keep the size of the first build
+	b.staleRoutes = map[claim.Key]struct{}{} // clear() would keep the memory of the first build, when all routes are stale
 	for id, delta := range moved {
 		if b.attached[id] += delta; b.attached[id] == 0 {
 			delete(b.attached, id)
@@ -80,6 +82,7 @@ func (r *reader) reportRoutes() {
 	}
 }
 
+// status builds the status of a route, with one entry for each parent. The arguments are the errors from later stages.
 func (t *route) status(rejected []*fault, ofPolicies *fault) *Status[gatewayv1.RouteStatus] {
 	s := &Status[gatewayv1.RouteStatus]{Meta: t.meta}
 	for i := range t.bindings {
@@ -102,7 +105,7 @@ func (t *route) status(rejected []*fault, ofPolicies *fault) *Status[gatewayv1.R
 	return s
 }
 
-// addListeners adds those that the route is attached to, to a sorted set.
+// addListeners adds the IDs of the binding's listeners to a sorted set.
 func (b *binding) addListeners(ids []model.ListenerID) []model.ListenerID {
 	for _, a := range b.attached {
 		ids = append(ids, a.listener.id)
@@ -111,7 +114,8 @@ func (b *binding) addListeners(ids []model.ListenerID) []model.ListenerID {
 	return slices.Compact(ids)
 }
 
-// judgeRules returns all if no rule is valid, else some if any is invalid. A fault outside of a rule counts for all.
+// judgeRules returns routeFault if the whole route is invalid, or partialFault if only some of its rules are.
+// A fault outside the rules makes the whole route invalid.
 func (t *route) judgeRules(faults []*fault) (all, some *fault) {
 	if len(faults) == 0 {
 		return nil, nil
@@ -126,8 +130,10 @@ func (t *route) judgeRules(faults []*fault) (all, some *fault) {
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
 }
 
-// judgeFallback gives Accepted for a route whose earlier rules are served, and the reason for PartiallyInvalid. The route stays
-// accepted, or external-dns would delete its records. The specification forbids PartiallyInvalid if no rule is valid.
+// judgeFallback returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid rules are
+// served.
+// The route stays accepted, because external-dns would otherwise delete its DNS records. If no new rule is valid, the specification
+// forbids PartiallyInvalid, so the Accepted condition carries the message.
 func (t *route) judgeFallback() (accepted metav1.Condition, some *fault) {
 	first, served := t.fallback.faults[0], t.fallback.to.Metadata()
 	message := fmt.Sprintf("Fall Back: %s: %s", t.fallback, first)

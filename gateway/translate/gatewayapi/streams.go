@@ -12,12 +12,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// The limits of the CRDs, which manifests in a folder have not passed.
+// These are the limits of the CRDs. They are checked here too, because manifest files do not pass through an API server.
 const maxStreamBackends, maxStreamWeight = 16, 1_000_000
 
-// routeStreams translates a TCPRoute, UDPRoute or TLSRoute. A route without a usable backend keeps its port or names, and refuses.
+// routeStreams translates a TCPRoute, UDPRoute or TLSRoute into one stream (a layer 4 forwarding rule) for each attached listener.
+// A route without a usable backend still occupies its port or server names, and rejects connections.
 func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) []claim.Stream {
 	plain, secured := streamBackends(ctx, rules, on)
+	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
 	closed := ctx.faults.closedBy(foreign.Closing(ctx.foreign, ""), ctx.claim)
 	closed = cmp.Or(closed, ctx.unknownOnRule("spec.rules[0]"))
 	var streams []claim.Stream
@@ -35,7 +37,7 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attach
 		case KindTLSRoute:
 			s.Field = "spec.hostnames"
 		}
-		if a.listener.speaksTLS() { // a TCPRoute has the host name of the listener
+		if a.listener.speaksTLS() { // a TCPRoute on a TLS listener inherits the listener's host name
 			s.Options.Retry = true
 			s.ServerNames = slices.Compact(slices.Sorted(slices.Values(a.hosts)))
 			if len(s.ServerNames) > 0 && s.ServerNames[0] == model.AnyHost {
@@ -47,16 +49,17 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attach
 	return streams
 }
 
-// mayEncrypt reports whether a BackendTLSPolicy applies to the streams of the listener. TLS that is passed through is not wrapped again.
+// mayEncrypt reports whether a BackendTLSPolicy applies on the listener. Passthrough traffic is already TLS, and is not encrypted again.
 func (a attachment) mayEncrypt() bool {
 	l := a.listener
 	return l.spec.Protocol == gatewayv1.TCPProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType && !l.passesThrough()
 }
 
-// lacksBackends reports whether the specification demands that connections are refused. Such a route does not fall back.
+// lacksBackends reports whether a route has no backends. The specification then requires rejecting connections,
+// so such a route must not fall back to its last valid version.
 func lacksBackends(rules [][]gatewayv1.BackendRef) bool { return len(rules) == 0 || len(rules[0]) == 0 }
 
-// streamBackends returns the backends that have a weight, without and with their BackendTLSPolicies.
+// streamBackends returns the backends with a weight above 0 twice: plain ignores their BackendTLSPolicies, and secured applies them.
 func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) (plain, secured []claim.StreamBackend) {
 	for i := 1; i < len(rules); i++ {
 		ctx.unsupported(fmt.Sprintf("spec.rules[%d]", i), "the first rule gets all connections; move these backends there, or write another route")

@@ -12,8 +12,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An object from the cluster can have fields that headgate does not know. At the places that control access, such a field fails closed.
-// Anywhere else it is only a warning, because newer CRDs may add a default to every object. docs/reference/gateway-api.md lists the places.
+// An object from the cluster can have fields that headgate does not know. These patterns match the field paths where an unknown field
+// might restrict access, and therefore fails closed. Anywhere else, it only causes a warning, because newer CRDs may add a default
+// value to every object. docs/reference/gateway-api.md lists the paths.
 var (
 	guardsObject = regexp.MustCompile(`^(` + snapshot.TooManyUnknown + `|spec\.filters)$`)
 	// guardsSection matches within one listener or rule. Gateway API 1.1 to 1.3 had client validation in tls.frontendValidation.
@@ -33,8 +34,8 @@ func controlsAccess(field string) bool {
 	return slices.ContainsFunc(places, func(place *regexp.Regexp) bool { return place.MatchString(field) })
 }
 
-// unknownGuard explains the first unknown field that is at the given place and has the prefix, or that concerns the whole object.
-// It returns "" if there is none.
+// unknownGuard returns an error message if the object has an unknown field that matches the pattern and starts with the prefix,
+// or one that may restrict access to the whole object. Otherwise it returns "".
 func unknownGuard(meta *snapshot.Meta, place *regexp.Regexp, prefix string) string {
 	for _, field := range meta.UnknownFields.List() {
 		if field == snapshot.TooManyUnknown {
