@@ -1,5 +1,9 @@
-// Package convert is the top level of `headgate migrate`. It runs the converters of migrate/framework, validates their output with the
-// daemon's own build, and produces the files and the report. The caller does all I/O.
+// Package convert is the top level of `headgate migrate`, which converts the objects of another gateway product, such as Traefik. It
+// runs the converters of migrate/framework, validates their output with the daemon's own build, and produces the files and the report.
+// The caller does all I/O.
+//
+// The report gives each route a verdict: Alike (it behaves as before), Different, NotServed, or Closed (it rejects all requests,
+// because its access control could not be converted).
 package convert
 
 import (
@@ -21,31 +25,31 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// Options are the choices of the person who migrates.
+// Options are the command-line options of a migration.
 type Options struct {
-	// Products are those to look for.
+	// Products lists the gateway products to look for in the input.
 	Products []framework.Product
-	// Gateway is the one for routes that had none. By default it is in headgate-system, and called after its product.
+	// Gateway names the Gateway to create for routes that had none. By default it is in headgate-system, and named after the product.
 	Gateway      snapshot.Key
 	GatewayClass string
-	// Set holds key=value for headgate.yaml. It wins over what is derived.
+	// Set holds key=value pairs for headgate.yaml. They override the derived settings.
 	Set                   []string
 	TakeOver, WithSecrets bool
-	// Accepted are the causes that the person has found harmless.
+	// Accepted lists the findings that the user has reviewed and accepted with --accept.
 	Accepted report.Accepted
-	// InPlace is nil unless objects are to be served as they are, wherever that keeps their meaning.
+	// InPlace, if not nil, serves the existing objects without copying them, wherever that preserves their behaviour.
 	InPlace *framework.InPlace
-	// Restore turns the stand-ins of variables back. It may be nil.
+	// Restore replaces the placeholders in the output by the template variables that the input had there. It may be nil.
 	Restore *strings.Replacer
-	// Now is the time at which certificates are judged.
+	// Now is the time at which certificates must be valid.
 	Now time.Time
 }
 
-// Report is the result of Run. Findings and Routes begin with what needs a person most.
+// Report is the result of Run. Findings and Routes are sorted with the most serious first.
 type Report struct {
 	Products []string       `json:"products"`
 	Summary  report.Summary `json:"summary"`
-	// ServedWhole is the percentage of the routes that are alike, rounded down.
+	// ServedWhole is the percentage of routes that behave as before, rounded down.
 	ServedWhole int              `json:"servedWhole"`
 	Findings    []report.Finding `json:"findings"`
 	Routes      []report.Route   `json:"routes"`
@@ -55,16 +59,16 @@ type Report struct {
 
 	// These are the contents of objects.yaml, secrets.yaml, headgate.yaml and rbac.yaml. Secrets is empty without Options.WithSecrets.
 	Objects, Secrets, Config, Roles []byte `json:"-"`
-	// Services has what the plan changes in those of the cluster.
+	// Services holds the changes that the plan makes to existing Services.
 	Services map[snapshot.Key]*framework.ServiceChange `json:"-"`
 }
 
-// Ready reports whether nothing needs a person.
+// Ready reports whether the migration needs no manual review.
 func (r *Report) Ready() bool {
 	return report.Decisions(r.Findings) == 0 && r.Summary.Alike == r.Summary.Total()
 }
 
-// Page returns the report as people read it.
+// Page converts the report for display.
 func (r *Report) Page() *report.Page {
 	s := r.Summary
 	noun := "routes"
@@ -82,17 +86,17 @@ func (r *Report) Page() *report.Page {
 	}
 }
 
-// migration is one call of Run.
+// migration holds the state of one call of Run.
 type migration struct {
 	Options
 	*framework.Result
 	in      *framework.Input
 	file    settings.File
-	changed []framework.Map // Services
+	changed []framework.Map // the input's Services with the planned changes applied
 	report  Report
 }
 
-// Run fails if the input has none of the products, or if the options are wrong.
+// Run performs a migration. It fails if the input contains none of the products, or if the options are invalid.
 func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
@@ -131,6 +135,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	return m.publish()
 }
 
+// addGeneralFinding adds a finding that belongs to no particular route, unless the report already has it.
 func (m *migration) say(level report.Level, subject, format string, args ...any) {
 	f := report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)}
 	if !slices.ContainsFunc(m.Findings, func(other report.Finding) bool { return other.Subject == f.Subject && other.Message == f.Message }) {
@@ -138,7 +143,7 @@ func (m *migration) say(level report.Level, subject, format string, args ...any)
 	}
 }
 
-// reviewInput names what else serves or makes routes.
+// reviewInput reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that Helm charts generate.
 func (m *migration) reviewInput() {
 	if slices.ContainsFunc(m.Others, func(o *framework.Object) bool {
 		return o.Kind == "Ingress" && (framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
@@ -159,12 +164,13 @@ func (m *migration) reviewInput() {
 	}
 }
 
-// findSharedHosts names the Ingresses that headgate may serve already, and that would meet a converted route on one address.
+// findSharedHosts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
+// address.
 func (m *migration) findSharedHosts() {
 	converted := map[string]bool{}
 	for _, v := range m.Verdicts {
 		for _, host := range v.Hosts {
-			converted[host] = m.WhyPool == ""
+			converted[host] = m.WhyPool == "" // With an address pool, each Gateway has its own address, so there is no conflict.
 		}
 	}
 	for _, o := range m.Others {
@@ -213,11 +219,13 @@ func (m *migration) sumUp() {
 	r.Findings = report.Sorted(append(r.Findings, m.Accepted.Unmet()...))
 }
 
-// publish writes the files. All that leaves passes through here, loses the values of Secrets, and gets its variables back.
+// renderOutput produces the final report and files. All output passes through here, so that Secret values are redacted, and template
+// variables are restored.
 func (m *migration) publish() (*Report, error) {
 	hider := m.in.Hider()
 	restore := cmp.Or(m.Restore, strings.NewReplacer()).Replace
 	public := func(text string) string { return restore(hider.Replace(text)) }
+	// Convert the report to generic JSON and back, in order to sanitize every string in it.
 	var whole any
 	out := &Report{Services: m.Services}
 	if err := json.Unmarshal([]byte(report.Compact(m.report)), &whole); err != nil {
@@ -242,7 +250,7 @@ func (m *migration) publish() (*Report, error) {
 	return out, err
 }
 
-// secrets returns the new ones whose values the input has.
+// secretManifests returns the new Secrets for which the input has all values.
 func (m *migration) secrets() (all []*framework.Manifest) {
 	for _, s := range m.Secrets {
 		if manifest := s.Manifest(m.in); manifest != nil {

@@ -15,7 +15,10 @@ import (
 	"headgate/ops/lint"
 )
 
-// adopts reports whether headgate serves a class or a Gateway of the old gateway.
+// With --in-place, headgate "adopts" the Ingress classes and Gateways of the old gateway: it serves their objects unchanged. They
+// start in shadow mode, in which headgate writes no status.
+//
+// hasAdoption reports whether any class or Gateway is adopted.
 func (m *migration) adopts() bool {
 	return m.Adoption != nil && len(m.Adoption.Classes)+len(m.Adoption.Gateways) > 0
 }
@@ -46,7 +49,7 @@ func (m *migration) writeAdoption() error {
 	return nil
 }
 
-// sharePublishedAddresses handles a Gateway that was given the address on which the Ingresses are published. It cannot have that alone.
+// sharePublishedAddresses makes a Gateway's address non-exclusive if Ingresses are published on the same address.
 func (m *migration) sharePublishedAddresses() {
 	for i, g := range m.Adoption.Gateways {
 		if slices.ContainsFunc(g.Addresses, m.file.Publishes) {
@@ -71,7 +74,7 @@ func (m *migration) reportUnusedAddresses() {
 	}
 }
 
-// judgeKept builds the unchanged objects with the new configuration, as the daemon will, and reports what it would refuse or close.
+// validateAdopted lints the unchanged objects with the new configuration, and reports those that the daemon would reject or block.
 func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 	if !m.adopts() {
 		return
@@ -93,10 +96,10 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 		}
 	}
 	edge := m.file.Config
-	edge.FollowOldGateway = false // these files lack the copies
+	edge.FollowOldGateway = false // The converted copies are not among these files.
 	edge.IngressClasses = slices.Clone(edge.IngressClasses)
 	edge.Gateways = slices.Clone(edge.Gateways)
-	for i := range edge.IngressClasses { // the problems of a shadowed object are only warnings
+	for i := range edge.IngressClasses { // Turn shadow mode off, because it reduces all problems to warnings.
 		edge.IngressClasses[i].Shadow = false
 	}
 	for i := range edge.Gateways {
@@ -111,6 +114,7 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 	}
 }
 
+// addAdoptedFinding adds a lint finding about an unchanged object to the report.
 func (m *migration) addFindingOfKept(o *framework.Object, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: f.Field, Message: f.Message}
 	verdict := m.Verdicts[o]
@@ -120,7 +124,7 @@ func (m *migration) addFindingOfKept(o *framework.Object, f lint.Finding) {
 	case reason == problem.ForeignAccessControl, reason == problem.MappingNotConfirmed:
 		finding.Level = report.Closed
 	case f.Severity != lint.Error && reason != problem.PolicyNotShared:
-		return // the old gateway has the same object, and the conversion has reported what differs
+		return // Skip warnings: the converter has already reported any difference in behaviour.
 	}
 	if verdict != nil {
 		verdict.Judge(finding)
@@ -163,7 +167,7 @@ func (m *migration) planInPlace(apply string) {
 	}
 }
 
-// planDetaching must come before each step that deletes objects of the old gateway.
+// planDetaching adds the step that stops headgate from watching the old gateway's objects. It must precede any step that deletes them.
 func (m *migration) planDetaching() {
 	if m.file.FollowOldGateway {
 		m.step("Before you delete any object of the old gateway, detach the copies, or they fail closed: fix the problems that " +

@@ -16,7 +16,8 @@ import (
 	"headgate/ops/lint"
 )
 
-// judge lints the output beside the objects that it names. Each Gateway is built by itself, as it will have its own address.
+// validateOutput lints the generated objects together with the input objects that they reference, and adds the findings to the report.
+// Each Gateway is linted separately, because it will have its own address.
 func (m *migration) judge(ctx context.Context) {
 	beside := m.named()
 	m.judgeKept(ctx, beside)
@@ -35,10 +36,11 @@ func (m *migration) judge(ctx context.Context) {
 			byFile[name], files = o, append(files, lint.File{Name: name, Content: []byte(report.Compact(withoutAddress(o)))})
 		}
 		edge := m.file.Config
-		edge.Gateways = nil           // these files lack the adopted ones
-		edge.FollowOldGateway = false // and the originals
+		edge.Gateways = nil           // Gateways that are served in place are not among these files.
+		edge.FollowOldGateway = false // Neither are the old gateway's objects.
 		if gateway.OwnAddress != "" {
-			edge.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}} // the Gateways that lint assumes take addresses, too
+			// Use a large dummy pool, because lint also assigns addresses to the Gateways that it assumes to exist.
+			edge.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
 		for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
 			if o := byFile[f.File]; o != nil {
@@ -48,7 +50,7 @@ func (m *migration) judge(ctx context.Context) {
 	}
 }
 
-// withoutAddress is for judging without the pools, which only the administrator knows.
+// withoutAddress removes the address requests from a Gateway, so that it can be linted without knowing the real address pools.
 func withoutAddress(o *framework.Manifest) framework.Map {
 	if o.Kind != "Gateway" {
 		return o.Map()
@@ -74,14 +76,15 @@ func (m *migration) served() (all []*framework.Object) {
 	return all
 }
 
-// named returns the objects of the input that the output may depend on.
+// dependencyFiles returns the input objects that the output may reference. As an approximation, an object counts as referenced if its
+// name appears as a word anywhere in the output.
 func (m *migration) named() (files []lint.File) {
 	words := map[string]bool{}
 	secrets := map[snapshot.Key]bool{}
 	for _, o := range m.served() {
 		mapTexts(o.Copy(), func(text string) string {
 			for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("/,: ", r) }) {
-				first, _, _ := strings.Cut(word, ".") // of a URL
+				first, _, _ := strings.Cut(word, ".") // "web" in a hostname such as web.shop.svc
 				words[word], words[first] = true, true
 			}
 			return text
@@ -91,7 +94,7 @@ func (m *migration) named() (files []lint.File) {
 	add := func(manifest framework.Map) {
 		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.Compact(manifest))})
 	}
-	for _, service := range m.changed { // the first of two counts
+	for _, service := range m.changed { // Add these first, because lint uses the first of two objects with the same name.
 		add(service)
 	}
 	for _, s := range m.secrets() {
@@ -118,7 +121,7 @@ func (m *migration) named() (files []lint.File) {
 	return files
 }
 
-// secretsIn collects the Secrets that a part of a manifest names. key is that of the part.
+// collectSecretRefs adds the Secrets that a part of a manifest references to found. key is the name of the field that holds value.
 func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
 	switch value := value.(type) {
 	case framework.Map:
@@ -141,12 +144,13 @@ func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
 	}
 }
 
-// addFinding adds a problem of the build to the verdicts that depend on its object.
+// addFinding adds a lint finding about a generated object to the verdicts of the routes that depend on it. The level Alike makes it a
+// mere note.
 func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message)}
 	switch reason := problem.Reason(f.Reason); {
 	case f.Missing.Kind == "Gateway", f.Missing.Kind == "ListenerSet":
-		return // that parent is judged in its own build
+		return // That parent is linted in its own run.
 	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
 	case f.Missing.Key.Name == framework.ClosedPolicy, reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
@@ -157,9 +161,9 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 			return
 		}
 		if slices.ContainsFunc(m.Secrets, func(s framework.Secret) bool { return f.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
-			return // the plan makes it
+			return // A step of the plan creates this Secret.
 		}
-	case reason == problem.DoubtfulInput && f.Field == "": // an old API version: the input has it, so its cluster serves it
+	case reason == problem.DoubtfulInput && f.Field == "": // an old API version, which the input's cluster evidently serves
 		finding.Level = report.Alike
 	case reason == "NotAllowedByListeners": // a warning only if the labels of the namespace are unknown
 		finding.Level = report.Alike
@@ -189,7 +193,8 @@ func specOf(o *framework.Manifest) framework.Field {
 	return framework.NewObject("", o.Map(), o.Namespace).Key("spec")
 }
 
-// loseListener gives the finding on a refused listener to its routes. One that does not name the listener may have others.
+// reportRejectedListener adds the finding about a rejected listener to its routes. A route that does not name the listener is only
+// marked as Different, because other listeners may still serve it.
 func (m *migration) loseListener(parent *framework.Manifest, l framework.Field, finding report.Finding) {
 	port := l.Key("port").Int()
 	for _, o := range m.Manifests {

@@ -17,6 +17,7 @@ func (m *migration) step(text string, lines ...string) {
 	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: lines})
 }
 
+// writePlan adds the instructions to the report: the steps that the user follows to move traffic to headgate, and the steps to roll back.
 func (m *migration) plan() {
 	if m.WhyPool != "" {
 		m.say(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.WhyPool)
@@ -36,7 +37,7 @@ func (m *migration) plan() {
 	m.report.Plan = append(m.report.Plan, m.Steps...)
 	m.planSecrets()
 	m.planServices()
-	// kubectl goes on after an object that is refused. If that is a protected route, an open one would get its requests.
+	// Do a dry run first. kubectl continues after a rejected object, and if that is a protected route, a public route would get its requests.
 	apply := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml") + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
 	if m.adopts() {
 		m.planInPlace(apply)
@@ -64,7 +65,7 @@ func (m *migration) plan() {
 	}
 }
 
-// experimentalFields lists those of the routes that the standard channel of Gateway API lacks.
+// experimentalFields lists the fields in the generated routes that exist only in the experimental channel of Gateway API.
 func (m *migration) experimentalFields() (used []string) {
 	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
 		if slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool {
@@ -93,7 +94,8 @@ func (m *migration) planSecrets() {
 	}
 }
 
-// copyCommand makes a Secret from others without showing a value. It gives "" if a value is in none.
+// copyCommand returns a bash command that builds a Secret from existing Secrets, without showing any value. It returns "" if a
+// confidential value cannot be read from an existing Secret.
 func copyCommand(s framework.Secret) string {
 	command := report.Kubectl(s.Namespace, "create", "secret", "generic", s.Name)
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
@@ -111,7 +113,7 @@ func copyCommand(s framework.Secret) string {
 		}
 		command += " " + shell.Word("--from-file="+key+"=") + "<(" + strings.Join(parts, "; echo; ") + ")"
 	}
-	// It can be repeated, and leaves no values in an annotation.
+	// Server-side apply is repeatable, and does not copy the values into the last-applied-configuration annotation.
 	return command + " --dry-run=client -o yaml | kubectl apply --server-side -f -"
 }
 
@@ -140,7 +142,8 @@ func (m *migration) planServices() {
 	}
 }
 
-// changedServices applies the commands of planServices. A Service of the output is changed in place, and needs none.
+// patchServices returns copies of the input's Services with the planned changes applied. A generated Service is changed directly, so
+// it needs no command in the plan.
 func (m *migration) changedServices() (all []framework.Map) {
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]
@@ -160,9 +163,9 @@ func (m *migration) changedServices() (all []framework.Map) {
 	return all
 }
 
-// Changed gives a Service what the plan asks for, in place.
+// ApplyServiceChange adds the planned annotations and protocols to a Service manifest. It modifies and returns the manifest.
 func Changed(service framework.Map, change *framework.ServiceChange) framework.Map {
-	meta, _ := service["metadata"].(framework.Map) // it has a name
+	meta, _ := service["metadata"].(framework.Map) // Every object has metadata, because it has a name.
 	annotations, _ := meta["annotations"].(framework.Map)
 	if annotations == nil {
 		annotations = framework.Map{}

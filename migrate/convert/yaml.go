@@ -16,14 +16,15 @@ import (
 	"headgate/migrate/report"
 )
 
-// firstKeys go before all others, in the order in which people write them.
-const firstKeys = `apiVersion group kind metadata type name namespace sectionName labels annotations spec gatewayClassName parentRefs hostnames
-	protocol port hostname key operator matches path filters backendRefs from shareWith clients authenticate allow issuer requests per`
+// firstKeys are written before all other keys, in the order that is customary in Kubernetes manifests.
+const firstKeys = `apiVersion group kind metadata type name namespace sectionName labels annotations spec gatewayClassName
+	parentRefs hostnames protocol port hostname key operator matches path filters backendRefs
+	from shareWith clients authenticate allow issuer requests per`
 
-// otherType finds the texts that Kubernetes, which reads YAML 1.1, would take for booleans or numbers.
+// needsQuotes matches the strings that Kubernetes, which reads YAML 1.1, would parse as booleans or numbers, such as "no" or "12:30".
 var otherType = regexp.MustCompile(`(?i)^(y|n|yes|no|on|off|[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+)$`)
 
-// documents writes manifests. public is applied to each value.
+// encodeManifests writes the manifests as YAML documents. sanitize is applied to each scalar, for example to redact secrets.
 func documents(all []*framework.Manifest, public func(string) string) ([]byte, error) {
 	var b bytes.Buffer
 	for _, m := range all {
@@ -38,14 +39,15 @@ func documents(all []*framework.Manifest, public func(string) string) ([]byte, e
 	return b.Bytes(), nil
 }
 
-// node puts a short list or mapping of plain values on one line.
+// toYAMLNode converts a decoded JSON value. A short list or mapping of scalars is written on one line.
 func node(value any, public func(string) string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode}
 	switch value := value.(type) {
 	case framework.Map:
 		n.Kind = yaml.MappingNode
 		order := strings.Fields(firstKeys)
-		rank := func(key string) uint { return uint(slices.Index(order, key)) } // -1 becomes the highest
+		// An unlisted key has index -1, which wraps around and sorts last.
+		rank := func(key string) uint { return uint(slices.Index(order, key)) }
 		for _, key := range slices.SortedFunc(maps.Keys(value), func(a, b string) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) }) {
 			inner := node(value[key], public)
 			if key == "annotations" || key == "labels" || key == "spec" || key == "data" || key == "stringData" {
@@ -76,7 +78,7 @@ func node(value any, public func(string) string) *yaml.Node {
 	return n
 }
 
-// mapTexts changes each text in what JSON has decoded.
+// mapStrings applies a function to every string value in decoded JSON, in place.
 func mapTexts(value any, change func(string) string) any {
 	switch value := value.(type) {
 	case framework.Map:

@@ -2,28 +2,31 @@ package framework
 
 import "headgate/migrate/report"
 
-// causeIDs returns the two IDs that a finding can have in the report. Under its own object, the ID leaves out the object's name, so that
-// one --accept covers the same annotation on many Ingresses. Under any other route, the ID names the object.
+// A finding reports something that the migration could not convert exactly. Each has a cause ID, which the user can pass to --accept
+// after reviewing it.
+//
+// causeIDs returns the two IDs that a finding can have. When it is listed under its own object, the ID omits the object's name, so
+// that one --accept covers the same annotation on many Ingresses. Under any other route, the ID includes that name.
 func (f *finding) causeIDs() (underOwnObject, elsewhere string) {
 	cause := f.message + f.reviewedValue()
 	return report.CauseID(f.at.object.Kind+" "+f.at.path, cause), report.CauseID(f.at.origin(), cause)
 }
 
-// reviewedValue returns the part of the input that a person judges before accepting a cause that closes routes. It is part of the ID,
-// because two values can have the same message: one snippet with "if" only sets a header, and another one returns 403.
+// reviewedValue returns the input that the user must review before accepting a finding that makes routes fail closed. It is part of
+// the ID, because two values can have the same message: one snippet with "if" only sets a header, and another returns 403.
 func (f *finding) reviewedValue() string {
 	switch {
 	case f.level != report.Closed, f.at.object.Kind == "Secret":
 		return ""
 	case f.at.path == "metadata.name": // the finding is about where the object comes from, such as a kustomization that does not build
 		return ""
-	case f.at.path == "": // the metadata and the status change without a change of the rules
+	case f.at.path == "": // For a whole object, use only its spec, because metadata and status change all the time.
 		return report.Compact(f.at.Key("spec").value)
 	}
 	return report.Compact(f.at.value)
 }
 
-// noteIfAccepted turns a finding into a note if the person who migrates has accepted its cause. It then closes no route.
+// downgradeIfAccepted turns a finding into a mere note (level Alike) if the user has accepted it. It then blocks no route.
 func (f *finding) noteIfAccepted() {
 	if f.level != report.Closed && f.level != report.Different {
 		return
@@ -37,7 +40,7 @@ func (f *finding) noteIfAccepted() {
 	}
 }
 
-// accept applies to the findings that reading the input has made, and to all later ones.
+// setAccepted applies the accepted causes to the existing findings, and stores them for later findings.
 func (in *Input) accept(causes report.Accepted) {
 	in.accepted = causes
 	for _, o := range in.objects {
@@ -48,7 +51,7 @@ func (in *Input) accept(causes report.Accepted) {
 	}
 }
 
-// withCause completes the form of a finding that the report shows under an object.
+// withCause adds the cause ID, or the remark that it was accepted, to a finding that the report lists under the given object.
 func (f *finding) withCause(shown report.Finding, under *Object) report.Finding {
 	switch {
 	case f.acceptedAs != "":

@@ -10,7 +10,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// checkRules adds the annotations of backends to From, and closes what cannot be written.
+// Each converted route and rule records in From the input fields that it was made from. Findings are attached to input fields too.
+// This file connects the two: a rule is "closed", and rejects all requests, if one of its fields has a finding of level Closed.
+//
+// checkRules closes the rules that Gateway API cannot express, such as a backend without a port. It also adds the product's
+// annotations on backend Services to From.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
 		at := r.Source.Get("metadata.name")
@@ -47,12 +51,12 @@ func (c *Conversion) checkRules(r *Route) {
 	}
 }
 
-// Checks reports whether the policy may refuse a client.
+// RestrictsAccess reports whether the policy may reject a client.
 func (p *Policy) Checks() bool {
 	return slices.ContainsFunc(strings.Fields("clients maintenance authenticate allow plugins"), func(block string) bool { return p.Spec[block] != nil })
 }
 
-// guards reports whether a rule may refuse a client.
+// restrictsAccess reports whether a rule may reject a client.
 func (r *Route) guards(rule *Rule) bool {
 	return rule.closed || rule.Has(gatewayv1.HTTPRouteFilterExternalAuth) ||
 		slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).Checks)
@@ -64,7 +68,7 @@ func (r *Rule) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r
 
 func (g *Gateway) fields() []Field { return append(slices.Clone(g.From), fieldsOf(g.Policies)...) }
 
-// reaching returns the findings within some fields. One above a field reaches it too, and so does one on a whole object.
+// findingsAffecting returns the findings on the fields, on their children and parents, and on their objects as a whole (metadata.name).
 func reaching(fields []Field) (all []*finding) {
 	for _, from := range fields {
 		if from.object == nil {
@@ -79,13 +83,14 @@ func reaching(fields []Field) (all []*finding) {
 	return all
 }
 
-// account finishes a conversion. It reports the unread fields, closes the rules that depend on them, and gives each source its verdict.
+// assignVerdicts finishes a conversion. It reports the input fields that no converter has read, closes the rules that depend on them,
+// and gives each source object its verdict in the report.
 func (c *Conversion) account() {
 	routesOf := map[*Object][]*Route{}
 	for _, r := range c.routes {
 		r.From = slices.Concat(r.From, c.unknown)
 		c.checkRules(r)
-		if c.options.InPlace == nil { // otherwise adopt does it, for the objects that are copied
+		if c.options.InPlace == nil { // An in-place migration does this later, only for the objects that it copies.
 			nameWriter(r.Source)
 		}
 		c.owners[r.Source] = c
@@ -127,7 +132,7 @@ func (c *Conversion) reachedObjects() map[*Object]bool {
 	return reached
 }
 
-// reviewInput reports the unused objects and unread fields, and collects the objects that ask for routes.
+// reviewInput reports the unused objects and unread fields, and collects the objects that define routes.
 func (c *Conversion) reviewInput(reached map[*Object]bool) {
 	for _, o := range c.in.all() {
 		k := c.kindOf(o)
@@ -169,7 +174,7 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 			all = append(all, f)
 		}
 	}
-	for _, g := range r.Gateways { // notes on a Gateway are listed once
+	for _, g := range r.Gateways { // Mere notes about a Gateway are not repeated under each route.
 		all = append(all, slices.DeleteFunc(reaching(g.fields()), func(f *finding) bool { return f.level == report.Alike })...)
 	}
 	closes := func(f *finding) bool { return f.level == report.Closed }
@@ -184,6 +189,7 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	v.Hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(v.Hosts, r.Hostnames))))
 }
 
+// addToVerdict lists findings under a source object in the report, which updates its verdict.
 func (r *run) judge(source *Object, findings []*finding) {
 	if r.Verdicts[source] == nil {
 		r.Verdicts[source] = &report.Route{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name, Origin: source.Origin}
@@ -196,7 +202,7 @@ func (r *run) judge(source *Object, findings []*finding) {
 	r.Verdicts[source].Judge(shown...)
 }
 
-// shown names the object, unless it is the one that lists the finding.
+// toReport converts a finding for the report. The subject names the finding's object, unless the finding is listed under that object.
 func (f *finding) shown(under *Object) report.Finding {
 	at := f.at
 	if at.path == "metadata.name" {

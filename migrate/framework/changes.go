@@ -10,21 +10,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// wish is a key of headgate.yaml.
+// This file collects the changes that a migration needs besides routes: settings in headgate.yaml, edits to Services, and new Secrets.
+//
+// settingRequest asks for a value in headgate.yaml. from is the input field that needs it.
 type wish struct {
 	from   Field
 	key    string
 	values []string
 }
 
-// Set asks for a key of headgate.yaml. A refused value, or one that contradicts an earlier one, is reported at from.
+// Set requests a setting in headgate.yaml. If the value is invalid or contradicts an earlier request, a finding is added to from.
 func (c *Conversion) Set(from Field, key string, values ...string) {
 	first := c.settings[key]
 	switch {
 	case first == nil:
 		c.settings[key] = &wish{from, key, values}
 		c.wishes = append(c.wishes, c.settings[key])
-	case strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s"): // lists of names add up
+	case strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s"): // Lists such as acme.domains are merged.
 		first.values = slices.Compact(slices.Sorted(slices.Values(slices.Concat(first.values, values))))
 		c.wishes = append(c.wishes, first)
 	case !slices.Equal(first.values, values):
@@ -32,7 +34,7 @@ func (c *Conversion) Set(from Field, key string, values ...string) {
 	}
 }
 
-// grantWishes goes on while that helps, because some keys need others.
+// applySettings applies the requested settings. It retries as long as it makes progress, because some keys are valid only after others.
 func (c *Conversion) grantWishes() {
 	for before := 0; before != len(c.wishes); {
 		before = len(c.wishes)
@@ -44,10 +46,10 @@ func (c *Conversion) grantWishes() {
 	c.wishes = nil
 }
 
-// ServiceChange is what a Service of the input must be given.
+// ServiceChange lists the edits that an existing Service needs.
 type ServiceChange struct {
 	Annotations map[string]string
-	// AppProtocols are by the numbers of the ports.
+	// AppProtocols maps a port number to its appProtocol.
 	AppProtocols map[int]string
 }
 
@@ -57,7 +59,7 @@ func (c *Conversion) changeOf(namespace, name string) *ServiceChange {
 	return c.Services[key]
 }
 
-// AnnotateService asks for an annotation on a Service. The plan has the command.
+// AnnotateService requests an annotation on a Service. The migration plan gets a kubectl command for it. The first value wins.
 func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, value string) {
 	all := c.changeOf(namespace, name).Annotations
 	if all[annotation] = cmp.Or(all[annotation], value); all[annotation] != value {
@@ -65,7 +67,7 @@ func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, va
 	}
 }
 
-// AppProtocol asks for the appProtocol of a Service's port. The plan has the command.
+// AppProtocol requests an appProtocol for a Service's port. The migration plan gets a kubectl command for it. The first value wins.
 func (c *Conversion) AppProtocol(from Field, namespace, name string, port int, protocol string) {
 	all := c.changeOf(namespace, name).AppProtocols
 	if all[port] = cmp.Or(all[port], protocol); all[port] != protocol {
@@ -73,21 +75,23 @@ func (c *Conversion) AppProtocol(from Field, namespace, name string, port int, p
 	}
 }
 
-// Value is a line of a key of a new Secret: a copy of Key of an existing Secret, a Text that is no secret, or a Hidden one.
+// Value is one line in an entry of a new Secret. It has one of three forms: a reference to an entry of an existing Secret (Namespace,
+// Secret and Key), a public Text, or a confidential Hidden text, which is redacted in the report.
 type Value struct{ Namespace, Secret, Key, Text, Hidden string }
 
-// Secret is one that the output needs.
+// Secret is a new Secret that the converted objects need.
 type Secret struct {
 	snapshot.Key
 	From *Object
 	Keys map[string][]Value
 }
 
-// Secret asks for a new Secret, and returns its name. That always has the suffix, because Secrets are not listed.
+// Secret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing Secrets,
+// so it cannot tell whether the plain name is free.
 func (c *Conversion) Secret(from Field, namespace, name string, keys map[string][]Value) string {
 	for _, values := range keys {
 		for _, v := range values {
-			c.in.lent[strings.TrimSpace(v.Hidden)] = true
+			c.in.lent[strings.TrimSpace(v.Hidden)] = true // Redact this value in the output.
 		}
 	}
 	name, isNew := c.name(id{"", "Secret", namespace, name + suffix}, keys)
@@ -97,8 +101,8 @@ func (c *Conversion) Secret(from Field, namespace, name string, keys map[string]
 	return name
 }
 
-// ReadableSecret returns the name of a Secret that headgate can read. That is a copy of some keys, unless the input shows that its type
-// is Opaque or that of TLS.
+// ReadableSecret returns the name of a Secret that headgate can read. That is the Secret itself if the input shows that its type is
+// Opaque or TLS. Otherwise it requests a copy with the given keys.
 func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...string) string {
 	if o := c.in.Secret(secret); o != nil && IsReadable(o) {
 		return secret.Name
@@ -110,7 +114,7 @@ func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...str
 	return c.Secret(from, secret.Namespace, secret.Name, values)
 }
 
-// IsReadable reports whether the daemon reads a Secret from a cluster.
+// IsReadable reports whether a Secret has a type that the daemon reads from a cluster.
 func IsReadable(secret *Object) bool {
 	name := secret.Key("type").text()
 	return name == "" || compose.ReadsSecretType(name)

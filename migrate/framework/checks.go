@@ -13,22 +13,23 @@ import (
 )
 
 const (
-	// maxExceptions is the number of entries that except of an EdgePolicy may have.
+	// maxExceptions is the maximum number of entries in the "except" list of an EdgePolicy.
 	maxExceptions = 32
 	// anyHost stands for the hosts of a route that has no hostnames.
 	anyHost = "*"
 )
 
-// Check is a gateway-wide check: a SecurityPolicy on a Gateway, a middleware of an entry point, or a global plugin. The converters give
-// it to each rule that has it today. The frame then moves it to the Gateway, so that it also guards the routes that are added later.
+// Check is gateway-wide access control in the old gateway: a SecurityPolicy on a Gateway, a middleware on an entry point, or a global
+// plugin. The converters attach it to each rule that it applies to. This file then moves it to the new Gateway, so that it also
+// protects routes that are added later. A "closed" rule or Gateway rejects all requests.
 type Check struct {
-	// From is the foreign object or setting.
+	// From is the old gateway's object or setting.
 	From Field
 	// Policy is nil if no EdgePolicy can express the check. The Gateway then refuses the hosts that have no route yet.
 	Policy *Policy
 	// Ports limits the check to the Gateways that listen on one of them. It is empty for all Gateways of the installation.
 	Ports []int
-	// Rules have the check as a part of their own policies or filters. Those that name Policy need not be listed.
+	// Rules lists the rules whose own policies or filters include the check. Rules that reference Policy need not be listed.
 	Rules []*Rule
 }
 
@@ -51,7 +52,7 @@ func (k *Check) concerns(g *Gateway) bool {
 	if len(k.Ports) == 0 {
 		return true
 	}
-	if g.Source == nil { // its listeners were made for its routes
+	if g.Source == nil { // The Gateway is generated, so decide by its routes instead of its ports.
 		return slices.ContainsFunc(g.routes, func(r *Route) bool {
 			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return k.isOn(r, rule) })
 		})
@@ -60,7 +61,7 @@ func (k *Check) concerns(g *Gateway) bool {
 	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(k.Ports, int(l.Port)) })
 }
 
-// needsPerson reports something about the installation as a whole. It changes no route's verdict, but it changes the exit code.
+// requireReview adds a finding about the installation as a whole. It changes no route's verdict, but it changes the exit code.
 func (c *Conversion) needsPerson(at Field, format string, args ...any) {
 	said := &finding{at: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
@@ -75,7 +76,7 @@ func (c *Conversion) needsPerson(at Field, format string, args ...any) {
 	}
 }
 
-// Closes reports whether a finding so far makes the routes of the field fail closed.
+// Closes reports whether the field has a finding that makes its routes fail closed.
 func (f Field) Closes() bool { return closesRoutes(f) }
 
 func closesRoutes(fields ...Field) bool {
@@ -101,7 +102,7 @@ func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	return sources
 }
 
-// warnAbout is needsPerson for a Gateway. The warning is reported only if the Gateway is written, which a migration in place may avoid.
+// warnAbout defers a call of requireReview until the Gateway is written to the output, which an in-place migration may avoid.
 func (c *Conversion) warnAbout(g *Gateway, at Field, format string, args ...any) {
 	g.warnings = append(g.warnings, func() { c.needsPerson(at, format, args...) })
 }
@@ -120,8 +121,8 @@ type placement struct {
 	policy  *Policy
 }
 
-// guardGateways puts the checks of each installation onto its Gateways, and closes the Gateways whose checks cannot be converted.
-// It runs once the verdicts are known.
+// attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
+// converted. It runs after the routes have their verdicts.
 func (c *Conversion) guardGateways() {
 	exempt := map[placement][]string{}
 	for _, in := range c.installations {
@@ -148,8 +149,8 @@ func (c *Conversion) guardGateways() {
 	}
 }
 
-// place gives a Gateway the policy of a check, and returns the hosts that it exempts. The policies of a Gateway and of a route add up,
-// so the hosts of the routes that lack the check today must be exempt.
+// attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. A Gateway's policy applies to all
+// its routes, so the hosts of routes that did not have the check must be exempt.
 func (c *Conversion) place(g *Gateway, check *Check) (exempt []string, placed bool) {
 	exempt = g.hostsWithout(check)
 	if why := g.whyUnguardable(exempt); why != "" {
@@ -187,8 +188,8 @@ func (g *Gateway) whyUnguardable(exempt []string) string {
 
 // hostsWithout returns the hosts on which a rule lacks the check.
 func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
-	// A redirect may get a list of client IPs, because it only leads to a route that refuses the same clients. It must not get a login,
-	// which would ask for the password over plain HTTP.
+	// It is harmless to add an IP allow-list to a redirect, because its target rejects the same clients. A login must not be added,
+	// because it would ask for the password over plain HTTP.
 	onlyAddresses := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
@@ -234,7 +235,8 @@ func (g *Gateway) servedHosts() (hosts []string) {
 	return slices.Compact(slices.Sorted(slices.Values(hosts)))
 }
 
-// refuseNewHosts handles a check that a Gateway cannot have. Without it, a route that is added later would be public.
+// refuseNewHosts handles a check that cannot be attached to a Gateway. It makes the Gateway return 403 for unknown hosts, because a
+// route that is added later would otherwise be public.
 func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyOpen := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 })
@@ -273,8 +275,8 @@ func withExceptions(spec Map, hosts []string) Map {
 	return spec
 }
 
-// dropInherited removes the policies that a route gets from all its Gateways, for all its hosts. exempt has the hosts that each Gateway
-// leaves out.
+// dropInherited removes a policy from a route if all the route's Gateways already apply it to all the route's hosts. exempt lists the
+// exempt hosts of each policy on a Gateway.
 func dropInherited(r *Route, exempt map[placement][]string) {
 	inherited := func(p *Policy) bool {
 		return r.HTTP() && !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool {
@@ -288,7 +290,7 @@ func dropInherited(r *Route, exempt map[placement][]string) {
 	}
 }
 
-// ShareHost reports whether a name matches both lists of hostnames. An empty list matches every name.
+// ShareHost reports whether any hostname matches both lists. An empty list matches every hostname.
 func ShareHost(a, b []string) bool {
 	covers := func(pattern, name string) bool {
 		suffix, isWildcard := strings.CutPrefix(pattern, "*")

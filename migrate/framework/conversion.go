@@ -12,7 +12,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// Conversion is what one product reads from and writes to.
+// Conversion is the API for the converter of one gateway product, such as Traefik. The converter reads the input objects through it,
+// and adds the converted routes, Gateways and policies. To "close" a route means to make it reject all requests.
 type Conversion struct {
 	*run
 	product  Product
@@ -20,20 +21,20 @@ type Conversion struct {
 	gateways []*Gateway
 	policies []*Policy
 	wishes   []*wish
-	// classless is set if the Ingresses that name no class are this product's.
+	// classless is set if this product serves the Ingresses that name no class.
 	classless bool
-	// values are the objects behind Values, once they were asked for.
+	// values caches the result of Values.
 	values []Field
-	// replaced has the Services that take the place of a private one, by the namespace and name of its release.
+	// replaced holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
 	replaced map[string][]*Object
-	// unknown names configuration that could not be read or converted. Its findings reach all routes.
+	// unknown lists configuration that could not be read or converted. Its findings affect all routes.
 	unknown []Field
-	// installations are those of this product. exposures has the workloads and releases of its proxies that are not public.
+	// installations lists the deployments of this product. exposures describes its workloads and Helm releases that are not public.
 	installations []*Installation
 	exposures     map[*Object]Exposure
 }
 
-// Objects returns those of a kind, sorted by namespace and name.
+// Objects returns the input objects of a kind, sorted by namespace and name. For the product's own kinds, the API group must match too.
 func (c *Conversion) Objects(kind string) []*Object {
 	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
 		named := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
@@ -41,7 +42,7 @@ func (c *Conversion) Objects(kind string) []*Object {
 	})
 }
 
-// kindOf returns nil for an object that is not of the product's own kinds.
+// kindOf returns the product's definition of an object's kind, or nil if the kind belongs to something else.
 func (c *Conversion) kindOf(o *Object) *Kind {
 	at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == o.Kind && k.Group == o.Group })
 	if at < 0 {
@@ -50,7 +51,7 @@ func (c *Conversion) kindOf(o *Object) *Kind {
 	return &c.product.Kinds[at]
 }
 
-// Find returns nil for an object that the input lacks.
+// Find returns an input object, or nil.
 func (c *Conversion) Find(kind, namespace, name string) *Object {
 	for _, k := range slices.Concat(c.product.Kinds, c.in.kinds) {
 		if k.Kind != kind {
@@ -85,7 +86,8 @@ func (c *Conversion) annotated(o *Object) bool {
 	return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return hasPrefix(name, c.product.Annotations) })
 }
 
-// ownsClass also reports whether the input has the class.
+// ownsClass reports whether an IngressClass or GatewayClass belongs to the product. If the input lacks the class, known is false, and
+// owns is guessed from its name.
 func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 	if class := c.Find(kind, "", name); class != nil {
 		return hasPrefix(cmp.Or(class.Get("spec.controller").text(), class.Get("spec.controllerName").text()), c.product.Controllers), true
@@ -100,7 +102,7 @@ func ClassOf(ingress *Object) string {
 	return cmp.Or(ingress.Get("spec.ingressClassName").text(), ingress.Annotation("kubernetes.io/ingress.class").text())
 }
 
-// Ingresses returns those that the product serves.
+// Ingresses returns the Ingresses that the product serves.
 func (c *Conversion) Ingresses() []*Object {
 	var byDefault string
 	for _, class := range c.Objects("IngressClass") {
@@ -108,6 +110,7 @@ func (c *Conversion) Ingresses() []*Object {
 			byDefault = class.Name
 		}
 	}
+	// The function returns true to drop an Ingress. If its class is not in the input, its annotations decide.
 	return slices.DeleteFunc(c.Objects("Ingress"), func(o *Object) bool {
 		class := cmp.Or(ClassOf(o), byDefault)
 		owns, known := c.ownsClass("IngressClass", class)
@@ -116,7 +119,7 @@ func (c *Conversion) Ingresses() []*Object {
 			return owner != c
 		case known:
 			return !owns
-		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.annotated(o): // the class "nginx" has two products
+		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.annotated(o): // Two products use the class "nginx".
 			return !owns || strings.Contains(class, "nginx")
 		case strings.Contains(class, "nginx") && !c.annotated(o):
 			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.annotated)
@@ -125,30 +128,33 @@ func (c *Conversion) Ingresses() []*Object {
 	})
 }
 
-// isSolver finds what cert-manager keeps only while a challenge lasts.
+// isSolver reports whether an object is one of cert-manager's temporary objects for an ACME challenge.
 func isSolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-solver"] == "true" }
 
-// Workloads returns the Deployments and DaemonSets that run the product. Their unread fields are not listed.
+// Workloads returns the Deployments and DaemonSets that run the product. Fields that the converter ignores in them are not reported.
 func (c *Conversion) Workloads() []*Object {
 	return slices.DeleteFunc(append(c.Objects("Deployment"), c.Objects("DaemonSet")...), func(o *Object) bool {
 		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool { return hasPart(f.Key("image").text(), c.product.Images) })
 	})
 }
 
-// Values returns the values of the product's Helm releases. Their unread fields are not listed.
+// Values returns the values of the product's Helm releases (from Flux, k3s or Argo CD). Values that the converter ignores are not
+// reported.
 func (c *Conversion) Values() []Field {
 	if c.values != nil {
 		return c.values
 	}
 	c.values = []Field{}
+	// addRelease adds the first existing candidate in values, if the chart is the product's or wraps it.
 	add := func(chart string, elsewhere Field, values ...Field) {
 		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
 		key, wraps := c.product.Wrappers[chart]
-		wraps = wraps && hasPart(report.Compact(elsewhere.object.value), c.product.Charts) // other charts may have its name
+		wraps = wraps && hasPart(report.Compact(elsewhere.object.value), c.product.Charts) // An unrelated chart may have the same name.
 		if !wraps && !slices.Contains(c.product.Charts, chart) {
 			return
 		}
-		// The chart of a product without annotations sets up only its controller.
+		// Values in other files may restrict access. That does not apply to a product without annotations, whose chart only installs its
+		// controller.
 		if len(elsewhere.Items()) > 0 && !c.Runs() && len(c.product.Annotations) > 0 {
 			c.CloseAll(elsewhere, "these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
 				"or give the output of 'helm template' in place of the release")
@@ -193,12 +199,12 @@ func (c *Conversion) chartOf(release *Object) string {
 
 // Installs reports whether the input is a cluster, or has a workload or a release of a product.
 func (in *Input) Installs(p Product) bool {
-	p.Annotations = nil // without them, Values reports nothing
+	p.Annotations = nil // This keeps Values from adding findings.
 	c := &Conversion{run: &run{in: in}, product: p}
 	return in.Live || len(c.Workloads())+len(c.Values()) > 0
 }
 
-// addChartObjects completes files. An object that they have wins.
+// addChartObjects adds the objects that the product's Helm chart would create, if the input comes from files. Existing objects win.
 func (c *Conversion) addChartObjects() {
 	if c.in.Live || c.product.ChartObjects == nil {
 		return
@@ -213,13 +219,13 @@ func (c *Conversion) addChartObjects() {
 	}
 }
 
-// Runs reports whether the input is a cluster in which the product runs. It then has all that Helm has made of the values.
+// Runs reports whether the input is a live cluster that runs the product. All objects that Helm generates are then in the input.
 func (c *Conversion) Runs() bool { return c.in.Live && len(c.Workloads()) > 0 }
 
 // ReadsCluster reports whether the input is a cluster, so that a missing object does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.Live }
 
-// OwnNamespace is the one whose Gateways keep delegated hosts against older Ingresses.
+// OwnNamespace returns headgate's namespace. Only Gateways there can enforce path delegation against older Ingresses.
 func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
@@ -243,7 +249,8 @@ func (c *Conversion) found() bool {
 		len(c.Ingresses())+len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Gateway"), c.ownsGateway)
 }
 
-// Port returns the number of a Service's port, which the field gives as a number or a name. An unknown name gives 0, and closes.
+// Port returns the number of a Service's port, which the field gives as a number or a name. For an unknown name, it returns 0 and
+// closes the routes that depend on the field.
 func (c *Conversion) Port(namespace, service string, port Field) int {
 	name := port.Text()
 	if number, err := strconv.Atoi(name); err == nil {
@@ -267,14 +274,14 @@ func (c *Conversion) portsOf(namespace, service string) []Field {
 	return nil
 }
 
-// Backend refers to a port of a Service. The frame adds the ReferenceGrant that it may need.
+// Backend returns a reference to a Service's port. The framework adds a ReferenceGrant later if one is needed.
 func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1.HTTPBackendRef) {
 	ref.Namespace, ref.Name, ref.Port = new(gatewayv1.Namespace(namespace)), gatewayv1.ObjectName(service), new(gatewayv1.PortNumber(port))
 	return ref
 }
 
-// BackendTLS writes the BackendTLSPolicy for a port of a Service. ca is a Secret or ConfigMap in the Service's namespace, by its kind
-// and name; without it, the authorities of the edge host count. The first name is the SNI, and any of them may be in the certificate.
+// BackendTLS adds a BackendTLSPolicy for a Service's port. ca references a Secret or ConfigMap in the Service's namespace; if it is
+// empty, the system CAs are used. The first name is sent as SNI, and the certificate may match any of the names.
 func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, names ...string) {
 	target := Map{"group": "", "kind": "Service", "name": service.Name}
 	for _, p := range c.portsOf(service.Namespace, service.Name) {
@@ -297,7 +304,7 @@ func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca g
 	c.Add(from.object, gatewayAPI, "BackendTLSPolicy", service.Namespace, service.Name, Map{"spec": Map{"targetRefs": []Map{target}, "validation": validation}})
 }
 
-// SecretData returns the keys of a Secret, if the input has it. Its values belong only into Value.Hidden.
+// SecretData returns the entries of a Secret, if the input has it, and marks the values for redaction. Use them only in Value.Hidden.
 func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool) {
 	data, found := c.in.SecretData(snapshot.Key{Namespace: namespace, Name: name})
 	for _, value := range data {
@@ -308,7 +315,7 @@ func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool
 	return data, found
 }
 
-// Disclose reports whether an object may show a value of a Secret that is a mere name, such as the issuer of tokens.
+// Disclose reports whether a harmless value from a Secret, such as a token issuer, may appear in the output. That needs --with-secrets.
 func (c *Conversion) Disclose(value string) bool {
 	c.in.disclosed[value] = c.options.WithSecrets
 	return c.options.WithSecrets
@@ -322,7 +329,7 @@ func (c *Conversion) SecretLabel(namespace, name, label string) string {
 	return ""
 }
 
-// Step adds a step to the plan, before the objects are applied.
+// Step adds a step to the migration plan, to be done before the objects are applied. Steps with the same text are merged.
 func (c *Conversion) Step(text string, commands ...string) {
 	at := slices.IndexFunc(c.Steps, func(s report.Step) bool { return s.Text == text })
 	if at < 0 {
