@@ -12,11 +12,13 @@ import (
 	"headgate/gateway/redact"
 )
 
+// This file translates the directives of nginx snippets that change headers, cookies and response bodies. Each method adds a rule to
+// b.scope, and a line to the summary that `headgate explain` shows.
 var (
 	lineBreak = regexp.MustCompile(`\s*[\r\n]\s*`)
-	// framing headers say where a message ends, or stop a loop of gateways.
+	// framing matches the headers that only the gateway may set, because they delimit messages or prevent request loops.
 	framing = regexp.MustCompile(`(?i)^(connection|content[-_]length|transfer[-_]encoding|upgrade|expect|keep-alive|cdn-loop|proxy)$`)
-	// usualHeader matches lines that ask for what the gateway sends anyway.
+	// usualHeader matches the arguments of a proxy_set_header that only repeats a header that the gateway sends anyway.
 	usualHeader = regexp.MustCompile(`(?i)^((upgrade|connection) .*|(proxy|expect|keep-alive) |(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
 		`x-(real-ip|forwarded-for) \$remote_addr|x-forwarded-for \$proxy_add_x_forwarded_for|x-request-id \$req_id|` +
 		`x-(forwarded-proto|forwarded-scheme|scheme) \$(pass_access_)?scheme|x-forwarded-port \$(server|pass)_port|content-length \$content_length)$`)
@@ -37,7 +39,8 @@ func (b block) header(name, value string) (model.HeaderRule, error) {
 	return model.HeaderRule{Name: name, Value: text}, err
 }
 
-// request adds a rule for a request header. Its value may be a token and is not shown.
+// request appends a rule for a request header to list. If nginx.conf sets that header from a variable, as for Host, the rule goes to
+// scope.Send instead. The summary omits the value, which may be a token.
 func (b block) request(list *[]model.HeaderRule, rule model.HeaderRule) {
 	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" && (rule.Value != "" || list == &b.scope.Send) {
 		list = &b.scope.Send
@@ -59,7 +62,7 @@ func (b block) sendHeader(d directive) error {
 		return remark("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
 	rule, err := b.header(d.Args[0], d.Args[1])
-	// Without its value the header is removed: the backend must not get the client's in its place.
+	// If only the value is invalid, add the rule anyway. It then removes the header, so the backend cannot get the client's value instead.
 	if err == nil || rule.Name != "" && model.HeaderVariable(rule.Name) == "" {
 		b.request(&b.scope.Send, rule)
 	}
@@ -71,7 +74,7 @@ func (b block) addHeader(d directive) error {
 		return errors.New(`the third argument is not "always"; put the value in quotes`)
 	}
 	if strings.EqualFold(d.Args[0], "Content-Length") && d.Args[1] == "0" {
-		return nil // usual in answers to preflight requests
+		return nil // common in responses to CORS preflights, and unnecessary
 	}
 	rule, err := b.header(strings.TrimSuffix(d.Args[0], ":"), d.Args[1])
 	if err != nil {
@@ -87,6 +90,7 @@ func (b block) addHeader(d directive) error {
 	return nil
 }
 
+// shown formats a header for the summary, without its value if that may be a secret.
 func shown(rule model.HeaderRule) string {
 	if value := string(rule.Value); redact.Hider(redact.Blank).Value(rule.Name, value) != value {
 		return rule.Name
@@ -127,6 +131,7 @@ func moreOptions(args []string) (options model.HeaderRule, lines []string, err e
 // headerLine ends the name at a colon or a space, as headers-more does.
 var headerLine = regexp.MustCompile(`(?s)^([^\s:]*)\s*:?\s*(.*)$`)
 
+// moreHeaders translates more_set_headers, more_clear_headers and their variants for input (request) headers.
 func (b block) moreHeaders(d directive) error {
 	options, lines, err := moreOptions(d.Args)
 	if err != nil {
@@ -175,7 +180,7 @@ func (b block) hideHeader(d directive) error {
 	return err
 }
 
-// passHeader only matters for the headers that nginx hides by default.
+// passHeader translates proxy_pass_header, which only matters for the headers that nginx hides by default.
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
 		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": $upstream_http_" + strings.ReplaceAll(name, "-", "_")}})
@@ -204,7 +209,7 @@ func (b block) defaultType(d directive) error {
 
 func (b block) cookieFlags(d directive) (err error) {
 	if len(d.Args) == 1 {
-		return nil // off
+		return nil // "proxy_cookie_flags off"
 	}
 	var rule model.CookieRule
 	for _, flag := range d.Args[1:] {

@@ -9,18 +9,20 @@ import (
 	"strings"
 )
 
+// This file translates the annotation modsecurity-snippet. It supports choosing the engine mode, enabling the OWASP Core Rule Set and
+// disabling rules by ID. Custom rules are never run.
 const maxSkippedRules = 200
 
 var (
 	ruleIDs = regexp.MustCompile(`^([1-9]\d{0,8})(?:-([1-9]\d{0,8}))?$`)
-	// A rule loosens or logs if it has one of the first actions and none of the second.
+	// passingRule matches the actions that only log or relax the checks, and blockingRule the actions that can block a request.
 	passingRule  = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
 	refusingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
 	chainedRule  = regexp.MustCompile(`["',]\s*chain\b`)
 	engineOption = regexp.MustCompile(`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
 )
 
-// secLines splits ModSecurity's syntax into lines of words in lower case. A chain of rules is one line.
+// secLines parses ModSecurity's syntax into directives with lower-case arguments. Continued lines and chained rules become one directive.
 func secLines(text string) []directive {
 	var list []directive
 	continued, chained := false, false
@@ -40,8 +42,8 @@ func secLines(text string) []directive {
 	return list
 }
 
-// readModSecurity translates modsecurity-snippet. Its lines are independent, so only an untranslated rule that denies requests
-// closes the paths.
+// readModSecurity translates modsecurity-snippet. Its lines are independent of each other, so the paths fail closed only if an
+// untranslated line could have blocked requests.
 func (x *translation) readModSecurity() {
 	if strings.TrimSpace(x.in.ModSecurity) == "" {
 		return
@@ -69,6 +71,7 @@ func (x *translation) readModSecurity() {
 		}
 		x.report()
 	}
+	// If snippets or ModSecurity are turned off, undo the translation.
 	if x.in.Ignore || !x.in.Firewall {
 		x.Engine = ""
 		x.CoreRules = false
@@ -92,6 +95,7 @@ func (b block) secDirective(d directive) error {
 		b.summarize("OWASP Core Rule Set: on")
 	case name == "include" && value == "/etc/nginx/modsecurity/modsecurity.conf", name == "secrequestbodyaccess" && value == "on",
 		value == "off" && slices.Contains([]string{"secauditengine", "secresponsebodyaccess", "secstatusengine"}, name):
+		// These lines only repeat the gateway's own settings.
 	case refusingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
 		return errors.New(ownRules)
 	case engineOption.MatchString(name):

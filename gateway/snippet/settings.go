@@ -12,13 +12,15 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file translates the directives of nginx snippets that change proxy settings, such as timeouts, buffers and compression. A
+// harmlessError is reported to the user, but the route is still served.
 const day = 24 * time.Hour
 
 var timePart = regexp.MustCompile(`^(\d{1,10})(ms|[smhdwMy]|$) *`)
 
-// parseTime reads a time of nginx, such as "90" or "1h30m".
+// parseTime parses a duration in nginx's syntax, such as "90" or "1h30m".
 func parseTime(text string) (time.Duration, error) {
-	const most = 68 * 365 * day
+	const most = 68 * 365 * day // about 2^31 seconds
 	units := map[string]time.Duration{
 		"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": 365 * day,
 	}
@@ -37,7 +39,7 @@ func parseTime(text string) (time.Duration, error) {
 	return 0, harmless(fmt.Sprintf("%.20q is not a time; write one such as 30s, 1h or 7d", text))
 }
 
-// forAll wraps a directive that can only be set for all requests of a route.
+// forAll wraps the translation of a directive that applies to a whole route, and rejects it inside a location or an if.
 func forAll(read reader) reader {
 	return func(b block, d directive) error {
 		const advice = "it cannot depend on a location or condition; move it out of the block, or write an Ingress of its own for that path"
@@ -51,7 +53,7 @@ func forAll(read reader) reader {
 	}
 }
 
-// setting hands a value to the parser of an annotation.
+// setting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value.
 func (b block) setting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.in.GRPC {
 		return
@@ -62,10 +64,10 @@ func (b block) setting(d directive, annotation, value, title string) {
 	})
 }
 
-// flagsInPath matches the usual way to add flags to cookies from before nginx had proxy_cookie_flags.
+// flagsInPath matches an old idiom for adding cookie flags, as in: proxy_cookie_path / "/; Secure".
 var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 
-// like returns the kind of a directive that takes the same value as an annotation.
+// like describes directives that are equivalent to an annotation. title names the setting in the summary.
 func like(names, annotation, title string) kind {
 	return kind{names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.", forAll(func(b block, d directive) error {
 		value := strings.Join(d.Args, " ")
@@ -120,7 +122,7 @@ func (b block) accessLog(d directive) error {
 	return nil
 }
 
-// toggle makes the reader of a directive that is on or off.
+// toggle returns the translation function for a directive whose value is on or off.
 func toggle(title string, set func(block, model.Toggle)) reader {
 	return func(b block, d directive) error {
 		value := map[string]model.Toggle{"on": model.ToggleOn, "off": model.ToggleOff}[strings.ToLower(d.Args[0])]
@@ -171,6 +173,7 @@ func (b block) gzipMinLength(d directive) error {
 	return err
 }
 
+// gzipWords translates gzip_types and gzip_proxied. Both are stored as a bit set over a fixed list of known words.
 func (b block) gzipWords(d directive) (err error) {
 	into := &b.Tuning.GzipTypes
 	words := model.GzipTypeWords()

@@ -1,6 +1,9 @@
-// Package snippet translates the snippets of ingress-nginx, and the headgate.io annotations of an Ingress, into model.Rules and
-// settings. It reports what it cannot translate, and says when that must close the paths. It does no I/O: gateway/translate/ingress runs
-// it.
+// Package snippet translates the nginx configuration snippets in ingress-nginx's annotations into rules (model.Rules) and settings, so
+// that no user text gets into nginx.conf. It also translates the "typed" annotations under headgate.io/, which replace common
+// snippets.
+//
+// It reports the directives that it cannot translate, and decides whether the paths must then fail closed. It does no I/O, and
+// gateway/translate/ingress calls it.
 package snippet
 
 import (
@@ -32,29 +35,31 @@ const (
 	maxSummary    = 60
 )
 
-// Ingress is what the translation needs to know about an Ingress.
+// Ingress is the input of a translation.
 type Ingress struct {
-	Server, Configuration, ModSecurity string
+	Server, Configuration, ModSecurity string // the texts of the three snippet annotations
 	// Annotations are all annotations of the Ingress. Only those listed by Typed are read.
 	Annotations map[string]string
 	// Ignore turns the translation of the three snippets off. Typed annotations may then set only AllowedHeaders on responses.
 	Ignore         bool
 	AllowedHeaders []string
-	// Paths are its own, or nil if they are not all literal.
+	// Paths lists the paths of the Ingress, or is nil if any of them is a regular expression.
 	Paths []string
-	// These say what its other annotations ask for.
+	// These flags describe the other annotations: a gRPC backend, auth-url, an IP allow-list, custom error pages, proxy-ssl-secret and
+	// enable-modsecurity.
 	GRPC, AuthURL, Allowlist, ErrorPages, PeerSecret, Firewall bool
 }
 
-// Finding is something that is not served as it is written.
+// Finding reports a part of a snippet that is not served as written.
 type Finding struct {
-	// Source is a snippet, a typed annotation with its prefix, or with Global a key of ingress-nginx's ConfigMap.
+	// Source names the snippet or the typed annotation. If Global is set, it is a key of ingress-nginx's ConfigMap.
 	Source  string
 	Global  bool
 	Message string
 	// Cause is Message without the part that says what is served meanwhile.
 	Cause string
-	// Closes: the paths must answer 503. Invalid: the last good version should be served. Remark: nothing was lost.
+	// Closes means that the paths must respond with 503. Invalid means that the last good version of the Ingress should be served. Remark
+	// means that this is only a warning.
 	Closes, Invalid, Remark bool
 }
 
@@ -65,27 +70,28 @@ type Setting struct {
 	Annotation, Value string
 	// Summary is its line for model.Rules.Summary.
 	Summary string
-	// Required: the paths must answer 503 if the value is refused.
+	// Required means that the paths must respond with 503 if the value is invalid.
 	Required bool
 }
 
 // Result is the translation of the snippets of one Ingress.
 type Result struct {
-	// MaySelectClients is set if the object's own rules may keep strangers out of all paths. It is not set for rules that only ban some
-	// locations, methods or user agents.
+	// MaySelectClients is set if the Ingress's own rules may limit all paths to certain clients. It is not set for rules that only block
+	// some locations, methods or user agents.
 	MaySelectClients bool
 
 	Rules    model.Rules
 	Tuning   model.Tuning
 	Settings []Setting
-	// Statuses have an error page; Intercept says whether those of the backend get it.
+	// Statuses lists the statuses that have an error_page. Intercept is proxy_intercept_errors: whether the backend's errors get these pages.
 	Statuses  []int
 	Intercept model.Toggle
-	// AuthHeaders are what Program.FromAuth reads of the answer of auth-url.
+	// AuthHeaders lists the headers of the auth-url response that auth_request_set reads.
 	AuthHeaders []string
-	// Patterns holds the source of each regular expression, "" for a global one. Only the proxy can check them.
+	// Patterns maps each regular expression to the name of its snippet, or to "" for a global snippet. They use PCRE syntax, so only
+	// nginx can validate them.
 	Patterns map[string]string
-	// HostWide is set if server-snippet restricts access, which in ingress-nginx it did for the whole host.
+	// HostWide is set if server-snippet restricts access. In ingress-nginx, such a restriction applied to the whole hostname.
 	HostWide bool
 	// Engine is the SecRuleEngine in lower case, or "".
 	Engine    string
@@ -93,14 +99,14 @@ type Result struct {
 	Findings  []Finding
 }
 
-// Global holds the administrator's snippets.
+// Global holds the administrator's snippets, which apply to every Ingress.
 type Global struct {
 	HTTP     string `json:"HTTP"`
 	Server   string `json:"Server"`
 	Location string `json:"Location"`
 }
 
-// Check reports what cannot be translated.
+// Check reports the parts of the global snippets that cannot be translated.
 func (g Global) Check() []Finding { return NewTranslator(g).translate(Ingress{}, nil).Findings }
 
 // Patterns lists the regular expressions that every Ingress gets. Only the proxy can check them.
@@ -111,7 +117,7 @@ func (g Global) Patterns() []string {
 // StreamAdvice says what to write instead of a stream-snippet.
 const StreamAdvice = "a snippet cannot open a port; write a Service of type LoadBalancer, or have the administrator list the port in the ConfigMap of TCP or UDP services"
 
-// Translator is safe for concurrent use.
+// Translator translates the snippets of Ingresses together with the global snippets. It is safe for concurrent use.
 type Translator struct {
 	global []source
 }
@@ -125,7 +131,8 @@ func NewTranslator(g Global) *Translator {
 	}, source.empty)}
 }
 
-// Translate returns nil if there is nothing to translate. Of the findings in global snippets it keeps those that close the paths.
+// Translate translates one Ingress, and returns nil if there is nothing to translate. Findings in global snippets are included only if
+// they make the paths fail closed.
 func (t *Translator) Translate(in Ingress) *Result {
 	own := typedSources(in)
 	if len(own)+len(t.global)+len(in.Server)+len(in.Configuration)+len(in.ModSecurity) == 0 {
@@ -144,7 +151,7 @@ type source struct {
 	level         level
 	list          []directive
 	err           error
-	restricts     bool
+	restricts     bool // it may restrict access
 }
 
 type directive = nginxsyntax.Directive
@@ -193,9 +200,9 @@ type translation struct {
 	failures []failure
 	// at is the directive that is being read.
 	at directive
-	// forgeable has a remark for each header that clients can forge and a ban may depend on.
+	// forgeable has a warning for each header that clients can forge and that an access rule may depend on.
 	forgeable map[string]failure
-	// How many were read so far.
+	// The numbers of regular expressions and header rules so far.
 	patterns, headers int
 }
 

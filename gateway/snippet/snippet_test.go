@@ -9,6 +9,8 @@ import (
 
 func translate(in Ingress) *Result { return new(Translator).Translate(in) }
 
+// outcome classifies a translation. "whole" means fully translated, "reported" means served without some directives, and "closed"
+// means that the paths respond with 503.
 func outcome(findings []Finding) string {
 	switch {
 	case slices.ContainsFunc(findings, func(f Finding) bool { return f.Closes }):
@@ -19,7 +21,8 @@ func outcome(findings []Finding) string {
 	return "whole"
 }
 
-// outcomes says what becomes of a configuration-snippet with translation, and without it.
+// outcomes maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off. In the cases
+// with "\n", a semicolon is missing.
 var outcomes = map[string]string{
 	"add_header X-Frame-Options deny always;":           "whole reported",
 	"if ($scheme = http) { return 301 https://$host; }": "whole reported",
@@ -81,6 +84,7 @@ func TestRestrictionsFailClosed(t *testing.T) {
 }
 
 func TestBansOnForgeableHeadersAreReported(t *testing.T) {
+	// Each snippet maps to the header that the warning must name, or to "" if there must be no warning.
 	for text, want := range map[string]string{
 		`if ($http_cf_connecting_ip != "") { return 403; }`:                           "Cf-Connecting-Ip",
 		`set $a $http_x_auth_request_role; if ($a != admin) { return 403; }`:          "X-Auth-Request-Role",
@@ -100,6 +104,7 @@ func TestBansOnForgeableHeadersAreReported(t *testing.T) {
 
 func TestModSecurity(t *testing.T) {
 	const denying = "SecRule ARGS \"@rx a\" \\\n  \"id:1,\\\n  deny\""
+	// As above, the outcomes are with snippets enabled and turned off.
 	for text, want := range map[string]string{
 		"SecRuleEngine On\n# why\nSecRuleRemoveById 1 2-3": "whole closed",
 		"SecRuleEngine Off":                            "whole reported",
@@ -130,6 +135,7 @@ func TestUntranslatedDirectives(t *testing.T) {
 }
 
 func TestGlobal(t *testing.T) {
+	// The first outcome is the administrator's check of the global snippets, and the second is their effect on an Ingress.
 	for g, want := range map[Global]string{
 		{HTTP: "map $host $a { default 1; }", Server: "if ($a) { return 403; }"}: "whole whole",
 		{HTTP: "server { listen 8000; deny all; }"}:                              "reported whole",
@@ -151,7 +157,7 @@ func TestTypedResponseHeadersNeedPermissionWithoutSnippets(t *testing.T) {
 	}
 }
 
-// FuzzTranslate: nothing panics, all that is said can be printed, and no text makes a ban before it disappear.
+// FuzzTranslate checks that no input causes a panic, produces an unprintable message, or cancels a "deny all" that precedes it.
 func FuzzTranslate(f *testing.F) {
 	for text := range outcomes {
 		f.Add(text)

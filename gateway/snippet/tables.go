@@ -11,9 +11,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file translates the map and geo blocks of nginx snippets. Both are lookup "tables" that define a variable.
 const maxTables = 32
 
-// useTable translates a map or geo at its first use, so that a route carries only those that it needs.
+// useTable translates the table for a variable at its first use, so that a route carries only the tables that it needs.
 func (x *translation) useTable(name string) error {
 	if err, done := x.tableErrors[name]; done {
 		return err
@@ -21,6 +22,7 @@ func (x *translation) useTable(name string) error {
 	if len(x.tableErrors) == maxTables {
 		return fmt.Errorf("too many tables are used; write at most %d", maxTables)
 	}
+	// This placeholder detects cycles: it is returned if the table refers to itself while it is being translated.
 	x.tableErrors[name] = errors.New("it depends on itself; write another variable")
 	d := x.tables[name]
 	table := &model.Table{}
@@ -84,7 +86,8 @@ func cutOperator(word string) (operator, rest string) {
 	return "", word
 }
 
-// mapRows writes the wildcards of "hostnames" as regular expressions, in the order in which nginx tries them.
+// mapRows returns the rows of a map in the order in which nginx tries them. After the keyword "hostnames", wildcards such as
+// *.example.com are converted to regular expressions.
 func mapRows(rows []directive) []directive {
 	var leading, trailing, rest []directive
 	hostnames := false
@@ -129,7 +132,7 @@ func readGeo(d directive, t *model.Table) error {
 		}
 		t.Networks = append(t.Networks, rule)
 	}
-	// The smallest network first, and of equal ones the last.
+	// The first match wins, so put smaller networks before the networks that contain them. Among duplicates, the last row comes first.
 	slices.Reverse(t.Networks)
 	slices.SortStableFunc(t.Networks, func(a, b model.AddressRule) int {
 		return cmp.Or(cmp.Compare(b.First, a.First), cmp.Compare(a.Last, b.Last))

@@ -8,16 +8,17 @@ import (
 	"strings"
 )
 
-// TypedPrefix begins the names of the typed annotations.
+// TypedPrefix is the prefix of the "typed" annotations: headgate's validated replacements for common nginx snippets.
 const TypedPrefix = "headgate.io/"
 
-// Annotation is a typed replacement for a common snippet. Each line of its value becomes directives; no text is parsed twice.
+// Annotation describes a typed annotation. Each line of its value is converted directly into parsed nginx directives. It is never
+// parsed as nginx syntax, so it cannot inject directives.
 type Annotation struct {
-	Name, Values, Doc, Example string
-	level                      level
+	Name, Values, Doc, Example string // for the manual and for error messages
+	level                      level  // the nginx context of the directives
 	// Guards is set if it restricts access.
 	Guards bool
-	// line matches one line; build gets its groups.
+	// line must match each line of the value. build converts its capture groups into directives.
 	line  *regexp.Regexp
 	build func(groups []string) []directive
 }
@@ -43,16 +44,18 @@ func when(variable, operator, operand string, then []directive) []directive {
 	return []directive{{Name: "if", Args: []string{"(", variable, operator, operand, ")"}, HasBlock: true, Block: then}}
 }
 
-// withGroups and withList make a directive whose arguments are the groups of the line, or the words of its list.
+// withGroups returns a build function for a directive whose arguments are the capture groups, followed by more.
 func withGroups(name string, more ...string) func([]string) []directive {
 	return func(g []string) []directive { return one(name, slices.Concat(g, more)...) }
 }
 
+// withList returns a build function for a directive whose arguments are first, followed by the items of a comma-separated list.
 func withList(name string, first ...string) func([]string) []directive {
 	return func(g []string) []directive { return one(name, slices.Concat(first, listed(g[0]))...) }
 }
 
-// Typed lists the annotations, without their prefix, in the order in which they apply.
+// Typed lists the annotations, without their prefix, in the order in which they apply. Each row has the fields of Annotation in order:
+// name, value syntax, description, example, context, whether it restricts access, line pattern and build function.
 func Typed() []Annotation {
 	const headers, names = "one `Name: value` per line; values may contain variables", "header names; `*` at the end matches any rest"
 	return []Annotation{

@@ -11,30 +11,32 @@ import (
 	"headgate/gateway/model"
 )
 
+// This file resolves the variables and regular expressions in nginx snippets. A "table" is a map or geo block, which defines a variable.
 const maxVariablesInValue = 32
 
 var (
 	variable    = regexp.MustCompile(`\$([1-9]|\{\w+\}|\w*)`)
 	oneVariable = regexp.MustCompile(`^\$[A-Za-z_]\w{0,127}$`)
 	namedGroup  = regexp.MustCompile(`\(\?P?[<'](\w+)[>']`)
-	// builtIn adds to model.TemplateVariables.
+	// builtIn matches the variables that snippets may read in addition to model.TemplateVariables.
 	builtIn = regexp.MustCompile(`^([1-9]|(http|cookie|arg|sent_http|upstream_http|upstream_cookie)_\w{1,128}|` +
 		`auth_cookie|binary_remote_addr|connection_upgrade|content_(length|type)|document_uri|hostname|https|location_path|msec|` +
 		`pass_(server_)?port|proxy_(add_x_forwarded_for|protocol_addr|upstream_name)|realip_remote_addr|remote_port|request(_length|_time)?|` +
 		`server_(addr|protocol)|ssl_(cipher|client_escaped_cert|protocol|server_name)|status|the_real_ip|time_(iso8601|local)|` +
 		`upstream_(addr|status|cache_status|(connect|header|response)_time))$`)
-	// shadowable are built in, but nothing outside the snippet depends on them; $args is written through.
+	// shadowable matches the built-in variables that a snippet may overwrite, because the change is visible only inside the snippet. The
+	// exception is $args, which really changes the query.
 	shadowable = regexp.MustCompile(`^((http|cookie|arg)_\w+|args|auth_cookie|connection_upgrade|escaped_request_uri|namespace|service_(name|port))$`)
-	// controlVariables are those that control ingress-nginx itself.
+	// controlVariables matches the variables that control ingress-nginx itself. Snippets may not set them.
 	controlVariables = regexp.MustCompile(`^(proxy_(alternative_upstream_name|host)|limit_rate|(force_(no_)?)?ssl_redirect)$`)
 )
 
-// definitions are the names that directives can refer to, wherever they are defined.
+// definitions holds the names that directives can refer to. They are collected from all snippets before the translation starts.
 type definitions struct {
-	kinds         map[string]kind
-	declared      map[string]bool
-	named         map[string]bool // locations
-	tables, zones map[string]directive
+	kinds         map[string]kind // the supported directives
+	declared      map[string]bool // the variables that snippets set
+	named         map[string]bool
+	tables, zones map[string]directive // map and geo blocks; limit_req_zone and limit_conn_zone
 	// tableErrors has an entry for each table that was read.
 	tableErrors map[string]error
 }
@@ -49,7 +51,8 @@ func isBuiltIn(name string) bool {
 	return builtIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
 }
 
-// declare notes definitions. The first of a name counts, so the administrator's cannot be replaced.
+// declare collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace the
+// administrator's.
 func (x *definitions) declare(list []directive) {
 	first := func(into map[string]directive, name string, d directive) {
 		if _, taken := into[name]; !taken {
@@ -88,6 +91,7 @@ func option(args []string, name string) string {
 	return ""
 }
 
+// settable returns the name of a variable, or an error if a snippet may not set it.
 func (x *translation) settable(written string) (string, error) {
 	name := variableName(written)
 	if !oneVariable.MatchString(written) {
@@ -99,7 +103,7 @@ func (x *translation) settable(written string) (string, error) {
 	return name, nil
 }
 
-// template reads a value with variables.
+// template validates the variables in a value, and normalizes them: "$Host/a" becomes "${host}/a".
 func (x *translation) template(text string) (model.Template, error) {
 	if strings.Count(text, "$") > maxVariablesInValue {
 		return "", fmt.Errorf("a value has too many variables; write at most %d", maxVariablesInValue)
@@ -134,7 +138,7 @@ func (x *translation) use(written string) error {
 	return nil
 }
 
-// pattern notes a regular expression for the proxy to check. operator is "~" or "~*".
+// pattern returns a regular expression with its flags, and records it so that nginx can validate it later. operator is "~" or "~*".
 func (x *translation) pattern(operator, text string) (string, error) {
 	if x.patterns++; x.patterns > maxPatterns || len(text) > model.MaxTemplateBytes {
 		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes", maxPatterns, model.MaxTemplateBytes)

@@ -1,5 +1,5 @@
-// Package nginxsyntax reads text in the syntax of nginx.conf into a tree of directives. It splits words as nginx does
-// (ngx_conf_read_token) and knows the meaning of none. It does no I/O.
+// Package nginxsyntax parses text in the syntax of nginx.conf into a tree of directives. It splits words exactly as nginx does
+// (ngx_conf_read_token), but does not interpret any directive. It does no I/O.
 package nginxsyntax
 
 import (
@@ -34,7 +34,7 @@ func Walk(list []Directive, visit func(Directive)) {
 	}
 }
 
-// scanner holds the text that is not read yet, and the line on which that begins.
+// scanner holds the remaining text, and the number of its first line.
 type scanner struct {
 	text string
 	line int
@@ -67,6 +67,7 @@ func (s *scanner) skipSpace() {
 
 func unclosed(line int) error { return fmt.Errorf(`line %d: the block is never closed; add "}"`, line) }
 
+// block reads directives up to the closing brace. openLine is the line of the opening brace.
 func (s *scanner) block(depth, opened int) ([]Directive, error) {
 	if depth > maxDepth {
 		return nil, fmt.Errorf("line %d: blocks are nested too deeply; write at most %d levels", opened, maxDepth)
@@ -117,7 +118,7 @@ func (s *scanner) directive(depth int) (d Directive, err error) {
 	return d, err
 }
 
-// word reads one word. Within a word without quotes, "}", "#" and quotes are letters.
+// word reads one word. Inside an unquoted word, "}", "#" and quotes are ordinary characters.
 func (s *scanner) word() (string, error) {
 	if s.text[0] == '"' || s.text[0] == '\'' {
 		return s.quoted()
@@ -157,7 +158,7 @@ func (s *scanner) quoted() (string, error) {
 	return unescape(word[1 : n-1]), nil
 }
 
-// unescape keeps a backslash that escapes nothing, so regular expressions need no doubling.
+// unescape resolves escapes such as \" and \n. Any other backslash is kept, so regular expressions need no double backslashes.
 func unescape(word string) string {
 	var b strings.Builder
 	for i := 0; i < len(word); i++ {
@@ -173,7 +174,7 @@ func unescape(word string) string {
 	return b.String()
 }
 
-// lua finds the end of a block by Lua's rules for strings and comments.
+// lua reads the code of a *_by_lua_block up to its closing brace. Braces inside Lua strings and comments do not count.
 func (s *scanner) lua() (string, error) {
 	began := *s
 	depth := 1

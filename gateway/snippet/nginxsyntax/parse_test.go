@@ -7,7 +7,7 @@ import (
 
 var escaper = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 
-// write quotes every word.
+// write formats directives in nginx syntax. It quotes every word, so that the word boundaries are visible.
 func write(list []Directive) string {
 	var b strings.Builder
 	for _, d := range list {
@@ -24,6 +24,7 @@ func write(list []Directive) string {
 	return b.String()
 }
 
+// cases maps an input to the expected result of formatQuoted, or to the beginning of the expected error.
 var cases = map[string]string{
 	"a b;# c; } '\nd;":       `'a' 'b';'d';`,
 	`a "b; }" '' c#d e}f;`:   `'a' 'b; }' '' 'c#d' 'e}f';`,
@@ -51,6 +52,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
+// FuzzParse checks that formatting and parsing again gives the same directives.
 func FuzzParse(f *testing.F) {
 	for text := range cases {
 		f.Add(text)
