@@ -8,6 +8,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// This test and the next one check the JSON that the proxy receives for each filter.
 func TestPushedRequest(t *testing.T) {
 	f := Request{Set: [][2]string{{"A", "b"}}, Connection: "close", Edits: NewEdits([]Edit{{Set, "Token", "very secret"}})}
 	filtertest.Pushes(t, filter.Encode(f), `{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A","b"]],"connection":"close"}`)
@@ -18,7 +19,7 @@ func TestPushedResponse(t *testing.T) {
 	filtertest.Pushes(t, filter.Encode(f), `{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A","b"]]}`)
 }
 
-// A rule may have 1,024 pairs of a match and a backend.
+// One rule can expand to 1,024 routes, one for each pair of a match and a backend. To save memory, they must share their edits.
 func TestRoutesShareTheirEdits(t *testing.T) {
 	edits := NewEdits([]Edit{{Set, "A", "b"}})
 	request, response := Request{Edits: edits}.Behind(nil).(Request), Response{Edits: edits}.Behind(nil).(Response)
@@ -30,6 +31,7 @@ func TestRoutesShareTheirEdits(t *testing.T) {
 	}
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"custom-headers":          filtertest.Ref,

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// ResponseKind describes Response.
+// ResponseKind registers the filter Response.
 func ResponseKind() filter.Kind {
 	return filter.Kind{
 		Zero: Response{}, Access: filter.Open, Module: "headers.response", Skippable: true,
@@ -30,7 +30,8 @@ type Response struct {
 	Set [][2]string `json:"set" show:"headers"`
 }
 
-// fromConfigMap becomes a Response with the entries of a ConfigMap. Any other needs no resolving, so routes share it.
+// fromConfigMap is the unresolved filter of the annotation custom-headers. Resolve turns it into a Response with the entries
+// of a ConfigMap. It is a separate type so that Response itself is not a Resolver, and routes can share it without copying.
 type fromConfigMap struct {
 	Response
 	ConfigMap claim.Ref     `json:"-"`
@@ -42,6 +43,7 @@ func (Response) Optional() bool { return true }
 
 func (f Response) Describe() filter.Settings { return describe("response", f.Edits, f.Set) }
 
+// Behind implements filter.Merger. It appends this filter's edits to those of an earlier Response filter.
 func (f Response) Behind(before []model.Filter) filter.Filter {
 	first, found := model.FilterOf[Response](before)
 	if !found {

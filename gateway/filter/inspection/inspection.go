@@ -1,4 +1,5 @@
-// Package inspection has ModSecurity inspect requests. nginx does that itself, as the Profile.Firewall of a route says.
+// Package inspection enables the web application firewall ModSecurity for a route. The inspection itself is done by nginx,
+// according to Profile.Firewall in the route's profile (its set of nginx settings).
 package inspection
 
 import (
@@ -19,8 +20,8 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter stays on a route that must not be served without its profile. It does nothing itself: a worker that lacks the profile of
-// a route with filters answers 503.
+// Filter does nothing in the proxy, but its presence makes the route fail closed: a worker whose nginx.conf lacks the profile
+// of a route with filters responds with 503. So it is only kept on routes that must never be served uninspected.
 type Filter struct {
 	Firewall model.Firewall `json:"-"`
 }
@@ -34,7 +35,8 @@ func (Filter) Describe() filter.Settings {
 	return filter.Settings{}.Add("served without ModSecurity", "never", "")
 }
 
-// Resolve gives a route as much of the inspection that it asks for as the host has.
+// Resolve enables the requested parts of ModSecurity that are installed on this host. A missing part causes a warning,
+// or an error if the route blocks attacks or the administrator requires ModSecurity.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	asked := f.Firewall
 	o := env.Firewall
@@ -63,6 +65,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
+// missing describes the requested packages that are not installed, or returns "".
 func missing(asked model.Firewall, o filter.FirewallOptions) string {
 	switch rules := asked.CoreRules && !o.HasCoreRules; {
 	case !o.HasModule && rules:
@@ -79,7 +82,9 @@ func fromIngress(in *filter.Ingress) {
 	if firewall := annotations.Get[model.Firewall](in.Values); firewall.Enabled {
 		firewall.Block = firewall.Block || in.FirewallBlocks
 		in.Add(Filter{firewall})
-		in.Guards += fmt.Sprint("firewall", firewall.CoreRules) // a last good version without it is no substitute
+		// Add the firewall to the fingerprint of the access rules, so that after an invalid edit, an older version of the Ingress
+		// without the firewall is not served instead.
+		in.Guards += fmt.Sprint("firewall", firewall.CoreRules)
 	}
 }
 

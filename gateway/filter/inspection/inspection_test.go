@@ -8,11 +8,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// The proxy receives an empty object, because ModSecurity's settings go into nginx.conf instead.
 func TestPushed(t *testing.T) {
 	f := Filter{Firewall: model.Firewall{Enabled: true}}
 	filtertest.Pushes(t, filter.Encode(f), `{}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"enable-modsecurity":         filtertest.Boolean,

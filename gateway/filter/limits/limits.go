@@ -1,4 +1,5 @@
-// Package limits implements the EdgePolicy block "limits": rates and quotas for each address, consumer or value of a claim.
+// Package limits implements the EdgePolicy block "limits": rate limits and quotas per client IP, per authenticated user
+// ("consumer"), or per value of an identity claim.
 package limits
 
 import (
@@ -38,14 +39,14 @@ type Filter struct {
 // Limit is one entry of a policy.
 type Limit struct {
 	filter.Origin
-	// Counters names the counters. It stands in their keys on disk, so a change of countersOf would reset all quotas.
+	// Counters is the ID of this limit's counters. It is part of their keys on disk, so changing counterID would reset all quotas.
 	Counters   string            `json:"counters" show:"plain"`
 	Requests   int64             `json:"requests"`
 	Per        string            `json:"per" show:"plain"`
 	By         string            `json:"by" show:"plain"`
 	Claims     claims.Conditions `json:"claims,omitzero" show:"plain"`
 	IPv6Prefix int               `json:"ipv6Prefix"`
-	// Group has the hosts of the group count together.
+	// Group makes the limit apply to all edge hosts together, instead of to each host.
 	Group bool `json:"group,omitzero"`
 }
 
@@ -99,7 +100,8 @@ func readLimit(b *filter.Block, s *Spec) Limit {
 	return l
 }
 
-// countersOf leaves out the number of requests and the place in the list, so that counts survive such edits.
+// countersOf hashes the fields that determine what a limit counts. It omits the number of requests and the position in the list,
+// so that editing those does not reset the counts.
 func countersOf(l *Limit) string {
 	prefix := 0
 	if l.By == byAddress {
@@ -114,7 +116,7 @@ func countersOf(l *Limit) string {
 
 func (Filter) Kind() string { return "policy_limits" }
 
-// Behind implements filter.Merger.
+// Behind implements filter.Merger. It appends this filter's limits to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}

@@ -7,13 +7,15 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// The name of the counters is on the disks of users.
+// TestPushed checks the JSON that the proxy receives. The hashes in "counters" must never change, because quotas are stored
+// on disk under them.
 func TestPushed(t *testing.T) {
 	pushed := new(blocktest.World).Pushed(t, Kind(), `[{requests: 5, per: second}, {requests: 9, per: month, by: consumer, claims: {plan: [free]}, scope: group}]`)
 	filtertest.Pushes(t, pushed, `{"list":[{"policy":"shop/p","counters":"2f3acce024a1103fe345a74c82c8a6a9","requests":5,"per":"second","by":"address","ipv6Prefix":64},`+
 		`{"policy":"shop/p","counters":"dc009644e3198989079266b4341b6f5b","requests":9,"per":"month","by":"sub","claims":[["plan","free"]],"ipv6Prefix":64,"group":true}]}`)
 }
 
+// Counts survive an edit if the limit keeps its counter ID. Each case is an edited list, whose last limit is compared.
 func TestWhichEditsKeepTheCounts(t *testing.T) {
 	counters := func(text string) string {
 		list := blocktest.Read(t, Kind(), text).Filters[0].(Filter).List
@@ -32,6 +34,7 @@ func TestWhichEditsKeepTheCounts(t *testing.T) {
 	}
 }
 
+// Each case is an invalid block in YAML, with a part of the expected error.
 func TestMistakes(t *testing.T) {
 	for text, want := range map[string]string{
 		`[{per: day}]`:                                       "spec.limits[0].requests: the field is required",

@@ -18,7 +18,7 @@ func Kind() filter.Kind {
 	}
 }
 
-// Spec is the block maintenance.
+// Spec is the block as users write it.
 type Spec struct {
 	RetryAfter string   `json:"retryAfter" doc:"When clients should try again, from 1s to 7d. It is sent as Retry-After."`
 	Bypass     []string `json:"bypass" doc:"Addresses, networks and countries that are still served."`
@@ -30,12 +30,12 @@ func (Spec) Doc() string {
 		"The block pages can give the answer a page of your own."
 }
 
-// Filter has an entry for each policy. A client must bypass all.
+// Filter has one entry for each of the route's policies. A client is only served if every entry's Bypass lists it.
 type Filter struct {
 	List []Entry `json:"list"`
 }
 
-// Entry is the maintenance of one policy.
+// Entry is the maintenance block of one policy.
 type Entry struct {
 	filter.Origin
 	// RetryAfter is in seconds.
@@ -60,6 +60,7 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, nil
 }
 
+// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}

@@ -7,12 +7,14 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for a maintenance block in the policy shop/p.
 func TestPushed(t *testing.T) {
 	var w blocktest.World
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{}`), `{"list":[{"policy":"shop/p"}]}`)
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{retryAfter: 30m, bypass: [DE]}`), `{"list":[{"policy":"shop/p","retryAfter":1800,"bypass":{"countries":"DE"}}]}`)
 }
 
+// Each case is an invalid block in YAML, with a part of the expected error.
 func TestMistakes(t *testing.T) {
 	for text, want := range map[string]string{
 		`false`:              "spec.maintenance: false has the wrong type",

@@ -25,27 +25,27 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter has either a URL or Copies.
+// Filter holds a route's mirrors. It has either a URL, from the annotation mirror-target, or Copies, from Gateway API's RequestMirror.
 type Filter struct {
-	// Upstream, Host, Target and TLS are as in model.Remote.
+	// Upstream, Host, Target and TLS are the resolved URL; see model.Remote.
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
 	Host     string           `json:"host" show:"plain"`
 	Target   model.Template   `json:"target" show:"url"`
-	// Namespace is charged for the copies that are under way.
+	// Namespace is the namespace against whose limit the mirrored requests in flight are counted.
 	Namespace string `json:"namespace" show:"plain"`
 	TLS       bool   `json:"tls"`
 	Body      bool   `json:"body"`
-	// Copies get the request with its own host and path.
+	// Copies are backends that receive the request with its original host and path.
 	Copies []Copy `json:"copies,omitzero"`
 
 	URL     *claim.URL    `json:"-"`
 	Setting claim.Setting `json:"-"`
 }
 
-// Copy sends some requests to a backend.
+// Copy mirrors a share of the requests to one backend.
 type Copy struct {
 	call.Call
-	// Share is a numerator and a denominator.
+	// Share is the mirrored fraction as {numerator, denominator}.
 	Share [2]int32 `json:"share"`
 }
 
@@ -55,6 +55,8 @@ func (Filter) Optional() bool { return true }
 // ReadsBody implements filter.BodyReader.
 func (f Filter) ReadsBody() bool { return f.Body }
 
+// Behind implements filter.Merger. It appends this filter's mirrors to the earlier ones. Each new mirror sees the request
+// as the earlier filters have changed it.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	first, _ := model.FilterOf[Filter](before)
 	copies := slices.Clip(first.Copies)
@@ -66,7 +68,7 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return f
 }
 
-// Resolve never closes the route: a mirror that cannot be used is left out.
+// Resolve looks up the mirrors' backends. It never fails: an unusable mirror is omitted, and the route is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Namespace = env.Claim.Meta.Namespace
 	if f.URL != nil && f.resolveURL(env) || f.resolveCopies(env) {
@@ -127,7 +129,7 @@ func (f Filter) Describe() (s filter.Settings) {
 		Add("copies count for namespace", f.Namespace, "")
 }
 
-// fromRule leaves out a mirror whose backend does not resolve: the rule is served without it.
+// fromRule validates a RequestMirror filter, and adds it to the rule. If its backend does not resolve, the rule is served without it.
 func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	const wholePercent = 100
 	part := filter.Or(m.Percent, wholePercent)

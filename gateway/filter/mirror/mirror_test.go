@@ -8,6 +8,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter. Profiles()[2] is HTTP/2 over TLS.
 func TestPushed(t *testing.T) {
 	f := Filter{
 		Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/", Body: true, Namespace: "shop",
@@ -20,6 +21,7 @@ func TestPushed(t *testing.T) {
 		`"profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,"tls":"backend-tls-abc"},"after":0,"share":[1,3]}]}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"mirror-target":       filtertest.Spaced(`https?://[a-z0-9.-]+[/$][!-"$-~]*`),

@@ -16,7 +16,7 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter also works while tracing is off.
+// Filter removes the headers traceparent and tracestate. It does so even if headgate's own tracing is not configured.
 type Filter struct{}
 
 func (Filter) Kind() string   { return "new_trace" }
@@ -26,6 +26,7 @@ func (Filter) Describe() filter.Settings {
 	return filter.Settings{}.Add("opentelemetry-trust-incoming-span", "false", "")
 }
 
+// settings holds the parsed annotations. Distrust is set by `opentelemetry-trust-incoming-span: "false"`.
 type settings struct {
 	model.RouteTrace
 	Distrust bool

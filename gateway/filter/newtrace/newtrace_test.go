@@ -7,11 +7,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// The filter has no settings, so the proxy receives an empty object.
 func TestPushed(t *testing.T) {
 	f := Filter{}
 	filtertest.Pushes(t, filter.Encode(f), `{}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"enable-opentelemetry":              filtertest.Boolean,

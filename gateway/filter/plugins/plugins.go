@@ -1,5 +1,6 @@
-// Package plugins runs the Lua files of the administrator for the policies that name them. A policy brings only a configuration, which is
-// checked against the plugin's schema (docs/reference/plugins.md).
+// Package plugins implements the EdgePolicy block "plugins", which runs Lua plugins that the administrator has installed.
+// A policy cannot contain code. It only names a plugin and supplies a configuration, which is validated against
+// the plugin's schema (docs/reference/plugins.md).
 package plugins
 
 import (
@@ -20,7 +21,7 @@ const (
 	maxConfigBytes = 64 << 10
 )
 
-// The names of shared values begin with these.
+// The name prefixes of the values that are pushed to the proxy once for all routes: Code, Use (a configuration) and Task.
 const (
 	codePrefix = "plugin-code-"
 	usePrefix  = "plugin-use-"
@@ -75,7 +76,7 @@ func read(b *filter.Block, specs *[]Spec) {
 	b.Add(f)
 }
 
-// Filter lists the plugins of a route, those of the outermost policy first.
+// Filter lists the plugins of a route, starting with those of the most general policy.
 type Filter struct {
 	List []Entry `json:"list"`
 }
@@ -85,9 +86,9 @@ type Entry struct {
 	filter.Origin
 	Name     string `json:"name" show:"plain"`
 	Optional bool   `json:"optional,omitzero"`
-	// Hooks let a worker plan a route before it loads the code.
+	// Hooks lists the request phases in which the plugin runs. A worker needs them before it has loaded the code.
 	Hooks []string `json:"hooks" show:"plain"`
-	// Code and Use are the names of shared values of those types.
+	// Code and Use are the names under which the plugin's source and this entry's configuration are pushed.
 	Code string `json:"code" show:"plain"`
 	Use  string `json:"use"`
 
@@ -97,7 +98,7 @@ type Entry struct {
 
 func (Filter) Kind() string { return "plugins" }
 
-// Behind implements filter.Merger.
+// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}
@@ -144,7 +145,7 @@ func (e *Entry) resolve(env *filter.Env) error {
 	return nil
 }
 
-// Fit gives a route the phase for bodies if a plugin needs it.
+// Fit enables nginx's body filter phase for the route if a plugin has the hook "body".
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	if slices.ContainsFunc(f.List, func(e Entry) bool { return slices.Contains(e.Hooks, "body") }) {
 		env.Route.Profile.BodyFilter = true
@@ -163,7 +164,7 @@ func (f Filter) Describe() (s filter.Settings) {
 	return s
 }
 
-// Code is a plugin as the proxy loads it. Its author may have written a credential into it, so people do not see it.
+// Code is a plugin as the proxy loads it. The source is never displayed, because it may contain a credential.
 type Code struct {
 	Name   string        `json:"name" show:"plain"`
 	Source filter.Secret `json:"source" show:"hash"`

@@ -23,7 +23,7 @@ const schema = `{"fields": {
 	"token": {"type": "secret"},
 	"url": {"type": "url"}}}`
 
-// host has the plugins "checked" and "free", which has no schema.
+// host fakes two installed plugins: "checked", which has the schema above, and "free", which has no schema.
 type host struct{ filter.World }
 
 func (host) Plugin(name string) *snapshot.Plugin {
@@ -41,6 +41,7 @@ func newWorld() *blocktest.World {
 	return &blocktest.World{World: host{}, Secrets: map[string]map[string]string{"keys": {"main": "s3cret"}}}
 }
 
+// TestPushed checks the JSON that the proxy receives, with the generated hashes removed.
 func TestPushed(t *testing.T) {
 	w := newWorld()
 	hashes := regexp.MustCompile(`[0-9a-f]{32}`)
@@ -60,6 +61,7 @@ func TestTaskListNamesTheTasks(t *testing.T) {
 	filtertest.Pushes(t, filter.Encode(got[3].Value), `{"names":["plugin-task-1","plugin-task-2"]}`)
 }
 
+// Each case expects the plugin's configuration as JSON, followed by the host, the target and the use of TLS for each URL.
 func TestWhatAPluginGets(t *testing.T) {
 	for written, want := range map[string]string{
 		`{name: free}`: `{}`,
@@ -90,6 +92,7 @@ func TestWhatAPluginGets(t *testing.T) {
 	}
 }
 
+// Each invalid entry must fail with the given message. "hunter2" stands for a secret, which no message may quote.
 func TestMistakesClose(t *testing.T) {
 	blocktest.Refuses(t, Kind(), `- name: ../p.lua`, "spec.plugins[0].name: ")
 	blocktest.Refuses(t, Kind(), `- {name: p, source: "return {}"}`, "spec.plugins[0].source: ")

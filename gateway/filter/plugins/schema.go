@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// types names the values of each type of a schema, for messages.
+// types maps each type in a plugin's configuration schema to its description in error messages.
 func types() map[string]string {
 	return map[string]string{
 		"string": "a text", "number": "a number", "integer": "a whole number", "boolean": "true or false", "list": "a list", "map": "a mapping",
@@ -25,7 +25,7 @@ func types() map[string]string {
 	}
 }
 
-// CheckField says what is wrong with a field of a schema.
+// CheckField validates the declaration of a field in a plugin's schema, including its nested fields and its default.
 func CheckField(f *snapshot.PluginField) error {
 	switch {
 	case f == nil || types()[f.Type] == "":
@@ -52,6 +52,7 @@ func CheckField(f *snapshot.PluginField) error {
 	if f.Default == nil {
 		return nil
 	}
+	// Validate the default like a configured value, but without looking up URLs or Secrets.
 	b := filter.NewBlock(&snapshot.Meta{}, "default")
 	if fitter(func(_ *filter.Block, _, text string) string { return text }).fit(b, f, f.Default); b.Invalid {
 		return errors.New(problem.Text(b.Problems[0].Field, b.Problems[0].Message))
@@ -59,10 +60,12 @@ func CheckField(f *snapshot.PluginField) error {
 	return nil
 }
 
-// fitter checks values against a schema. It is called for each url and secret, and returns what the plugin gets for it.
+// fitter validates configuration values against a schema. The function itself is called for each value of the type url or secret,
+// and returns the string that the plugin receives in its place.
 type fitter func(b *filter.Block, kind, text string) string
 
-// fit returns a copy of a value of encoding/json, with the defaults. Messages never quote a value: it may be a credential.
+// fit validates a decoded JSON value, and returns a copy with the defaults filled in.
+// Its errors never quote a string, which may be a credential.
 func (lookUp fitter) fit(b *filter.Block, f *snapshot.PluginField, value any) any {
 	if !hasType(f.Type, value) {
 		b.Refuse("", "the plugin takes %s here", types()[f.Type])
@@ -122,7 +125,7 @@ func hasType(kind string, value any) bool {
 	case []any:
 		return kind == "list"
 	case map[string]any:
-		return kind == "map" || kind == "object" || kind == "list" && len(v) == 0 // Lua writes an empty list so
+		return kind == "map" || kind == "object" || kind == "list" && len(v) == 0 // Lua encodes an empty list as {}
 	}
 	return false
 }
@@ -135,6 +138,7 @@ func isNetwork(text string) bool {
 	return err == nil
 }
 
+// checkRules applies a field's pattern, min, max and enum. min and max limit a number's value, and any other value's length.
 func checkRules(b *filter.Block, f *snapshot.PluginField, value any) {
 	size := 0.0
 	what := "its length is"

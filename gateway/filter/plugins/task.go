@@ -9,14 +9,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// taskListName is the shared value in which the proxy finds all tasks (filter/plugins/tasks.lua).
+// taskListName is the fixed name under which the TaskList is pushed. The proxy finds all tasks through it (filter/plugins/tasks.lua).
 const taskListName = "plugin-tasks"
 
 // Task is one use of a plugin that has the hook "task". The proxy runs it periodically, whether or not its routes get requests.
 type Task struct {
 	Policy string `json:"policy" show:"plain"`
 	Name   string `json:"name" show:"plain"`
-	// Code and Use are the names of shared values, as in Entry.
+	// Code and Use are the names under which the plugin's source and its configuration are pushed to the proxy.
 	Code string `json:"code" show:"plain"`
 	Use  string `json:"use"`
 }
@@ -28,7 +28,7 @@ func (t Task) Describe() filter.Settings {
 		Secret("config", filter.HashPrefix+t.Use)
 }
 
-// TaskList has the names of all shared values of the type Task.
+// TaskList lists the names under which all Tasks are pushed.
 type TaskList struct {
 	Names []string `json:"names"`
 }
@@ -39,7 +39,8 @@ func (l TaskList) Describe() filter.Settings {
 		Secret("their versions", filter.HashPrefix+filter.Hash(filter.Encode(l)))
 }
 
-// WithTaskList returns the shared values of a model, sorted by name, with the TaskList among them if there are tasks.
+// WithTaskList takes the values that are pushed once for all routes, sorted by name. If any of them is a Task,
+// it returns a copy with the TaskList inserted in order.
 func WithTaskList(sorted []*model.Shared) []*model.Shared {
 	var list TaskList
 	for _, task := range model.SharedWith(taskPrefix, sorted) {

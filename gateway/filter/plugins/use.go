@@ -27,16 +27,16 @@ const (
 
 var secretKey = regexp.MustCompile(`^[a-z0-9][-a-z0-9.]{0,252}/[-\w.]{1,253}$`)
 
-// Use is what one policy gives to a plugin.
+// Use is one policy's configuration for a plugin, as it is pushed to the proxy.
 type Use struct {
-	// Config is JSON, with the defaults, and with the values of Secrets in the place of their names.
+	// Config is JSON in which the defaults are filled in, and references to Secrets are replaced by their values.
 	Config    filter.Secret `json:"config"`
 	Endpoints []Endpoint    `json:"endpoints"`
 }
 
-// Endpoint is a URL of the configuration. The plugin can call no others.
+// Endpoint is a resolved URL from the configuration. A plugin can only call these URLs.
 type Endpoint struct {
-	// URL and Target may hold a credential, as those of webhooks do.
+	// URL and Target (its path and query) are secret, because a URL may contain a credential, as webhook URLs do.
 	URL    filter.Secret `json:"url"`
 	Target filter.Secret `json:"target"`
 	Host   string        `json:"host" show:"plain"`
@@ -52,7 +52,7 @@ func (u Use) Describe() filter.Settings {
 	return s
 }
 
-// configuration is the work on one Use.
+// configuration holds the state while a Use is being built.
 type configuration struct {
 	env *filter.Env
 	ca  []byte
@@ -61,7 +61,8 @@ type configuration struct {
 	err error
 }
 
-// configure checks the configuration of an entry. Mistakes in it are refused through b. schema may be nil.
+// configure validates a plugin's configuration, and resolves its Secrets and URLs. It reports invalid values to b,
+// and returns an error if a referenced object is unusable. schema may be nil.
 func configure(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
 	c := configuration{env: env}
 	if c.ca, c.err = call.Authorities(env, b.Ref(spec.CA), b.Setting(".ca")); c.err != nil {
@@ -82,6 +83,7 @@ func configure(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, s
 	return c.use, c.err
 }
 
+// lookUp resolves a value of the type "secret" or "url", and returns the string that the plugin receives.
 func (c *configuration) lookUp(b *filter.Block, kind, text string) string {
 	if kind == "secret" {
 		return c.secret(b, text)
@@ -94,7 +96,7 @@ func (c *configuration) lookUp(b *filter.Block, kind, text string) string {
 
 func (c *configuration) secret(b *filter.Block, text string) string {
 	name, key, _ := strings.Cut(text, "/")
-	if !secretKey.MatchString(text) { // it may be the secret itself
+	if !secretKey.MatchString(text) { // do not quote the text: a user may have pasted the secret itself
 		b.Refuse("", "write the name of a Secret in the namespace of the policy and one of its keys, as NAME/KEY")
 		return ""
 	}
@@ -121,7 +123,8 @@ func (c *configuration) addEndpoint(b *filter.Block, text string) {
 	}
 	id, found := c.env.Server(server, b.Setting(""))
 	for _, p := range found {
-		p.Warning = p.Warning || p.Reason == problem.UnresolvedExternalName // calls fail meanwhile, and the plugin decides what that means
+		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.
+		p.Warning = p.Warning || p.Reason == problem.UnresolvedExternalName
 		if c.env.Report(p); !p.Warning {
 			c.err = cmp.Or(c.err, errors.New(problem.Text(p.Field, p.Message)))
 		}

@@ -1,4 +1,5 @@
-// Package proxying implements the EdgePolicy block "proxy": it gives any route the settings that annotations give an Ingress.
+// Package proxying implements the EdgePolicy block "proxy", which sets the body size limit, timeouts and buffering of any route.
+// On an Ingress, annotations offer the same settings.
 package proxying
 
 import (
@@ -27,12 +28,12 @@ func (Spec) Doc() string {
 	return "How requests are passed to the backend. An annotation of an Ingress for the same setting takes precedence, and so do the timeouts of a rule."
 }
 
-// Filter is never pushed.
+// Filter carries the settings to Fit, which applies them to the route. It is never pushed to the proxy.
 type Filter struct {
 	Settings claim.Proxying `json:"-"`
 }
 
-// The limits are those of the annotations.
+// The allowed ranges, which match the annotations.
 const (
 	kib                  = 1 << 10
 	minHeader, maxHeader = 32 * kib, 1 << 20
@@ -52,18 +53,19 @@ func read(b *filter.Block, s *Spec) {
 
 func (Filter) Kind() string { return "proxy" }
 
-// Describe has nothing to say: the settings are shown as those of the route.
+// Describe returns nothing, because the settings are shown as part of the route.
 func (Filter) Describe() filter.Settings { return nil }
 
-// Fit applies the settings that the route's own object leaves open.
+// Fit applies the policy's settings, except those that the Ingress or route object sets itself.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	switch p := f.Settings; {
 	case env.Route.Elsewhere():
-	case !env.Claim.Derived:
+	case !env.Claim.Derived: // an Ingress
 		env.Tune(besideAnnotations(p, env.Path.Settings))
-	default:
+	default: // a Gateway API route
 		if !env.Route.Profile.RequestUnbuffered {
-			p.RequestBuffering = nil // a retry or a filter needs the whole body, or the protocol has no buffer
+			// Keep the route's buffering: a retry or a filter needs the whole body, or the setting does not apply to the protocol.
+			p.RequestBuffering = nil
 		}
 		env.Tune(&p)
 		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
@@ -74,6 +76,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return nil, nil
 }
 
+// besideAnnotations returns the policy's settings, overridden by an Ingress's annotations.
 func besideAnnotations(p claim.Proxying, s *claim.Settings) *claim.Proxying {
 	own := cmp.Or(s.Proxying, &claim.Proxying{})
 	p.Send = cmp.Or(own.Send, p.Send)
@@ -83,12 +86,13 @@ func besideAnnotations(p claim.Proxying, s *claim.Settings) *claim.Proxying {
 		p.RequestBuffering = nil
 	}
 	if s.OwnBuffers {
-		p.BufferSize = 0 // the sizes were checked together
+		p.BufferSize = 0 // the Ingress's buffer sizes were validated as a set, so change none of them
 	}
 	return &p
 }
 
-// noteAnnotations tells the annotations of an Ingress from their defaults in ingressDefaults.
+// noteAnnotations records whether the Ingress itself sets the buffering annotations. Only then do they override a policy;
+// the administrator's ingressDefaults do not.
 func noteAnnotations(in *filter.Ingress) {
 	if in.Settings.Proxying == nil {
 		return

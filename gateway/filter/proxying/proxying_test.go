@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// tuned is a fake filter.World that records the proxy settings that the filter applies.
 type tuned struct {
 	filter.World
 	with claim.Proxying
@@ -18,6 +19,7 @@ type tuned struct {
 
 func (w *tuned) Tune(p *claim.Proxying) { w.with = *p }
 
+// A policy that sets every field is applied to different routes. Explicit annotations take precedence over it, but defaults do not.
 func TestWhoWins(t *testing.T) {
 	f := blocktest.Read(t, Kind(), `{maxBodySize: "0", idleTimeout: 1h, bufferRequests: false, headerBuffer: 64KiB}`).Filters[0].(Filter)
 	all := claim.Proxying{MaxBody: new(int64(0)), Send: time.Hour, Read: time.Hour, RequestBuffering: new(false), BufferSize: 64}
@@ -49,6 +51,7 @@ func TestWhoWins(t *testing.T) {
 	}
 }
 
+// Each case is an invalid block in YAML, with a part of the expected error.
 func TestMistakes(t *testing.T) {
 	for text, want := range map[string]string{
 		`{maxBodySize: 10m}`:   `spec.proxy.maxBodySize: "10m" is not a size`,

@@ -24,24 +24,24 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter holds the limits of a route. A limit of 0 is none.
+// Filter holds the limits of a route. 0 means no limit.
 type Filter struct {
-	// Zone names the counters; routes with the same one count together. It has 16 hex digits.
+	// Zone identifies the counters, as 16 hex digits. It is derived from the Ingress, so all of its paths share the limits.
 	Zone      string `json:"zone" show:"plain"`
 	PerSecond int    `json:"perSecond,omitzero"`
 	PerMinute int    `json:"perMinute,omitzero"`
-	// BurstMultiplier times a rate is how many requests beyond the first may come at once.
+	// BurstMultiplier sets the burst size. For example, with a rate of 10 and a multiplier of 5, a client may send 1 + 50 requests at once.
 	BurstMultiplier int `json:"burst,omitzero"`
 	InFlight        int `json:"inFlight,omitzero"`
-	// Group has the hosts of the group count the rates together.
+	// Group makes the rates apply to all edge hosts together, instead of to each host.
 	Group bool `json:"group,omitzero"`
-	// RateStatus and InFlightStatus answer requests over a limit; 0 means 503.
+	// RateStatus and InFlightStatus are the HTTP statuses for requests that exceed a limit; 0 means 503.
 	RateStatus     int `json:"rateStatus,omitzero"`
 	InFlightStatus int `json:"inFlightStatus,omitzero"`
 	// BytesPerSecond slows each response down, once AfterBytes of it were sent. It needs Profile.Buffering.
 	BytesPerSecond int64 `json:"bytesPerSecond,omitzero"`
 	AfterBytes     int64 `json:"afterBytes,omitzero"`
-	// Exempt names Allowlist, the clients that are not counted.
+	// Allowlist holds the clients that are not limited. Exempt is the name under which that list is pushed to the proxy.
 	Exempt    string         `json:"exempt,omitzero" show:"plain"`
 	Allowlist *model.Clients `json:"-"`
 }

@@ -7,6 +7,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{
 		Zone: "0123456789abcdef", PerSecond: 1, PerMinute: 2, BurstMultiplier: 3, InFlight: 4, RateStatus: 429, InFlightStatus: 429, Exempt: "clients-abc",
@@ -16,6 +17,7 @@ func TestPushed(t *testing.T) {
 		`"afterBytes":2048,"exempt":"clients-abc"}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"limit-allowlist":        filtertest.Networks,

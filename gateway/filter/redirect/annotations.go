@@ -10,12 +10,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// settings hold the annotations that send clients elsewhere.
+// settings holds the parsed values of app-root, permanent-redirect, temporal-redirect and their status codes.
 type settings struct {
 	AppRoot, Permanent, Temporal model.Template
 	PermanentCode, TemporalCode  int
 }
 
+// fromIngress adds a redirect to all paths if an annotation asks for one. For app-root, it adds a separate path for "/".
 func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
 	v := in.Values
@@ -27,6 +28,7 @@ func fromIngress(in *filter.Ingress) {
 	case v.RewriteURL != "":
 		in.Add(Filter{Status: movedTemporarily, To: v.RewriteURL})
 	}
+	// Use the raw annotations here, so that the backend stays hidden even if the redirect is invalid.
 	permanent, _ := in.Written("permanent-redirect")
 	temporal, _ := in.Written("temporal-redirect")
 	in.Redirects = permanent != "" || temporal != "" || v.RewriteURL != "" || v.RewriteTarget.Origin != ""

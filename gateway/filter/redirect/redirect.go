@@ -25,12 +25,12 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter has one of To, Host and URL. Its route needs no backend.
+// Filter describes a redirect. Exactly one of To, Host and URL is set. A route with this filter needs no backend.
 type Filter struct {
 	Status int `json:"status"`
-	// To is a URL or a path, and may contain model.Captures.
+	// To is the target URL or path. It may refer to the capture groups of the route's path, such as $1.
 	To model.Template `json:"to,omitzero" show:"url"`
-	// Host is set where only the host of the URL changes.
+	// Host redirects to the same URL on another host.
 	Host model.HostName `json:"host,omitzero" show:"plain"`
 	// Relative sends a path as it is, without the scheme and host of the request.
 	Relative bool `json:"relative"`
@@ -40,11 +40,11 @@ type Filter struct {
 	HidesChecks bool `json:"hidesChecks,omitzero"`
 }
 
-// URL changes that of the request. A zero field keeps that part.
+// URL lists the parts of the request's URL that a Gateway API redirect replaces. A zero field keeps that part.
 type URL struct {
 	Scheme model.Scheme   `json:"scheme,omitzero" show:"plain"`
 	Host   model.HostName `json:"host,omitzero" show:"plain"`
-	// Port 0 is the usual port of Scheme, or without one the port of the listener.
+	// A Port of 0 means the default port of Scheme, or the listener's port if Scheme is empty.
 	Port uint16        `json:"port,omitzero,string" show:"plain"`
 	Path *rewrite.Path `json:"path,omitzero"`
 	// Query and Fragment are percent-encoded, and begin with "?" and "#". A "?" alone removes the query.
@@ -55,7 +55,7 @@ type URL struct {
 func (Filter) Kind() string     { return "redirect" }
 func (Filter) AnswersAll() bool { return true }
 
-// Behind lets the first redirect answer.
+// Behind implements filter.Merger. If a route has several redirects, the first one applies.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	if first, found := model.FilterOf[Filter](before); found {
 		return first
@@ -102,7 +102,7 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	r.Add(Filter{Status: status, URL: to})
 }
 
-// cutPath takes the query and the fragment from a new path, as Envoy does, and returns the rest. written may be nil.
+// cutPath moves the query and fragment of a replacement path into u, as Envoy does, and returns the bare path. It returns nil for nil.
 func (u *URL) cutPath(r *filter.Rule, written *string) *string {
 	if written == nil {
 		return nil
@@ -121,7 +121,7 @@ func (u *URL) cutPath(r *filter.Rule, written *string) *string {
 	return &path
 }
 
-// encodeBehindPath also keeps "?", which a query and a fragment may hold (RFC 3986 section 3.4).
+// encodeBehindPath percent-encodes text like a path, but keeps "?", which is valid in a query or fragment (RFC 3986 section 3.4).
 func encodeBehindPath(text string) string {
 	parts := strings.Split(text, "?")
 	for i := range parts {

@@ -12,6 +12,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{Status: 301, To: "/new", Relative: true, Host: "b.test", URL: &URL{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: &rewrite.Path{To: "/new", Prefix: new("/old")}}}
 	f.URL.Query, f.URL.Fragment = "?a=b", "#c"
@@ -19,6 +20,7 @@ func TestPushed(t *testing.T) {
 		`"url":{"scheme":"https","host":"c.test","port":"8","path":{"to":"/new","prefix":"/old"},"query":"?a=b","fragment":"#c"}}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"app-root":                filtertest.Space + `/[!-~]+` + filtertest.Space,
@@ -32,6 +34,7 @@ func TestHostileValues(t *testing.T) {
 	}
 }
 
+// Whatever a redirect's path contains, such as CR and LF, its query and fragment must be valid in a Location header.
 func TestNoQueryOrFragmentLeavesItsPlace(t *testing.T) {
 	const part = `(%[0-9a-fA-F]{2}|[-A-Za-z0-9/._~!$&'()*+,;=:@?])*`
 	valid := regexp.MustCompile(`^(\?` + part + `)?(#` + part + `)?$`)

@@ -14,7 +14,7 @@ func Kind() filter.Kind {
 	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "respond.handler", Policy: filter.ReadsBlock("respond", read)}
 }
 
-// Spec is the block respond.
+// Spec is the block as users write it.
 type Spec struct {
 	Status      int    `json:"status" default:"200" doc:"From 200 to 599. For a redirect, write the filter RequestRedirect."`
 	Body        string `json:"body" doc:"At most 4 KiB of text, which is sent as it is."`
@@ -26,7 +26,7 @@ func (Spec) Doc() string {
 	return "Answers every request that has passed the checks, and asks no backend. A rule with it needs no backendRefs."
 }
 
-// Filter is the answer.
+// Filter is the fixed response, as it is pushed to the proxy.
 type Filter struct {
 	filter.Origin
 	Status      int    `json:"status"`
