@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// identity is a checked model.Identity.
+// identity holds validated TLS settings for connections to a backend: the proxy's client certificate, and how it verifies the backend.
 type identity struct {
 	id          name
 	certificate *path // nil: no client certificate is sent
@@ -34,7 +34,7 @@ var (
 	errNoTLSDir   = errors.New("there is no folder for its PEM files")
 )
 
-// newIdentity validates again what compose has validated. The PEM itself is parsed by nginx.
+// newIdentity validates the model again, because its values go into nginx.conf. It does not parse the PEM files, which are placed in dir.
 func newIdentity(i *model.Identity, dir path) (*identity, error) {
 	out := &identity{id: name(i.ID), depth: max(1, number(i.Depth)), serverName: i.ServerName}
 	if i.ID == "" || strings.Trim(string(i.ID), "0123456789abcdef") != "" {
@@ -76,12 +76,13 @@ func newIdentity(i *model.Identity, dir path) (*identity, error) {
 	return out, nil
 }
 
+// pool returns the name of the identity's own keepalive pool.
 func (i *identity) pool(p model.Protocol) value {
 	return join{literal("headgate_"), name(p), literal("_"), i.id}
 }
 
-// directives writes the TLS settings towards a peer; module is "proxy" or "grpc". nginx 1.22 leaves TLS 1.3 out of its default
-// versions.
+// writeDirectives writes the proxy_ssl_* or grpc_ssl_* directives; module is "proxy" or "grpc". i may be nil.
+// The protocols are always written, because the default of nginx 1.22 lacks TLS 1.3.
 func (i *identity) directives(w *writer, module literal) {
 	protocols := []value{literal("TLSv1.2"), literal("TLSv1.3")}
 	if i != nil && len(i.protocols) > 0 {

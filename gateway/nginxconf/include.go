@@ -21,16 +21,16 @@ const (
 	LocationContext Context = "location"
 )
 
-// Contexts lists them from the outermost.
+// Contexts lists all contexts, the outermost first.
 func Contexts() []Context { return []Context{MainContext, HTTPContext, ServerContext, LocationContext} }
 
-// Include is a file with the administrator's own directives. nginx.conf names a copy of it, so that an edit changes nothing before
-// it is tested.
+// Include is a file with the administrator's own nginx directives. nginx.conf includes a copy of the file, so that an edit takes effect
+// only after it has been tested.
 type Include struct {
 	Context Context `json:"Context"`
-	// Name is that of the file, without its folder.
+	// Name is the file name, without its folder.
 	Name string `json:"Name"`
-	// Hash stands for Text where a Layout is sent to another process.
+	// Hash identifies Text, which is omitted when a Layout is sent to another process.
 	Hash string `json:"Hash"`
 	Text []byte `json:"-"`
 	// SetsChunkSize says that the file has http2_chunk_size at the level of http, where it replaces headgate's default.
@@ -51,8 +51,8 @@ func RestoreInclude(context Context, file, hash string, text []byte) Include {
 	}
 }
 
-// NewInclude checks what nginx -t cannot: that the directives fit every nginx.conf that objects of the cluster may lead to, and
-// undo nothing of it. The error names the line.
+// NewInclude validates a file beyond what nginx -t can check. Its directives must stay valid with any routes that appear later,
+// and must not override headgate's own directives. The error names the line.
 func NewInclude(context Context, file string, text []byte) (Include, error) {
 	if !includeName.MatchString(file) {
 		return Include{}, errors.New(`the name of the file is not valid; write letters, digits and "._-"`)
@@ -72,14 +72,14 @@ var includeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
 // Copy is the name of the file that nginx reads, in Layout.TLSDir.
 func (i Include) Copy() string { return i.Hash + "-" + string(i.Context) + "-" + i.Name }
 
-// reservation keeps some directives out of some contexts.
+// directiveRule forbids or allows some directives in some contexts.
 type reservation struct {
 	names    *regexp.Regexp
 	contexts []Context
-	advice   string // "" allows them
+	advice   string // the error message; "" allows the directives
 }
 
-// reservations are tried in order, and the first that matches counts.
+// directiveRules are tried in order, and the first match decides. A directive that matches no rule is allowed.
 var reservations = sync.OnceValue(func() []reservation { //nolint:gochecknoglobals // never changed
 	rule := func(names, advice string, contexts ...Context) reservation {
 		return reservation{regexp.MustCompile("^(" + names + ")$"), contexts, advice}
@@ -116,7 +116,7 @@ var reservations = sync.OnceValue(func() []reservation { //nolint:gochecknogloba
 	}
 })
 
-// checkDirectives looks into the blocks of if and limit_except, too. Other blocks, such as a server of one's own, are left to nginx.
+// checkDirectives also checks the blocks of if and limit_except. In other blocks, such as a custom server, it only forbids include.
 func checkDirectives(context Context, directives []nginxsyntax.Directive) (err error) {
 	nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) {
 		if d.Name == "include" && err == nil {
@@ -143,7 +143,8 @@ func checkDirective(context Context, d nginxsyntax.Directive) error {
 	return fmt.Errorf("line %d: %q is not allowed here: %s", d.Line, d.Name, rules[at].advice)
 }
 
-// checkIncludes places the copies. A private nginx has none: they may open ports and files.
+// checkIncludes computes the paths of the copies. A private nginx (Layout.Private) gets no includes, because they may open ports and
+// files.
 func (c *conf) checkIncludes(l Layout) error {
 	if l.Private {
 		return nil
@@ -168,20 +169,21 @@ func (c conf) include(w *writer, context Context) {
 	}
 }
 
-// includeInServer is for the servers that clients reach.
+// includeInServer writes the includes of a server that clients connect to.
 func (c conf) includeInServer(w *writer) {
-	if c.hasAccessLog && len(c.includes[ServerContext]) > 0 { // a level that has one log inherits none
+	// repeat our log, because an included access_log would stop its inheritance
+	if c.hasAccessLog && len(c.includes[ServerContext]) > 0 {
 		c.accessLogFile(w)
 	}
 	c.include(w, ServerContext)
 }
 
-// includeInLocation is for the locations that proxy the requests of clients.
+// includeInLocation writes the includes of a location that proxies client requests.
 func (c conf) includeInLocation(w *writer, p profile) {
 	if c.listener == nil || len(c.includes[LocationContext]) == 0 {
 		return
 	}
-	if !p.ownHeaders() { // a level that sets one header inherits none
+	if !p.ownHeaders() { // repeat our headers, because an included proxy_set_header would stop their inheritance
 		c.requestHeaders(w, c.serverHeaders())
 	}
 	c.include(w, LocationContext)

@@ -10,12 +10,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// ErrLayout is what every error about a field of Layout wraps.
+// ErrLayout is wrapped by every error about a field of Layout.
 var ErrLayout = errors.New("layout")
 
-// Layout is what nginx.conf needs to know of the machine. Its values come from the administrator or
-// from detection, never from objects of the cluster. Paths are absolute and hold no control
-// character and none of "'\;{}$` — Render refuses others.
+// Layout describes the host for which nginx.conf is rendered: its paths, and the features of its nginx. The values come from the
+// administrator or from detection, never from Kubernetes objects. Render rejects a path that is relative, or that has a control
+// character or one of "'\;{}$`.
 type Layout struct {
 	// HTTP2Directive and HTTP3 are features of nginx (nginxproc.Features): http2 is a directive instead of a parameter of listen,
 	// and QUIC listeners exist. Without HTTP3, Listener.HTTP3 is ignored.
@@ -23,12 +23,12 @@ type Layout struct {
 	HTTP3          bool `json:"HTTP3"`
 	// NoThreads is set if nginx does not know thread_pool.
 	NoThreads bool `json:"NoThreads"`
-	// NginxVersion is for a headgate diff of the first release, which renders by it. Render does not read it.
+	// NginxVersion exists only for the `headgate diff` command of the first release, which needs it. Render does not read it.
 	NginxVersion string `json:"NginxVersion"`
 	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty). ndk is moved
 	// before lua, which needs it.
 	Modules []string `json:"Modules"`
-	// ModSecurity and CoreRules are those of nginxproc.Features. They are loaded while a profile needs them.
+	// ModSecurity is the path of that module, and CoreRules lists its rule files. They are loaded only if a route needs them.
 	ModSecurity string `json:"ModSecurity"`
 	CoreRules   string `json:"CoreRules"`
 	// Brotli is the file of that module. Without it, nothing is compressed with Brotli.
@@ -60,10 +60,10 @@ type Layout struct {
 	ErrorQueue string `json:"ErrorQueue"`
 	// AccessLogFormat says how lines of AccessLog look.
 	AccessLogFormat AccessLogFormat `json:"AccessLogFormat"`
-	// StateLog is read when nginx starts with an empty shared dict; "" reads nothing.
+	// StateLog is the file with the saved routes, which nginx loads when it starts with empty shared memory. "" loads nothing.
 	StateLog string `json:"StateLog"`
 
-	// LuaDir is the folder that holds "headgate/…" of LuaBuild (package lua).
+	// LuaDir is the folder with headgate's Lua modules, and LuaBuild identifies their version.
 	LuaDir   string `json:"LuaDir"`
 	LuaBuild string `json:"LuaBuild"`
 	// LuaPath and LuaCPath find lua-resty-core, lua-resty-lrucache and cjson, as in lua_package_path:
@@ -78,10 +78,10 @@ type Layout struct {
 	// CAPaths are files and folders, separated by colons, with authorities that the daemon trusts besides those of the distribution.
 	CAPaths string `json:"CAPaths,omitzero"`
 
-	// KeepProfiles are rendered in addition to those of the model. Pass the ProfileList of the running configuration, so that the
-	// routes of the old state stay served between a reload and the following push.
+	// KeepProfiles are rendered in addition to the model's profiles (named locations). Pass the ProfileList of the running configuration,
+	// so that the old routes keep working between a reload and the arrival of the new routes.
 	KeepProfiles []model.Profile `json:"KeepProfiles"`
-	// KeepIdentities and KeepFastCGI are what KeepProfiles refer to. Those of the model take precedence.
+	// KeepIdentities and KeepFastCGI hold the settings that KeepProfiles reference. The model's entries take precedence.
 	KeepIdentities []*model.Identity `json:"KeepIdentities"`
 	KeepFastCGI    []*model.FastCGI  `json:"KeepFastCGI"`
 	// TLSDir is the folder of Config.Files. A profile with a TLS identity is refused without one.
@@ -95,7 +95,7 @@ type Layout struct {
 	KeepPassthrough bool `json:"KeepPassthrough"`
 	// KeepLimited does the same for Config.Limited.
 	KeepLimited bool `json:"KeepLimited,omitzero"`
-	// InGroup gives the workers a queue for what the other hosts of the group are to know.
+	// InGroup is set if the host is one of several gateway hosts. The workers then get a queue for updates to the other hosts.
 	InGroup bool `json:"InGroup,omitzero"`
 	// Private omits the model's listeners, so that this nginx is only reachable through its unix sockets. It is for `headgate
 	// explain --manifests`.
@@ -121,15 +121,15 @@ func (l Layout) Sockets() []string {
 	}
 }
 
-// unavailableSocket is a server that answers 503. It gets the requests whose upstream lost its last peer between the router and
-// the balancer, because the balancer itself can only answer 500.
+// On these sockets, internal servers respond with 503, one per backend protocol. They get a request whose last endpoint disappeared
+// between routing and balancing, because the Lua balancer itself can only fail with 500.
 const (
 	unavailableSocket      = "unavailable.sock"
 	unavailableHTTP2Socket = "unavail-h2.sock"
 	unavailableTLSSocket   = "unavail-tls.sock"
 )
 
-// Limits of settings; minStateBytes is what lua_shared_dict accepts with room for an empty state.
+// Limits of the settings. minStateBytes is a size that lua_shared_dict accepts and that fits an empty state.
 const (
 	minStateBytes = 1 << 20
 	maxStateBytes = 1 << 40
@@ -137,16 +137,16 @@ const (
 	maxSocketBytes = 107
 )
 
-// conf is a checked Layout and the parts of the model that the text depends on.
+// conf is the input of the renderer: a validated Layout, and the parts of the model that affect nginx.conf.
 type conf struct {
 	settings  model.Settings
 	listeners []model.Listener
 	profiles  []profile
-	standard  profile // the default one
+	standard  profile
 	hostTLS   hostTLS
 	http      *model.HTTPSettings
 	includes  map[Context][]path
-	copies    []File // of the includes
+	copies    []File
 
 	includesSetChunkSize    bool // see Include.SetsChunkSize
 	includesSetStreamBuffer bool // see Include.SetsStreamBuffer
@@ -177,10 +177,10 @@ type conf struct {
 	inGroup                           bool
 	explicitRetries                   bool
 	http2Directive, noThreads         bool
-	listener                          *model.Listener // whose server is being written; nil for any other text
+	listener                          *model.Listener // the listener whose server block is being written; otherwise nil
 }
 
-// check turns the layout into values that can be written.
+// check validates the layout, and converts it into values that are safe to write into nginx.conf.
 func (l Layout) check(m *model.Model) (conf, error) {
 	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, http2Directive: l.HTTP2Directive, noThreads: l.NoThreads}
 	c.explicitRetries = l.ExplicitRetries

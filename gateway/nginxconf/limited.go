@@ -2,9 +2,9 @@ package nginxconf
 
 import "headgate/gateway/model"
 
-// A Service with concurrency limits needs two things that nginx cannot set for a single request: waiting for the response after the
-// client has left, and a connection that is not kept. So as soon as any Service has limits, each location gets a copy whose name
-// ends in "_limited", and there are two more pools. lua/headgate/route/limited.lua chooses among them.
+// A Service with concurrency limits needs two things that nginx cannot set per request: waiting for the response after the client has
+// left, and connections without keepalive. So if any Service has limits, each location gets a copy whose name ends in "_limited",
+// and two pools without keepalive are added. lua/headgate/route/limited.lua chooses among them.
 
 func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.Limits.Requests > 0 }
 
@@ -21,7 +21,7 @@ func (p profile) location() literal {
 	return location
 }
 
-// limitedLocations writes the copies. gRPC needs none, because its servers stop working on a request that was cancelled.
+// writeLimitedLocations writes the "_limited" copies. gRPC needs none, because its servers stop working on a cancelled request.
 func (c conf) limitedLocations(w *writer) {
 	if !c.limited {
 		return
@@ -37,7 +37,7 @@ func (c conf) limitedLocations(w *writer) {
 	}
 }
 
-// ignoreClientAbort writes the directive for which the copies exist; module is "proxy" or "fastcgi".
+// ignoreClientAbort makes a "_limited" location wait for the response after the client has left. module is "proxy" or "fastcgi".
 func ignoreClientAbort(w *writer, module literal, p profile) {
 	if p.limited {
 		w.lines(module + "_ignore_client_abort on;")

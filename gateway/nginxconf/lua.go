@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// The sizes of the other shared dicts. A peer that was used takes about 250 bytes: 10,000 peers take a quarter of peersBytes. The
-// metrics of a route that was used take 1.5 KiB: metricsBytes holds 40,000 routes. What does not fit is counted as dropped, and
-// fails no request.
+// The sizes of the shared dicts, apart from the configurable state dict. Each used endpoint (peer) takes about 250 bytes, so 10,000 fit
+// into a quarter of peersBytes. The metrics of a used route take 1.5 KiB, so metricsBytes holds 40,000 routes.
+// An entry that does not fit is counted as dropped, and never fails a request.
 const (
 	peersBytes   = literal("16m")
 	metricsBytes = literal("64m")
-	// clientsBytes holds the peers of 60,000 client addresses that are bound to one.
+	// clientsBytes holds 60,000 sticky sessions by client IP.
 	clientsBytes = literal("16m")
 	// storeBytes and storeIndexBytes hold the 900,000 entries that lua/headgate/shared/store.lua allows, at 128 and 64 bytes each,
 	// and 2,250 texts of plugins at 4 KiB each. The kernel only provides the pages that are used.
@@ -26,8 +26,8 @@ const (
 	verdictsBytes = literal("16m")
 )
 
-// lua writes what the Lua code needs. Inline blocks hold one call each: nginx -t does not even
-// parse Lua, so everything else lives in files that tests compile.
+// writeLuaSetup declares the shared dicts, and passes a configuration table to the Lua code. Inline Lua blocks contain only one call each,
+// because nginx -t does not parse Lua. All logic lives in files that the tests compile.
 func (c conf) lua(w *writer, generation name) {
 	separator := ";"
 	if strings.HasPrefix(c.luaPath.text, separator) {
@@ -47,7 +47,7 @@ func (c conf) lua(w *writer, generation name) {
 		"lua_shared_dict headgate_logins "+loginsBytes+";",
 		"lua_shared_dict headgate_verdicts "+verdictsBytes+";",
 		"lua_regex_match_limit 100000;",
-		"lua_malloc_trim 50000;", // after each 1,000 requests, the default, the buffers' pages fault in again at 1 % of a request's time
+		"lua_malloc_trim 50000;", // the default of 1,000 causes page faults that cost 1 % of a request's time
 		"lua_regex_cache_max_entries 65536;",
 	)
 	c.outboxes(w)
@@ -143,7 +143,7 @@ func (c conf) authorityPaths(w *writer) {
 	}
 }
 
-// reservedHost leaves out an IPv6 address, which no wildcard covers.
+// writeReservedHost tells Lua which hostname only one namespace may serve. It skips an IPv6 address, which no wildcard can match anyway.
 func (c conf) reservedHost(w *writer) {
 	host, hostErr := parseName(string(c.settings.ReservedHost))
 	if namespace, err := parseName(c.settings.ReservedFor); hostErr == nil && err == nil {
@@ -151,7 +151,7 @@ func (c conf) reservedHost(w *writer) {
 	}
 }
 
-// countListeners lets the proxy report whether it has any: before its first reload it has none, and a VIP must not lead to it.
+// writeListenerCount lets the proxy report whether it has listeners. It has none before its first reload, and must not get traffic then.
 func (c conf) countListeners(w *writer) {
 	listeners := number(len(c.listeners))
 	if c.private {
@@ -163,7 +163,7 @@ func (c conf) countListeners(w *writer) {
 	w.buf = append(w.buf, ",\n"...)
 }
 
-// assignValue writes a number or a path: Lua reads both as nginx does.
+// assignValue writes a field of the Lua table. v must be a number or a path, which have the same syntax in Lua and in nginx.conf.
 func (c conf) assignValue(w *writer, key literal, v value) {
 	w.indent()
 	w.buf = append(w.buf, key...)
@@ -172,7 +172,7 @@ func (c conf) assignValue(w *writer, key literal, v value) {
 	w.buf = append(w.buf, ",\n"...)
 }
 
-// assignNames writes a list of names in lower case, several a line: nginx reads no line of more than 4 KiB.
+// assignNames writes a Lua list of lower-case names. It breaks the list into lines, because nginx limits a line to 4 KiB.
 func assignNames(w *writer, key literal, names []name) {
 	if len(names) == 0 {
 		return

@@ -1,7 +1,11 @@
-// Package nginxconf renders the model as nginx.conf: listeners, the control socket and one named location per profile. Only hosts
-// with TLS settings of their own appear in it. Nothing from a Kubernetes object is written unparsed: every value is a number, a
-// size, an address, a validated name, a constant of this package, or a path of the Layout, which the administrator chose and
-// Render validates. The administrator's own directives are included from files. The package does no I/O; sync/nginx/nginxproc writes, tests and loads the text.
+// Package nginxconf renders the model as nginx.conf. The file has the listeners, the control socket, and one named location per profile.
+// A profile is a combination of proxy directives that routes share. Routes are sent to Lua at run time, so a virtual host appears
+// in the file only if it has its own TLS settings.
+//
+// No text from a Kubernetes object is written without validation. Every value is a number, a size, an address, a validated name,
+// a constant, or a validated path from the Layout. The administrator's own directives are included from files.
+//
+// The package does no I/O. sync/nginx/nginxproc writes, tests and loads the file.
 package nginxconf
 
 import (
@@ -16,7 +20,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// Config is a rendered configuration and what gateway/plan compares of it.
+// Config is a rendered nginx.conf, with the facts that gateway/plan compares to decide whether nginx needs a reload.
 type Config struct {
 	// Text is nginx.conf, byte-exact for equal inputs.
 	Text []byte `json:"Text"`
@@ -28,19 +32,19 @@ type Config struct {
 	Profiles map[string]string `json:"Profiles"`
 	// ProfileList holds the profiles themselves, sorted by name (see Layout.KeepProfiles).
 	ProfileList []model.Profile `json:"ProfileList"`
-	// Identities and FastCGI are what ProfileList names, sorted by ID (see Layout.KeepIdentities).
+	// Identities and FastCGI are the settings that ProfileList references, sorted by ID (see Layout.KeepIdentities).
 	Identities []*model.Identity `json:"Identities"`
 	FastCGI    []*model.FastCGI  `json:"FastCGI"`
-	// HostTLS is that of the model. Its files are among Files, and its servers may be Refused, by ID.
+	// HostTLS is copied from the model. Its PEM files are in Files, and an invalid server appears in Refused under its ID.
 	HostTLS model.HostTLS `json:"HostTLS"`
-	// Files hold the certificates of Identities and the copies of includes: the text names them. Sorted by path.
+	// Files are the certificates and includes that Text references, sorted by path.
 	Files []File `json:"Files"`
 	// Refused says, by name, why profiles of the model could not be written: their parts are missing or invalid. compose should
 	// never produce such a profile.
 	Refused map[string]string `json:"Refused"`
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
 	Listeners []string `json:"Listeners"`
-	// LogPhase reports that the proxy sees the end of each request (see model.LogPhase).
+	// LogPhase reports that Lua runs at the end of each request (see Model.LogPhase).
 	LogPhase bool `json:"LogPhase"`
 	// Passthrough reports that the proxy can hand TLS connections to the stream process.
 	Passthrough bool `json:"Passthrough"`
@@ -86,7 +90,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 
 	text := c.text(generationMark)
 	generation := shortHash(text)
-	// The quotes tell the placeholder from a path of the layout, which may contain as many zeros but no quote.
+	// Search with the quotes, because a path may also contain 16 zeros, but never a quote.
 	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
 
 	config := Config{Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough, Globals: c.globals()}
@@ -109,7 +113,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	return config, nil
 }
 
-// keepParts lists what the profiles name, each once.
+// addProfileResources adds the TLS identities, their files and the FastCGI parameters that the profiles reference, without duplicates.
 func (c *Config) keepParts(profiles []profile, found parts) {
 	identities := map[model.IdentityID]bool{}
 	params := map[model.FastCGIID]bool{}
@@ -129,7 +133,7 @@ func (c *Config) keepParts(profiles []profile, found parts) {
 	slices.SortFunc(c.Files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })
 }
 
-// globals hashes the text without the parts that have their own reason for a reload.
+// hashGlobalSettings hashes nginx.conf without the parts that are compared separately, such as listeners and profiles.
 func (c conf) globals() string {
 	c.profiles = nil
 	c.logPhase = false

@@ -6,11 +6,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// The body of control requests: a part of a push is at most one record of 1 MiB and its header.
+// controlBody limits the body of a control request. It must fit the largest configuration record, which is 1 MiB plus a header.
 const controlBody = literal("2m")
 
-// controlServer is how the daemon talks to Lua. Private keys pass through it: its buffer holds the
-// largest part, so that none is ever written to a temporary file.
+// writeControlServer writes the server through which the daemon sends configuration to Lua. That includes private keys,
+// so the body buffer is as large as the body limit, and nothing is ever written to a temporary file.
 func (c conf) controlServer(w *writer) {
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.control.text})
@@ -28,7 +28,8 @@ func (c conf) controlServer(w *writer) {
 	}, "server")
 }
 
-// unavailableServers answer 503 in place of missing peers, one server for each protocol.
+// writeUnavailableServers writes internal servers that respond with 503, one for each backend protocol in use.
+// The balancer sends a request there if its Service has no endpoint.
 func (c conf) unavailableServers(w *writer) {
 	c.unavailableServer(w, c.unavailable)
 	uses := func(protocols ...model.Protocol) bool {

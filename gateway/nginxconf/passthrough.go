@@ -7,17 +7,19 @@ import (
 	"headgate/gateway/model"
 )
 
-// passesThrough reports whether nginx must look at the server name of each handshake. Which names it hands over is pushed.
+// passesThrough reports whether any hostname uses TLS passthrough, so that nginx must inspect the SNI of each handshake.
+// The hostnames themselves are sent to Lua at run time.
 func passesThrough(m *model.Model) bool {
 	return slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return s.ServerName != "" })
 }
 
-// passthroughSocket belongs to the stream process (sync/stream/relay).
+// passthroughSocket is the socket through which nginx hands such connections to the headgate-stream process.
 func (c conf) passthroughSocket() path {
 	return path{filepath.Join(filepath.Dir(c.control.text), "passthrough.sock")}
 }
 
-// passthroughPhase is written in each https server, because newer releases of nginx select the server before they run it.
+// writeClientHelloPhase writes the phase that handles passthrough and shared session ticket keys. Every HTTPS server needs it,
+// because newer nginx versions select the server before they run the phase.
 func (c conf) passthroughPhase(w *writer) {
 	if c.passthrough || c.sharesTickets() {
 		w.lines(`ssl_client_hello_by_lua_block { headgate.pass_through() }`)

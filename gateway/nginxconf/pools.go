@@ -7,16 +7,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// Pools is the number of upstream keepalive pools. nginx scans a pool linearly: with all peers in one
-// pool a request costs up to three times as much (1,000 endpoints), with 64 nothing can be measured.
+// Pools is the number of keepalive pools (upstream blocks) over which backend connections are spread. nginx scans a pool linearly.
+// With 1,000 endpoints in one pool, a request costs up to three times as much. With 64 pools, the cost is too small to measure.
 const Pools = 64
 
-// poolLengths is how many lengths the names of pools have.
+// poolLengths is the number of different lengths to which poolName pads the names.
 const poolLengths = 8
 
-// pools writes the upstreams. The router picks one by a hash of the model's upstream, so that the
-// connections of one service stay together. The server is where a request goes for which the
-// balancer has no peer.
+// writePools writes all upstream blocks. The Lua router picks a pool by hashing the Service, so its connections stay in one pool.
 func (c conf) pools(w *writer) {
 	for i := range Pools {
 		c.keptPool(w, poolName(i), c.unavailable)
@@ -53,7 +51,7 @@ func (c conf) shardedPools(w *writer, suffix literal, instead path) {
 	}
 }
 
-// ownPools writes the pools of identities, each once, and that of FastCGI.
+// writeDedicatedPools writes one pool for each TLS identity, and one for FastCGI.
 func (c conf) ownPools(w *writer) {
 	type own struct {
 		protocol model.Protocol
@@ -73,6 +71,7 @@ func (c conf) ownPools(w *writer) {
 	}
 }
 
+// writeLuaBalancer lets Lua pick the endpoint. If Lua has no endpoint, nginx uses the fallback socket, which responds with 503.
 func picked(w *writer, instead path) {
 	w.directive("server", path{"unix:" + instead.text}, literal("max_fails=0"))
 	w.lines(`balancer_by_lua_block { headgate.balance() }`)

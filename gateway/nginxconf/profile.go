@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// profile is a model.Profile whose parts were found and can be written.
+// profile is a validated model.Profile with its references resolved. A profile is a combination of proxy directives,
+// such as buffer sizes and the backend protocol. It becomes one named location, which all routes with those settings share.
 type profile struct {
 	model.Profile
 	identity *identity // nil: no client certificate, and peers are not verified
@@ -26,7 +27,7 @@ type profile struct {
 // compareProfiles orders by name.
 func compareProfiles(a, b profile) int { return strings.Compare(a.Name(), b.Name()) }
 
-// parts are what profiles name, by ID.
+// profileResolver looks up the TLS identities, FastCGI parameters and ModSecurity files that profiles reference.
 type parts struct {
 	identities             map[model.IdentityID]*model.Identity
 	fastcgi                map[model.FastCGIID]*model.FastCGI
@@ -34,7 +35,7 @@ type parts struct {
 	modSecurity, coreRules string // see Layout
 }
 
-// newParts collects the parts of the model and the kept ones. Those of the model take precedence.
+// newProfileResolver indexes the model, and the entries that are kept from the running configuration. The model takes precedence.
 func newParts(m *model.Model, l Layout, tlsDir path) parts {
 	p := parts{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
 	p.modSecurity = l.ModSecurity
@@ -48,7 +49,7 @@ func newParts(m *model.Model, l Layout, tlsDir path) parts {
 	return p
 }
 
-// resolve makes a profile that can be written; the error says which of its parts is missing or cannot be.
+// resolve validates a profile. The error says which of its references is missing or invalid.
 func (ps parts) resolve(p model.Profile) (profile, error) {
 	firewall, err := newFirewall(p.Firewall, ps.modSecurity, ps.coreRules)
 	if err != nil {
@@ -83,8 +84,8 @@ func (ps parts) resolve(p model.Profile) (profile, error) {
 	return r, fmt.Errorf("no request is proxied over %q", p.Protocol)
 }
 
-// collectProfiles returns the distinct profiles that need a location, sorted by name, and the reasons why profiles of the model
-// were refused. A kept profile that can no longer be written is dropped silently.
+// collectProfiles returns the distinct profiles that need a location, sorted by name, and the errors of the model's invalid profiles.
+// keep lists the profiles of the running configuration, which are dropped silently if they have become invalid.
 func collectProfiles(m *model.Model, keep []model.Profile, ps parts) (profiles []profile, refused map[string]string) {
 	byName := map[string]profile{}
 	refused = map[string]string{}
@@ -132,10 +133,10 @@ func profilesOf(m *model.Model) []model.Profile {
 	return all
 }
 
-// profile writes a named location.
+// writeProfileLocation writes the named location of a profile.
 func (c conf) profile(w *writer, p profile) {
 	if p.Calls {
-		return // see callsServer
+		return // writeCallsServer writes this location
 	}
 	w.block(func() {
 		c.filterPhases(w, p)
@@ -161,15 +162,15 @@ func (c conf) directives(w *writer, p profile) {
 	c.includeInLocation(w, p)
 }
 
-// proxied speaks HTTP/1 to the peer, in the clear or over TLS.
+// writeHTTPProxy writes the directives for an HTTP/1 backend, with or without TLS.
 func (c conf) proxied(w *writer, p profile) {
 	if p.HTTP10 {
 		w.lines("proxy_http_version 1.0;")
 	}
 	if p.Cache {
-		setHeaders(w, withUpgrade(c.peerHeadersOf(p))) // a hit needs none, so Lua does not join them beforehand
+		setHeaders(w, withUpgrade(c.peerHeadersOf(p))) // nginx builds these only on a cache miss, so Lua does not prepare them
 	} else if p.ownHeaders() {
-		c.requestHeaders(w, c.peerHeadersOf(p)) // a level that sets one header inherits none
+		c.requestHeaders(w, c.peerHeadersOf(p)) // a location that sets one header must repeat all of them
 	}
 	buffering(w, "proxy", p)
 	cached(w, p)
@@ -188,13 +189,13 @@ func (c conf) proxied(w *writer, p profile) {
 	w.lines("proxy_pass https://$hg_pool;") // Lua appends the request target if nginx would otherwise change it
 }
 
-// ownHeaders reports whether the profile's location inherits no headers. Lua then removes those that only trusted proxies may send
-// (forwarding.lua).
+// setsOwnHeaders reports whether the profile's location sets request headers itself, and so inherits none from the server.
+// Lua must then remove the headers that only trusted proxies may send (forwarding.lua).
 func (p profile) ownHeaders() bool {
 	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI
 }
 
-// pool is the name of the profile's pool: a constant where it has one of its own, so that nginx need not look for it.
+// pool returns the name of the profile's upstream block. A dedicated pool is a constant, which saves nginx a lookup per request.
 func (p profile) pool() value {
 	switch {
 	case p.identity != nil:
@@ -205,7 +206,7 @@ func (p profile) pool() value {
 	return literal("$hg_pool")
 }
 
-// grpc speaks HTTP/2 to the peer. There is no Upgrade in it, and nginx passes bodies on as they come.
+// writeGRPCProxy writes the directives for an HTTP/2 backend. HTTP/2 has no Upgrade, and nginx always streams its bodies.
 func (c conf) grpc(w *writer, p profile) {
 	w.directive("grpc_buffer_size", join{number(p.BufferKiB()), literal("k")})
 	w.lines("grpc_ignore_headers X-Accel-Redirect;")
@@ -228,7 +229,7 @@ func timeouts(w *writer, module literal) {
 	w.lines(module+"_connect_timeout 5s;", module+"_send_timeout 60s;", module+"_read_timeout 60s;")
 }
 
-// The defaults of nginx.conf: what a profile need not repeat.
+// The defaults in nginx.conf, which a location does not need to repeat.
 const (
 	defaultBufferKiB = number(model.DefaultBufferKiB)
 	defaultBuffers   = number(4)
@@ -260,7 +261,7 @@ func buffering(w *writer, module literal, p profile) {
 	}
 }
 
-// nextUpstream writes when another peer is tried. FastCGI knows neither of 502 and 504.
+// writeRetryConditions writes the next_upstream directive. The FastCGI module does not support http_502 and http_504.
 func nextUpstream(w *writer, module literal, p profile) {
 	on := cmp.Or(p.RetryOn, model.RetryError|model.RetryTimeout)
 	if on&model.RetryNever != 0 {
@@ -318,7 +319,7 @@ func bodyCap(w *writer, c model.BodyClass) {
 	case c == model.BodyUnlimited, bytes%mib != 0:
 		size = bytes
 	default:
-		size = join{max(1, bytes/mib), literal("m")} // a class that is not known never means no limit
+		size = join{max(1, bytes/mib), literal("m")} // an unknown class gets 1m, because 0 would mean no limit
 	}
 	w.directive("client_max_body_size", size)
 }
@@ -330,7 +331,7 @@ func onOff(name literal, on bool) literal { //nolint:revive // flag-parameter: a
 	return name + " off;"
 }
 
-// fastcgi are checked parameters.
+// fastcgi holds validated FastCGI settings.
 type fastcgi struct {
 	index  name
 	params []param
@@ -341,7 +342,7 @@ type param struct {
 	value value
 }
 
-// newFastCGI validates again what compose has validated.
+// newFastCGI validates the model again, because its values go into nginx.conf.
 func newFastCGI(f *model.FastCGI) (fastcgi, error) {
 	var out fastcgi
 	if f.Index != "" {
@@ -377,8 +378,8 @@ func (f fastcgi) sets(n name) bool {
 // of the few processes of a PHP-FPM.
 const fastCGIPool = literal("headgate_fastcgi")
 
-// fastCGI proxies to a FastCGI peer. A client's request header arrives as HTTP_… unless a parameter of that name is set, so the
-// headers that identify the client, and "Proxy", are set here.
+// writeFastCGIProxy writes the directives for a FastCGI backend. nginx passes each request header as HTTP_<NAME>, unless a parameter has
+// that name. So we set the headers that identify the client, and "Proxy", to keep clients from forging them.
 func (c conf) fastCGI(w *writer, p profile) {
 	buffering(w, "fastcgi", p)
 	w.lines("fastcgi_ignore_headers X-Accel-Redirect;")

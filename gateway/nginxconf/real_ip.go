@@ -2,12 +2,12 @@ package nginxconf
 
 import "strings"
 
-// trusts reports whether a proxy in front may say which scheme, host or port the client used.
+// trustsProxies reports whether a trusted proxy in front of the gateway may supply the client's scheme, host or port.
 func (c conf) trusts() bool {
 	return (c.settings.UseForwardedHeaders || c.proxyProtocol) && len(c.settings.TrustedProxies) > 0
 }
 
-// addressFromHeader reports whether trusted proxies name the client in an HTTP header.
+// addressFromHeader reports whether the client IP comes from an HTTP header of a trusted proxy.
 func (c conf) addressFromHeader() bool {
 	return !c.proxyProtocol && (c.settings.UseForwardedHeaders || c.http.RealIP) && len(c.settings.TrustedProxies) > 0
 }
@@ -18,7 +18,7 @@ func (c conf) addressFromForwardedFor() bool {
 
 func (c conf) appendsForwardedFor() bool { return c.trusts() && c.http.FullForwardedFor }
 
-// realIP has nginx replace the address of a trusted proxy by that of its client.
+// writeRealIP makes nginx replace the address of a trusted proxy with the real client IP.
 func (c conf) realIP(w *writer) {
 	if !c.trusts() && !c.addressFromHeader() {
 		return
@@ -31,14 +31,15 @@ func (c conf) realIP(w *writer) {
 		w.lines("real_ip_header proxy_protocol;")
 		return
 	case c.addressFromForwardedFor():
-		w.lines("real_ip_header X-Forwarded-For;") // only in this spelling does nginx read all headers of the name
+		w.lines("real_ip_header X-Forwarded-For;") // nginx reads repeated headers only with this exact spelling
 	default:
 		w.directive("real_ip_header", name(c.http.ClientHeader))
 	}
 	w.lines("real_ip_recursive on;")
 }
 
-// sender is the address of whoever wrote the HTTP headers. A proxy that speaks the PROXY protocol only passes them on.
+// headerSenderVariable returns the variable with the address of the party that wrote the HTTP headers. With the PROXY protocol,
+// that is the load balancer's client, because the load balancer only relays bytes.
 func (c conf) sender() literal {
 	if c.proxyProtocol {
 		return "$remote_addr"
@@ -46,6 +47,7 @@ func (c conf) sender() literal {
 	return "$realip_remote_addr"
 }
 
+// declareTrustedFlag declares a variable that is 1 if address belongs to a trusted proxy, and 0 otherwise.
 func (c conf) amongTrusted(w *writer, address, variable literal) {
 	w.block(func() {
 		w.lines("default 0;")
@@ -55,7 +57,8 @@ func (c conf) amongTrusted(w *writer, address, variable literal) {
 	}, "geo "+address+" "+variable)
 }
 
-// trustedSenders declares whose X-Forwarded-* headers are trusted, and the variables that follow from a PROXY header.
+// declareTrustVariables declares $headgate_trusted, which says whether the request's X-Forwarded-* headers are trusted.
+// It also declares the port and scheme that follow from a PROXY protocol header.
 func (c conf) trustedSenders(w *writer) {
 	if c.settings.UseForwardedHeaders {
 		c.amongTrusted(w, c.sender(), "$headgate_trusted")
@@ -77,7 +80,7 @@ func (c conf) trustedSenders(w *writer) {
 	)
 }
 
-// ownScheme is the client's scheme unless an HTTP header says otherwise.
+// ownScheme returns the variable for the client's scheme, before X-Forwarded-Proto is applied.
 func (c conf) ownScheme() literal {
 	if c.proxyProtocol {
 		return "$headgate_own_scheme"

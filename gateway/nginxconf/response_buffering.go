@@ -6,12 +6,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// buffersOnDisk reports whether nginx may write the responses of this profile to temporary files. It never buffers gRPC.
+// buffersOnDisk reports whether the profile's location may write responses to temporary files. nginx never buffers gRPC.
 func (p profile) buffersOnDisk() bool {
 	return p.Buffering && p.MaxTempFile >= 0 && !p.Calls && p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS
 }
 
-// countsResponses reports whether some responses reserve a part of proxy.bodySpace. The log phase releases it.
+// countsResponses reports whether some responses reserve disk space from the budget proxy.bodySpace.
+// The log phase is then needed to release that space.
 func (c conf) countsResponses() bool {
 	return c.settings.BodySpaceBytes > 0 && (c.standard.buffersOnDisk() || slices.ContainsFunc(c.profiles, profile.buffersOnDisk))
 }
@@ -24,7 +25,7 @@ func (c conf) bufferingCall(p profile) literal {
 	return ""
 }
 
-// bufferingPhase writes that call for a location without filters.
+// writeBufferingPhase writes a header filter with the bufferingCall, for a location that has no Lua filters.
 func (c conf) bufferingPhase(w *writer, p profile) {
 	if call := c.bufferingCall(p); call != "" {
 		c.headerFilter(w, call)

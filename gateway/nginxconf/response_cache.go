@@ -7,20 +7,20 @@ import (
 	"strings"
 )
 
-// The response cache is divided into zones of equal size. nginx bounds each by itself, and Lua deals them out to the namespaces
-// (filter/cache/zones.lua, which has the same number and names). See docs/design/0034-cache.md.
+// The response cache is divided into zones of equal size. nginx limits the size of each zone, and Lua assigns zones to namespaces.
+// filter/cache/zones.lua must use the same number and names. See docs/design/0034-cache.md.
 const (
 	cacheZones        = 64
 	defaultCacheSpace = 4 << 30
-	// nginx compares the name of a zone with all of the same length.
+	// Zone names are padded to this many different lengths. That speeds up nginx's lookup, which compares only names of equal length.
 	zoneLengths = 32
-	// An entry takes 128 bytes of shared memory. There is room for one in each 8 KiB of the disk, within these bounds for a zone.
+	// A cache key takes 128 bytes of shared memory. We reserve one key per 8 KiB of disk space, within these limits per zone.
 	diskPerKeyByte            = (8 << 10) / 128
 	leastKeysKiB, mostKeysKiB = 256, 16 << 10
 )
 
-// CacheFolders are the folders of the response cache in Layout.TempDir. None lies within another, because the daemon's nginx -t
-// makes missing ones, and may not enter those of nginx.
+// CacheFolders returns the folders of the response cache in Layout.TempDir. They are not nested, because the daemon's nginx -t
+// creates missing folders, and has no permission to enter a folder that nginx owns.
 func CacheFolders() []string {
 	names := make([]string, cacheZones)
 	for i := range names {
@@ -39,7 +39,8 @@ func (c conf) cacheSpace() number {
 
 // cacheSwitches tells Lua the size of the cache, and the folder whose disk it is on.
 func (c conf) cacheSwitches(w *writer) {
-	if c.caches() || c.settings.CacheSpaceBytes > 0 { // so a new size is a global setting
+	// written even if unused, so that a new size counts as a change of global settings
+	if c.caches() || c.settings.CacheSpaceBytes > 0 {
 		c.assignValue(w, "cache_space", c.cacheSpace())
 	}
 	if c.caches() {
@@ -47,7 +48,7 @@ func (c conf) cacheSwitches(w *writer) {
 	}
 }
 
-// responseCache declares the zones. Without a route that needs them, nginx starts no processes to manage them.
+// writeCacheZones declares the zones, but only if a route uses the cache. Otherwise nginx would start needless cache processes.
 func (c conf) responseCache(w *writer) {
 	if !c.caches() {
 		return
@@ -67,7 +68,8 @@ func (c conf) responseCache(w *writer) {
 	)
 }
 
-// cached writes what a location needs to store answers. nginx reads no lifetime from them, so it stores only those that Lua gives one.
+// writeCacheDirectives enables caching in a location. nginx ignores the backend's cache headers, so it stores a response only if
+// Lua gives it a lifetime.
 func cached(w *writer, p profile) {
 	if !p.Cache {
 		return
@@ -81,7 +83,7 @@ func cached(w *writer, p profile) {
 		"proxy_cache_lock on;",
 		"proxy_cache_lock_timeout 2s;",
 		"proxy_cache_max_range_offset 1;",
-		"sendfile off;", // the head and a small body then leave in one write
+		"sendfile off;", // so that the headers and a small body are sent in one write
 		"open_file_cache max=64 inactive=10s;",
 		"uninitialized_variable_warn off;", // the key reads the variables of request headers, which only some profiles set
 	)

@@ -1,10 +1,11 @@
 package nginxconf
 
-// retrySocket lets a worker test whether nginx retries a request that failed on a keepalive connection closed by the peer
-// (spare_try.lua).
+// retrySocket serves a self-test. With it, a worker finds out whether this nginx retries a request after the backend has closed
+// a keepalive connection (spare_try.lua).
 const retrySocket = "retry.sock"
 
-// retryServer passes /ask to its own /answer, which answers over new connections only, and says how many tries that took.
+// writeRetryTestServer writes the server for that test. /ask proxies to /answer, which drops any reused connection.
+// The response header Tries lists the attempts that nginx made.
 func (c conf) retryServer(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.retry.text}, literal("max_fails=0"))
@@ -12,7 +13,7 @@ func (c conf) retryServer(w *writer) {
 	}, "upstream headgate_retry")
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.retry.text})
-		if c.http.KeepAliveTimeout == 0 || c.http.KeepAliveRequests == 1 { // the experiment needs a kept connection
+		if c.http.KeepAliveTimeout == 0 || c.http.KeepAliveRequests == 1 { // the test needs keepalive, even if it is disabled globally
 			w.lines("keepalive_timeout 75s;", "keepalive_requests 1000;")
 		}
 		w.lines(

@@ -6,6 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
+// writeServer writes the default server block of a listener. It serves all virtual hosts, because Lua does the routing.
 func (c conf) server(w *writer, l model.Listener) {
 	w.block(func() {
 		c.listen(w, l)
@@ -17,7 +18,7 @@ func (c conf) server(w *writer, l model.Listener) {
 	}, "server")
 }
 
-// serverBody writes what all servers of a listener have in common.
+// writeServerBody writes the phases and locations that all server blocks of a listener share.
 func (c conf) serverBody(w *writer, l model.Listener) {
 	c.listener = &l
 	if l.Scheme == model.HTTPS {
@@ -71,9 +72,9 @@ func (c conf) serverHeaders() []header {
 
 const refusedPage = literal("error_page 502 = @headgate_refused;")
 
-// refusedRetry restores the original error. When the balancer refuses a retry, nginx always answers 502
-// (ngx_http_upstream_connect, NGX_BUSY), so the balancer marks the refusals that followed a timeout (TIMED_OUT in Lua), and those
-// of a body that is too large (TOO_LARGE). After a response whose status asked for the retry, the mark holds that status.
+// writeDeclinedRetryHandler restores the original error after the Lua balancer has declined a retry. nginx always responds with 502 then
+// (NGX_BUSY in ngx_http_upstream_connect). So the balancer appends a marker to $headgate_peer: "t-" after a timeout,
+// "l-" for a body that is too large, or the status that triggered the retry, such as "503-".
 func refusedRetry(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,
@@ -89,8 +90,8 @@ func refusedRetry(w *writer) {
 	w.lines("return 502;")
 }
 
-// cookieHeader sends the cookie of a sticky session. Without one its value is empty, and nginx omits the header. A level with an
-// add_header inherits none, so this is repeated wherever a header is added.
+// cookieHeader sends the cookie of a sticky session. nginx omits the header if the value is empty.
+// A block with its own add_header inherits no others, so such a block must repeat this line.
 const cookieHeader = literal("add_header Set-Cookie $headgate_cookie always;")
 
 func (c conf) certificates(w *writer) {
@@ -99,9 +100,9 @@ func (c conf) certificates(w *writer) {
 	w.lines(`ssl_certificate_by_lua_block { headgate.choose_certificate() }`)
 }
 
-// router is the only phase that every request enters. server_rewrite is the cheapest (1.07 times static nginx, like access;
-// rewrite and set cost 1.09). It runs before nginx chooses the location, so a request for the default profile simply continues in
-// "location /".
+// routerDirective returns the directive that runs the Lua router, which is the only Lua phase that every request enters.
+// With server_rewrite or access, a request costs 1.07 times as much as in a static nginx; with rewrite or set, 1.09 times.
+// server_rewrite also runs before nginx picks a location, so most requests simply continue in "location /".
 func (c conf) router(phase literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
 	if c.trusts() {
@@ -149,7 +150,7 @@ func (c conf) hsts(w *writer) {
 	}
 }
 
-// hstsMap declares the value of the header, which is left out where it is empty.
+// declareHSTSValue declares $headgate_hsts. It is empty, which omits the header, unless the router sets $headgate_secure to 1.
 func (c conf) hstsMap(w *writer) {
 	w.lines(`map "" $headgate_secure { default ""; }`)
 	h := c.settings.HSTS

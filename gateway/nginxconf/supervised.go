@@ -7,7 +7,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// The pools for pushed TLS, and how long they keep a connection at most. upstream/policy/pools.lua relies on both.
+// In a "supervised" profile (nginx location), Lua controls the retries and the TLS settings of each backend connection.
+// These constants are the number of keepalive pools for such TLS connections, and their longest idle time.
+// upstream/policy/pools.lua relies on both values.
 const (
 	securedPools = 32
 	securedIdle  = time.Minute
@@ -18,11 +20,11 @@ func (p profile) pushedTLS() bool {
 	return p.Supervised && (p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS)
 }
 
-// peerTLS writes the TLS settings towards a peer; module is "proxy" or "grpc".
+// writeBackendTLS writes the TLS settings for backend connections; module is "proxy" or "grpc".
 func (p profile) peerTLS(w *writer, module literal) {
 	p.identity.directives(w, module)
 	if p.Supervised {
-		// No authority is trusted here: a handshake fails unless ffi/hooks.lua has prepared it.
+		// Fail closed: require verification but trust no CA, so that a handshake fails unless ffi/hooks.lua has configured it.
 		w.lines(module + "_ssl_conf_command VerifyMode Peer;")
 	}
 }
@@ -41,13 +43,14 @@ func (c conf) securedPools(w *writer) {
 	unkeptPool(w, "headgate_grpcs_unkept", c.unavailableTLS)
 }
 
-// retryLocation is shared with the profile's copies for uploads, because a streamed body is never sent again.
+// retryLocation returns the name of the location that retries a request. The streaming copies of a location need no separate
+// retry location, because a streamed body is never sent again.
 func (p profile) retryLocation() literal {
 	p.uploadCopy = ""
 	return p.location() + "_again"
 }
 
-// failedTries writes where the failed tries of a supervised profile go, and its other errors.
+// writeRetryErrorPages sends 502 and 504 to the retry location, and other errors to their error pages.
 func failedTries(w *writer, p profile) {
 	w.lines("recursive_error_pages on;", "error_page 502 504 = "+p.retryLocation()+";")
 	for _, status := range p.errorStatuses() {
@@ -56,15 +59,15 @@ func failedTries(w *writer, p profile) {
 	interceptErrors(w, p)
 }
 
-// retries writes the retry location of a supervised profile. It runs no filters, and keeps the variables that they have set.
+// writeRetryLocation writes the retry location of a supervised profile. It does not run the filters again, but keeps their variables.
 func (c conf) retries(w *writer, p profile) {
 	if !p.Supervised || !p.Steps || p.uploadCopy != "" {
 		return
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.retry() }")
-		if !p.limited { // there the directive would also end the next try, so Lua alone watches the client during the pause
-			w.lines("lua_check_client_abort on;") // a pause may last for hours
+		if !p.limited { // with concurrency limits, an abort must not end the next attempt, so only Lua watches the client
+			w.lines("lua_check_client_abort on;") // the backoff before a retry may last for hours
 		}
 		c.responsePhasesWith(w, c.bufferingCall(p))
 		bodyFilter(w, p)
