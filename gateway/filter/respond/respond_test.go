@@ -7,11 +7,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for a respond block in the policy shop/p.
 func TestPushed(t *testing.T) {
 	var w blocktest.World
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{body: ok}`), `{"policy":"shop/p","status":200,"body":"ok","contentType":"text/plain"}`)
 }
 
+// Each case is an invalid block in YAML, with a part of the expected error.
 func TestMistakes(t *testing.T) {
 	for text, want := range map[string]string{
 		`{status: 101}`:                   "spec.respond.status: 101 is out of range",

@@ -21,12 +21,12 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter replaces a whole CookieDomain, and a prefix of the others.
+// Filter holds the replacements. CookieDomain must match the whole domain. CookiePath and Location replace a prefix.
 type Filter struct {
 	CookieDomain Replacement `json:"domain,omitzero" show:"plain"`
 	CookiePath   Replacement `json:"path,omitzero" show:"plain"`
 	Location     Replacement `json:"location,omitzero" show:"url"`
-	// Relative leaves a Location that became a path without the scheme and host of the request.
+	// Relative keeps a rewritten Location relative if it is a path. Otherwise the request's scheme and host are added.
 	Relative bool `json:"relative"`
 }
 
@@ -91,7 +91,7 @@ var (
 	wordPair  = regexp.MustCompile(`^([^ ~"][^ "]*|"[^~"][^"]*") +([^ "]+|"[^"]+")$`)
 )
 
-// replacement makes a parse function for "FROM TO" or "off".
+// replacement returns the Parse function for an annotation whose value is "FROM TO" or "off".
 func replacement(field func(*Filter) *Replacement) func(string, *Filter) error {
 	return func(value string, into *Filter) error {
 		if value = strings.TrimSpace(value); value == switchedOff {
@@ -114,7 +114,8 @@ func replacement(field func(*Filter) *Replacement) func(string, *Filter) error {
 	}
 }
 
-// location makes a parse function for one side of proxy_redirect. In ingress-nginx, "default" matches no real Location.
+// location returns the Parse function for proxy-redirect-from or proxy-redirect-to. It treats "default" like "off",
+// because in ingress-nginx "default" never matches a real Location.
 func location(field func(*Filter) *model.Template) func(string, *Filter) error {
 	return annotations.Template(plainWord, "the beginning of a URL, without spaces or regular expressions", func(v *Filter, t model.Template) {
 		if t != switchedOff && t != "default" {

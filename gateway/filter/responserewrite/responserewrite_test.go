@@ -7,11 +7,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the filter.
 func TestPushed(t *testing.T) {
 	f := Filter{CookieDomain: Replacement{"a", "b"}, CookiePath: Replacement{"/a", "/b"}, Location: Replacement{"/c", "/d"}}
 	filtertest.Pushes(t, filter.Encode(f), `{"domain":["a","b"],"path":["/a","/b"],"location":["/c","/d"],"relative":false}`)
 }
 
+// Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"proxy-cookie-domain": filtertest.Spaced(`off|[ -~]+ [ -~]+`),

@@ -18,7 +18,7 @@ func Kind() filter.Kind {
 	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "rewrite.handler", GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule)}
 }
 
-// Filter changes the path. A new host is an edit of the request's headers.
+// Filter rewrites the path. The hostname is rewritten by a separate filter, which sets the Host header.
 type Filter struct {
 	Path Path `json:"path"`
 }
@@ -31,13 +31,13 @@ func (f Filter) Describe() filter.Settings {
 
 // Path replaces the path of a request, or its beginning.
 type Path struct {
-	// To is percent-encoded.
+	// To is the new path or prefix, percent-encoded.
 	To string `json:"to" show:"url"`
-	// Prefix is nil if the whole path is replaced. It is decoded; neither it nor To ends in a slash then.
+	// Prefix is the decoded prefix to replace, or nil to replace the whole path. If it is set, neither it nor To ends in a slash.
 	Prefix *string `json:"prefix,omitzero" show:"plain"`
 }
 
-// String gives "" for nil.
+// String describes the rewrite, such as "/new/ in place of /old/". It returns "" for nil.
 func (p *Path) String() string {
 	if p != nil && p.Prefix != nil {
 		return p.To + "/ in place of " + *p.Prefix + "/"
@@ -54,7 +54,7 @@ func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
 	}
 }
 
-// ReadHost reads the field hostname of a filter.
+// ReadHost validates the field hostname of a rewrite or redirect filter, and returns it in lower case.
 func ReadHost(r *filter.Rule, written *gatewayv1.PreciseHostname) model.HostName {
 	text := string(filter.Or(written, ""))
 	if _, err := model.ParsePeerHost(text); text != "" && (err != nil || strings.ContainsAny(text, ":*$")) {
@@ -63,7 +63,7 @@ func ReadHost(r *filter.Rule, written *gatewayv1.PreciseHostname) model.HostName
 	return model.HostName(strings.ToLower(text))
 }
 
-// ReadModifier reads the field path of a filter.
+// ReadModifier validates the field path of a rewrite or redirect filter. It returns nil if the field is missing or has the wrong form.
 func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
 	switch {
 	case p == nil:
@@ -83,10 +83,10 @@ func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
 // MaxPathBytes is the limit of the CRDs for a new path.
 const MaxPathBytes = 1024
 
-// notPlain finds escapes, and the characters that need one.
+// notPlain matches an existing percent escape, or a character that must be escaped in a path.
 var notPlain = regexp.MustCompile(`%[0-9a-fA-F]{2}|[^-A-Za-z0-9/._~!$&'()*+,;=:@]`)
 
-// ReadPath gives a path that begins with a slash.
+// ReadPath validates a replacement path, and returns it percent-encoded and with a leading slash.
 func ReadPath(r *filter.Rule, field, text string) string {
 	r.AtMost(field, len(text), MaxPathBytes)
 	if strings.ContainsAny(text, "?#") {
@@ -95,12 +95,12 @@ func ReadPath(r *filter.Rule, field, text string) string {
 	return Encode("/" + strings.TrimPrefix(text, "/"))
 }
 
-// Encode keeps escapes, and encodes whatever else may not stand in a path.
+// Encode percent-encodes the characters that are not allowed in a path. It keeps existing escapes.
 func Encode(text string) string {
 	return notPlain.ReplaceAllStringFunc(text, func(found string) string {
 		if len(found) > 1 && found[0] == '%' {
 			return found
 		}
-		return "%" + strings.ReplaceAll(fmt.Sprintf("% X", found), " ", "%")
+		return "%" + strings.ReplaceAll(fmt.Sprintf("% X", found), " ", "%") // "% X" prints the bytes as "C3 A9"
 	})
 }

@@ -1,5 +1,8 @@
-// Package snippet runs the program that snippets and the headgate.io annotations of an Ingress become (docs/design/0012-snippets.md).
-// They depend on all other annotations, so gateway/translate/ingress has gateway/snippet translate them and calls New.
+// Package snippet is the filter for annotations that contain nginx configuration, such as configuration-snippet, and for the
+// headgate.io annotations that replace them. Their text never reaches nginx.conf. Instead, gateway/snippet translates it to
+// a "program" of rules, which the proxy interprets (docs/design/0012-snippets.md).
+//
+// The translation depends on all other annotations, so gateway/translate/ingress runs it and then calls New.
 package snippet
 
 import (
@@ -29,18 +32,20 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter is model.Rules for one route.
+// Filter holds an Ingress's translated rules (model.Rules) for one of its routes.
 type Filter struct {
-	// Program is shared by the routes of an object. It may hold tokens. ID is its hash.
+	// Program is shared by all routes of the Ingress. It is never displayed, because it may contain secrets. ID is its hash.
 	Program json.RawMessage `json:"program" show:"nothing"`
 	ID      string          `json:"id"`
 	Summary []string        `json:"summary" show:"plain"`
-	// Path is that of the route, or the literal beginning of its regex. It competes with the locations of the program's server.
-	Path       string         `json:"path" show:"plain"`
-	PathType   model.PathType `json:"pathType" show:"plain"`
-	Restricts  bool           `json:"restricts"`
-	Everywhere bool           `json:"everywhere"`
-	// NoBackend gives 503 to the requests that the program does not answer.
+	// Path is the route's path, or the literal prefix of its regular expression. The proxy needs it to decide, as nginx would,
+	// whether the route or a location block of server-snippet matches a request better.
+	Path     string         `json:"path" show:"plain"`
+	PathType model.PathType `json:"pathType" show:"plain"`
+	// Restricts is set if the program restricts access, and Everywhere if it does so on all paths, not only in location blocks.
+	Restricts  bool `json:"restricts"`
+	Everywhere bool `json:"everywhere"`
+	// NoBackend is set if the route has no backend. Requests for which the program sends no response then get 503.
 	NoBackend bool `json:"noBackend"`
 
 	Routes bool `json:"-"`
@@ -49,14 +54,14 @@ type Filter struct {
 	Tuning      model.Tuning `json:"-"`
 	// RequestHeaders are the rules that give a request header a value, anywhere in the program.
 	RequestHeaders []model.HeaderRule `json:"-"`
-	// Statuses have error pages, and Intercept says whether the errors of peers get them.
+	// Statuses are the statuses that have error pages. Intercept says whether the pages also replace the backend's error responses.
 	Statuses  []int        `json:"-"`
 	Intercept model.Toggle `json:"-"`
 	// HostWide names the field of a restriction that its author may expect to hold for the whole host, or is "".
 	HostWide string `json:"-"`
 }
 
-// New makes the filter of a translation. gateway/compose adds the path of each route.
+// New creates the filter from a translation's result. gateway/compose later fills in the path of each route.
 func New(t *snippet.Result) Filter {
 	r := &t.Rules
 	program := t.Rules.Program.JSON()
@@ -84,7 +89,8 @@ func requestHeaders(scope *model.Scope) []model.HeaderRule {
 func (Filter) Kind() string       { return "rules" }
 func (f Filter) AnswersAll() bool { return f.NoBackend }
 
-// Optional is false with request headers, because the backend may trust them.
+// Optional reports whether the route may be served without this filter. It may not if the program restricts access,
+// affects routing, or sets request headers, which the backend might trust.
 func (f Filter) Optional() bool { return !f.Restricts && !f.Routes && !f.SetsHeaders }
 
 func (f Filter) Describe() (s filter.Settings) {
@@ -98,7 +104,7 @@ func (f Filter) Describe() (s filter.Settings) {
 		Derived("only rules answer", strconv.FormatBool(f.NoBackend))
 }
 
-// family only makes the names known.
+// family declares the snippet annotations so that they are known and documented. gateway/snippet parses their values.
 func family() []annotations.Annotation {
 	const translated = " It is [translated](../howto/snippets.md) and never reaches nginx.conf. A restriction that cannot be translated closes the paths (503)."
 	of := func(name, values, example, doc string) annotations.Annotation {

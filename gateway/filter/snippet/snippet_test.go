@@ -9,6 +9,7 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// TestPushed checks the JSON that the proxy receives for the rules that were translated from an nginx snippet.
 func TestPushed(t *testing.T) {
 	f := New(&snippet.Result{Rules: model.Rules{
 		Program: &model.Program{Paths: model.Scope{Send: []model.HeaderRule{{Name: "Token", Value: "very secret"}}}},
@@ -19,6 +20,7 @@ func TestPushed(t *testing.T) {
 		`"summary":["server-snippet: deny all"],"path":"/stepped","pathType":"exact","restricts":true,"everywhere":true,"noBackend":false}`)
 }
 
+// These parsers accept any text, including injection attempts, because gateway/snippet validates it later.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"configuration-snippet": filtertest.Anything,
