@@ -13,9 +13,14 @@ import (
 	"headgate/migrate/report"
 )
 
+// This file copies the Gateways and routes of the old gateway product, so that headgate can serve the copies beside the originals.
+// Field.Close, Differs and Note add findings to the migration report; Close also makes the affected routes reject all requests.
+//
+// policyGroup is the API group of headgate's EdgePolicy.
 const policyGroup = "headgate.io"
 
-// ownsGateway guesses by the product's policies if the input lacks the class.
+// ownsGateway reports whether a Gateway belongs to the product. If the input lacks its class, and the class name suggests no other
+// well-known product, it assumes so when the input has policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
 	class := o.Get("spec.gatewayClassName").text()
 	owns, known := c.ownsClass("GatewayClass", class)
@@ -62,7 +67,7 @@ func (c *Conversion) copyGatewayAPI() {
 	c.closeForOtherPolicies()
 }
 
-// dropCoreGroup removes a spelling of the Secrets' group that Traefik accepts, and Gateway API does not.
+// dropCoreGroup removes "group: core" from references to Secrets. Traefik accepts that spelling, but Gateway API does not.
 func dropCoreGroup(listeners []gatewayv1.Listener) {
 	for _, l := range listeners {
 		for i, ref := range cmp.Or(l.TLS, &gatewayv1.ListenerTLSConfig{}).CertificateRefs {
@@ -73,7 +78,7 @@ func dropCoreGroup(listeners []gatewayv1.Listener) {
 	}
 }
 
-// parent returns the Gateway behind a reference and the object that it names, or nil.
+// findParent resolves a parentRef. It returns the product's Gateway, or nil, and the referenced Gateway or ListenerSet object, or nil.
 func (c *Conversion) parent(of *Object, ref Field) (*Gateway, *Object) {
 	o := c.Find(cmp.Or(ref.Key("kind").text(), "Gateway"), cmp.Or(ref.Key("namespace").text(), of.Namespace), ref.Key("name").text())
 	for _, g := range c.gateways {
@@ -126,7 +131,7 @@ func (c *Conversion) copyRoute(o *Object) {
 	c.AddRoute(r)
 }
 
-// claimsParent reports whether a Gateway that the files lack, as when a chart makes it, seems to be the product's.
+// ownsMissingParent guesses whether a parent Gateway that is not in the input files belongs to the product. A Helm chart may create it.
 func (c *Conversion) claimsParent(o *Object, missing []Field) bool {
 	rules := report.Compact(o.Get("spec.rules").value)
 	return slices.ContainsFunc(missing, func(f Field) bool {
@@ -135,7 +140,7 @@ func (c *Conversion) claimsParent(o *Object, missing []Field) bool {
 	})
 }
 
-// copyRule leaves the ExtensionRef filters of other products unread.
+// copyRule copies one rule. It collects ExtensionRef filters that are not headgate's in Extensions, for the product's converter to read.
 func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 	rule := &Rule{From: []Field{f}}
 	for _, name := range f.Keys() {
@@ -146,6 +151,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 		case name == "filters":
 			rule.copyFilters(part)
 		default:
+			// Decode each key separately, so that an error is reported at that key.
 			Field{f.object, part.path, Map{name: part.value}}.Decode(&rule.HTTPRouteRule)
 		}
 	}
@@ -180,7 +186,7 @@ func (r *Rule) copyFilters(list Field) {
 	}
 }
 
-// eachBackend includes mirrors and authentication servers.
+// eachBackend visits all backends of a rule, including mirrors and authentication servers.
 func (r *Rule) eachBackend(visit func(*gatewayv1.BackendObjectReference)) {
 	for i := range r.BackendRefs {
 		visit(&r.BackendRefs[i].BackendObjectReference)
@@ -210,21 +216,21 @@ type Target struct {
 	Section string
 }
 
-// foreignPolicy reads a policy as the daemon does, or gives nil for another kind.
+// foreignPolicy parses another product's policy in the same way as the daemon. It returns nil if the object is no such policy.
 func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 	kind, is := snapshot.ForeignKind(o.APIVersion, o.Kind)
 	if !is {
 		return nil
 	}
 	raw := kind.New()
-	_ = json.Unmarshal([]byte(report.Compact(o.Copy())), raw) // it takes any mapping
+	_ = json.Unmarshal([]byte(report.Compact(o.Copy())), raw) // This cannot fail, because the type accepts any JSON object.
 	trimmed, _ := kind.Trim(raw)
 	policy, _ := trimmed.(*snapshot.ForeignPolicy)
 	return policy
 }
 
-// Targets returns the copies that a policy of snapshot.Products attaches to, and marks the fields that name them. One on a ListenerSet
-// is returned for its whole Gateway, and closes that if it restricts access.
+// Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted.
+// A policy on a ListenerSet counts for the whole Gateway, which fails closed if the policy restricts access.
 func (c *Conversion) Targets(o *Object) (all []Target) {
 	policy := foreignPolicy(o)
 	if policy == nil {
@@ -256,7 +262,8 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 	return all
 }
 
-// closeForOtherPolicies covers the policies that the product does not read. They name the originals, and so would miss the copies.
+// closeForOtherPolicies reports the policies that this product's converter does not read, and those that cannot be parsed. They target
+// the original objects and would not protect the copies, so the copies fail closed if a policy may restrict access.
 func (c *Conversion) closeForOtherPolicies() {
 	for _, o := range c.in.all() {
 		policy := foreignPolicy(o)

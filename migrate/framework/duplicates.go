@@ -11,8 +11,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// closeOpenDuplicates closes an unprotected rule that has the same host and match as a protected one. All converted routes are created
-// at the same time, so the unprotected rule might win the conflict.
+// closeOpenDuplicates makes an unprotected rule reject all requests if it has the same host and match as a protected rule. Normally
+// the older route wins such a conflict, but all converted routes are created at once, so the unprotected rule might win.
 func (c *Conversion) closeOpenDuplicates() {
 	protected := map[string]*Route{}
 	for _, r := range c.routes {
@@ -62,7 +62,7 @@ func PathOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.PathMatchType, string) {
 	return *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)), *cmp.Or(path.Value, new("/"))
 }
 
-// normal spells a match in the same way as all that have its meaning.
+// normalizeMatch returns a canonical form of a match, so that equivalent matches compare as equal.
 func normal(m gatewayv1.HTTPRouteMatch) (parts []string) {
 	kind, value := PathOf(m)
 	if kind == gatewayv1.PathMatchPathPrefix {

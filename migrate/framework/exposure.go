@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Exposure says who can reach an installation.
+// Exposure says who can reach an installation of the old gateway. headgate runs on the network edge, so a migration must not publish
+// the routes of a private installation by accident.
 type Exposure int
 
 // The exposures, from the widest to the narrowest.
@@ -16,14 +17,15 @@ const (
 	Public Exposure = iota
 	// Internal is a cloud's internal load balancer.
 	Internal
-	// Private is reachable only inside the cluster or a tailnet.
+	// Private is reachable only inside the cluster or a Tailscale network.
 	Private
 )
 
-// sideService finds the names of Services that lead to the proxy's own pages, and not to its routes.
+// adminService matches the names of Services for the proxy's admin API, dashboard or metrics, which carry no client traffic.
 var sideService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
-// ExposureOf judges a proxy by the Services that select it, and by the template of its pods. It also returns the field that decides.
+// ExposureOf determines a proxy's exposure from the Services that select it, and from its pod template. It also returns the deciding
+// field.
 func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	outer := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	leadsToRoutes := slices.ContainsFunc(outer, func(s *Object) bool { return !sideService.MatchString(s.Name) })
@@ -40,8 +42,8 @@ func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 
 func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "ClusterIP") }
 
-// ReadExposure returns the Services that lead to a proxy from outside the cluster, or the others if there is none. It closes all routes
-// if the proxy is private.
+// ReadExposure returns the Services through which a proxy is reached from outside the cluster, or all its Services if there are none.
+// If the proxy is private, all its routes are made to fail closed.
 func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	services := c.servicesOf(proxy)
 	if exposure, at := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
@@ -57,7 +59,7 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	return outer
 }
 
-// ChartExposure is ReadExposure for the values of a chart. service is the part of them that describes the proxy's Service.
+// ChartExposure is like ReadExposure, but reads the values of a Helm chart. service is the section that describes the proxy's Service.
 func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.Runs() {
 		return nil
@@ -79,8 +81,8 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	return services
 }
 
-// ReplaceService is for a chart whose own Service is private. It returns the public ones of the input that select the chart's proxy,
-// and makes their source ranges count.
+// ReplaceService handles a chart whose own Service is private. It returns the public Services in the input that select the chart's
+// proxy, and records them so that their source ranges are converted.
 func (c *Conversion) ReplaceService(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
@@ -113,7 +115,8 @@ func targetNamespace(release *Object) string {
 	return cmp.Or(release.Get("spec.targetNamespace").text(), release.Get("spec.destination.namespace").text(), release.Namespace)
 }
 
-// IsPrivate reports whether only the cluster or a tailnet gets through a Service. It takes the spec, or what a chart makes that of.
+// IsPrivate reports whether a Service is reachable only from the cluster or through Tailscale. It accepts a Service's spec, or the
+// equivalent section of a chart's values.
 func IsPrivate(service Field, defaultType string) bool {
 	return cmp.Or(service.Key("type").text(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0 ||
 		service.Key("loadBalancerClass").text() == "tailscale" || service.Key("enabled").value == false || service.Key("create").value == false
@@ -139,7 +142,7 @@ func ListInternal(annotations Field) []Field {
 	return all
 }
 
-// listInternal and closePrivate take the workload or the release of a proxy.
+// markIfInternal records that a proxy is behind an internal load balancer, if the annotations say so. proxy is a workload or Helm release.
 func (c *Conversion) listInternal(proxy *Object, annotations Field) {
 	if asking := ListInternal(annotations); len(asking) > 0 {
 		c.unknown = append(c.unknown, asking...)
@@ -153,16 +156,16 @@ func (c *Conversion) closePrivate(proxy *Object, at Field) {
 		"type: LoadBalancer and the clients' loadBalancerSourceRanges in the input, and convert again", c.product.Name)
 }
 
-// ReleasesIn returns the Helm releases that install into a namespace. A cluster has none to consider, because it shows their objects.
+// ReleasesIn returns the Helm releases that install into a namespace. It returns none for a live cluster, which has the rendered objects.
 func (c *Conversion) ReleasesIn(namespace string) []*Object {
 	releases := slices.Concat(c.Objects("HelmRelease"), c.Objects("HelmChart"), c.Objects("Application"))
 	return slices.DeleteFunc(releases, func(o *Object) bool { return c.in.Live || targetNamespace(o) != namespace })
 }
 
-// HasHostPorts reports whether a pod's spec, or the values of a chart, give clients some ports of the node, but not all.
+// HasHostPorts reports whether a pod spec, or the values of a chart, expose individual host ports rather than using hostNetwork.
 func HasHostPorts(f Field) bool { return onHost(f, "") && f.Key("hostNetwork").value != true }
 
-// onHost finds a port of the node for clients in a pod, or in the values of a chart. key is that of the field.
+// listensOnNode searches a pod spec or a chart's values for hostPort or hostNetwork, ignoring admin ports. key is the name of the field f.
 func onHost(f Field, key string) bool {
 	switch {
 	case sideService.MatchString("-" + key), sideService.MatchString("-"+f.Key("name").text()) && f.Key("containerPort").Exists(), f.Key("hostIP").text() == "127.0.0.1":

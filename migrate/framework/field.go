@@ -32,13 +32,13 @@ func (f Field) Object() *Object { return f.object }
 // Path is the place in the object, such as spec.rules[0].host.
 func (f Field) Path() string { return f.path }
 
-// Exists is false for null, too.
+// Exists reports whether the field is present and not null.
 func (f Field) Exists() bool { return f.value != nil }
 
-// Peek returns the value as JSON has it, and marks nothing.
+// Peek returns the decoded JSON value, without marking the field as converted.
 func (f Field) Peek() any { return f.value }
 
-// Get follows names that are separated by dots.
+// Get returns a nested field, as in Get("spec.rules").
 func (f Field) Get(dotted string) Field {
 	for name := range strings.SplitSeq(dotted, ".") {
 		f = f.Key(name)
@@ -70,7 +70,7 @@ func (f Field) Items() (items []Field) {
 	return items
 }
 
-// YAML returns the mapping that a text holds, as if it stood in its place. Any other value stays as it is.
+// YAML parses a string field that contains YAML, and returns it as a mapping with the same path. Other fields are returned unchanged.
 func (f Field) YAML() Field {
 	if text, is := f.value.(string); is {
 		var parsed Map
@@ -82,7 +82,7 @@ func (f Field) YAML() Field {
 	return f
 }
 
-// Use marks the field and all below it as converted.
+// Use marks the field and all its children as converted, and its parents as partly read.
 func (f Field) Use() {
 	if f.object == nil {
 		return
@@ -109,7 +109,8 @@ func (f Field) AcceptBool() { _ = f.Bool() }
 // AcceptInt is AcceptText for a whole number.
 func (f Field) AcceptInt() { _ = f.Int() }
 
-// Unread returns the settings below a mapping that nobody has read. It is for the objects whose fields the frame does not list itself.
+// Unread returns the non-empty values below a mapping that no converter has read. Use it for objects whose unread fields the framework
+// does not report by itself, such as Helm values.
 func (f Field) Unread() (all []Field) {
 	if f.object == nil || f.object.used[f.path] || f.value == nil || f.value == false || f.value == "" {
 		return nil
@@ -123,7 +124,7 @@ func (f Field) Unread() (all []Field) {
 	return all
 }
 
-// text is Text without a mark.
+// peekText is like Text, but does not mark the field as converted.
 func (f Field) text() string {
 	switch value := f.value.(type) {
 	case string:
@@ -136,7 +137,7 @@ func (f Field) text() string {
 	return ""
 }
 
-// Text also spells numbers and booleans.
+// Text reads a string. Numbers and booleans are converted to strings.
 func (f Field) Text() string {
 	f.Use()
 	switch f.value.(type) {
@@ -159,10 +160,10 @@ func parse[T any](f Field, what string, read func(string) (T, error)) (value T) 
 	return parsed
 }
 
-// Int also reads a number in a text.
+// Int reads an integer, which may be written as a string.
 func (f Field) Int() int { return parse(f, "a whole number", strconv.Atoi) }
 
-// Bool also reads "true" and "false".
+// Bool reads a boolean, which may be written as a string.
 func (f Field) Bool() bool { return parse(f, "true or false", strconv.ParseBool) }
 
 // Duration reads a time such as 1m30s, or a number of seconds.
@@ -175,7 +176,7 @@ func (f Field) Duration() time.Duration {
 	})
 }
 
-// Texts reads a list.
+// Texts reads a list of strings.
 func (f Field) Texts() (all []string) {
 	f.Use()
 	if _, is := f.value.([]any); !is && f.Exists() {
@@ -200,7 +201,7 @@ func (f Field) TextMap() map[string]string {
 	return all
 }
 
-// Decode fills what into points to, and reports whether the field exists and fits. An unknown field below it does not fit.
+// Decode unmarshals the field into a pointer, and reports whether the field exists and is valid. Unknown keys make it invalid.
 func (f Field) Decode(into any) bool {
 	if f.Use(); !f.Exists() {
 		return false
@@ -214,29 +215,29 @@ func (f Field) Decode(into any) bool {
 	return err == nil
 }
 
-// Note says what needs no action. Its routes still count as served whole.
+// Note adds an informational finding to the migration report. The field's routes still count as fully converted.
 func (f Field) Note(format string, args ...any) { f.say(report.Alike, fmt.Sprintf(format, args...)) }
 
-// Differs says that the routes of the field are served, but not as before.
+// Differs adds a finding that the field's routes are served, but behave differently than before.
 func (f Field) Differs(format string, args ...any) {
 	f.say(report.Different, fmt.Sprintf(format, args...))
 }
 
-// Close closes the rules that were made from the field.
+// Close adds a finding that makes the rules converted from the field fail closed: they reject all requests.
 func (f Field) Close(format string, args ...any) { f.say(report.Closed, fmt.Sprintf(format, args...)) }
 
 func (f Field) unfit(what string) { f.say(undecided, "its value is not "+what) }
 
-// undecided is the level of a finding that closes unless its field only tunes.
+// undecided is the level of a finding that is classified later. Its routes fail closed, unless the field is known to be mere tuning.
 const undecided report.Level = ""
 
-// finding is what was said of a field. listed is set once a route shows it.
+// finding is a message about a field, for the migration report. listed is set once the report shows it under a route.
 type finding struct {
 	at      Field
 	level   report.Level
 	message string
 	listed  bool
-	// acceptedAs is the ID with which the person who migrates has turned it into a note, or "".
+	// acceptedAs is the ID with which the user has accepted the finding (--accept), or "".
 	acceptedAs string
 }
 
@@ -261,7 +262,7 @@ func below(path, outer string) bool {
 	return found && (outer == "" || rest == "" || rest[0] == '.' || rest[0] == '[')
 }
 
-// origin names object and field.
+// origin describes the object and the field, for messages.
 func (f Field) origin() string {
 	if f.object == nil {
 		return "the defaults of the product"

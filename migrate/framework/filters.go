@@ -7,28 +7,29 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// SetHeader replaces what a filter does to a header. The value "" removes the header.
+// SetHeader makes a filter set a header, replacing any earlier edit of that header. The value "" removes the header.
 func SetHeader(f *gatewayv1.HTTPHeaderFilter, name, value string) {
 	f.Set = slices.DeleteFunc(f.Set, func(old gatewayv1.HTTPHeader) bool { return strings.EqualFold(string(old.Name), name) })
 	f.Remove = slices.DeleteFunc(f.Remove, func(old string) bool { return strings.EqualFold(old, name) })
-	if value = strings.Join(strings.Fields(value), " "); value == "" { // a block of YAML has line breaks
+	// Collapse whitespace, because a YAML block scalar has line breaks.
+	if value = strings.Join(strings.Fields(value), " "); value == "" {
 		f.Remove = append(f.Remove, name)
 	} else {
 		f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 	}
 }
 
-// ReplacePrefix is for a rule whose only match is a prefix.
+// ReplacePrefix returns a rewrite of the matched prefix. It is valid only in a rule whose single match is a PathPrefix.
 func ReplacePrefix(with string) *gatewayv1.HTTPPathModifier {
 	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: &with}
 }
 
-// ReplacePath replaces the whole path.
+// ReplacePath returns a rewrite of the whole path.
 func ReplacePath(with string) *gatewayv1.HTTPPathModifier {
 	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: &with}
 }
 
-// As gives texts a type of Gateway API.
+// As converts strings to a string type of Gateway API, as in As[gatewayv1.Hostname](hosts).
 func As[T ~string](texts []string) (all []T) {
 	for _, text := range texts {
 		all = append(all, T(text))
@@ -36,7 +37,8 @@ func As[T ~string](texts []string) (all []T) {
 	return all
 }
 
-// OnlyHeaders returns the allowedResponseHeaders of an ExternalAuth that copies no others. To Gateway API, an empty list means all.
+// OnlyHeaders returns the allowedResponseHeaders for an ExternalAuth filter that copies only the given headers. In Gateway API an
+// empty list means all headers, so a dummy name stands for none.
 func OnlyHeaders(names []string) []string {
 	if len(names) == 0 {
 		return []string{"X-None"}
@@ -44,7 +46,7 @@ func OnlyHeaders(names []string) []string {
 	return names
 }
 
-// SetRetry has a rule retry failed connections and some statuses. from has the number of attempts.
+// SetRetry makes a rule retry failed connections and the given status codes. Unsupported values are reported at the input field from.
 func (r *Rule) SetRetry(from Field, attempts int, codes []int) {
 	const most = 8
 	if attempts > most {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Settings are the flags or environment variables of an installation, by name. Reading one removes it, so that ListUnknown can report
-// the rest.
+// Settings are the command-line flags or environment variables of the old gateway, by name. Take removes each setting that a converter
+// reads, so that ListUnknown can report the rest.
 type Settings map[string]Setting
 
 // Setting is one value of Settings. From is the zero Field for a setting that is not given.
@@ -27,7 +27,7 @@ func Flags(args Field) Settings {
 			continue
 		}
 		name, value, hasValue := strings.Cut(strings.TrimLeft(word.text(), "-"), "=")
-		name, _, _ = strings.Cut(name, " ") // the report shows names, and "--name value" in one word must not show the value
+		name, _, _ = strings.Cut(name, " ") // "--name value" may be a single argument. Names appear in the report, and values must not.
 		if !hasValue {
 			value = "true"
 			if i+1 < len(words) && !strings.HasPrefix(words[i+1].text(), "-") {
@@ -49,8 +49,8 @@ func (s Settings) Take(name string) Setting {
 	return setting
 }
 
-// Namespaces reads a setting that lists the namespaces to watch. A setting whose value comes from elsewhere, such as $(POD_NAMESPACE),
-// is reported, and stands for the namespace of the installation itself. An empty list would mean all namespaces.
+// Namespaces parses a setting that lists the namespaces to watch. If its value comes from a variable, such as $(POD_NAMESPACE), it
+// adds a finding and assumes the installation's own namespace. That is safer than an empty list, which would mean all namespaces.
 func (s Setting) Namespaces() []string {
 	if s.From.object == nil {
 		return nil
@@ -63,8 +63,8 @@ func (s Setting) Namespaces() []string {
 	return strings.Fields(strings.NewReplacer(",", " ", `"`, " ").Replace(s.Value))
 }
 
-// ListUnknown reports the settings that are left, except those whose names match harmless. They need a person, because nothing says
-// whether they decide who is admitted. Values are never shown, because they may be credentials.
+// ListUnknown reports the remaining settings, except those whose names match harmless. The user must review them, because they might
+// affect access control. Values are never shown, because they may be credentials.
 func (c *Conversion) ListUnknown(at Field, settings Settings, harmless *regexp.Regexp) {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), harmless.MatchString)
 	if len(names) > 0 {

@@ -15,43 +15,45 @@ import (
 	"headgate/migrate/report"
 )
 
-// PoolAnnotation and Pool give each of several Gateways an address of its own. On one address, a private one would become public.
+// PoolAnnotation and Pool give each Gateway its own address when there are several. On a shared address, a private Gateway would
+// become public.
 const (
 	PoolAnnotation = snapshot.ServicePrefix + "address-pool"
 	Pool           = "gateways"
 )
 
-// Gateway is a copy of one of the input, or one that the frame makes for the listeners of routes.
+// Gateway is a Gateway in the migration's output. It is either a copy of an input Gateway, or generated for routes that had none, such
+// as converted Ingresses.
 type Gateway struct {
-	// Source is nil for one that is made.
+	// Source is the original object, or nil for a generated Gateway.
 	Source          *Object
 	Namespace, Name string
 	Spec            gatewayv1.GatewaySpec
-	// DefaultCertificate serves the hosts that have none.
+	// DefaultCertificate serves the hosts that have no certificate of their own.
 	DefaultCertificate snapshot.Key
 	Policies           []*Policy
 	From               []Field
 	Annotations        map[string]string
-	// Closed is set by the frame if a setting that may restrict all its routes is not converted. It then names ClosedPolicy, so that
-	// the routes that are added later fail closed, too.
+	// Closed is set by the framework if a setting that may restrict all routes could not be converted. The Gateway then references
+	// ClosedPolicy, so that routes that are added later fail closed too.
 	Closed bool
 
-	label string // the argument of Conversion.Gateway
-	sets  []*Object
-	// listeners has those of each of the sets.
+	label string    // the argument of Conversion.Gateway
+	sets  []*Object // its ListenerSets
+	// listeners holds the listeners of each ListenerSet.
 	listeners map[*Object][]gatewayv1.Listener
 	layout    gateways.Layout
 	routes    []*Route
-	// checks are the gateway-wide checks that concern it. warnings say how it falls short of them.
+	// checks lists the gateway-wide access control that applies to it. warnings reports where that cannot be fully enforced.
 	checks   []gatewayCheck
 	warnings []func()
-	// addresses are those that the person has chosen for the copy of a Gateway.
+	// addresses are the addresses that the user has chosen with --gateway-address.
 	addresses []netip.Addr
-	// secrets are those of the listeners that were made, by port, protocol and host.
+	// secrets holds the certificate of each generated listener, by port, protocol and host.
 	secrets map[string]snapshot.Key
 }
 
-// Gateway returns the Gateway for the listeners that name it; "" is the usual one. It is written if it has a route.
+// Gateway returns the generated Gateway with the given label; "" is the main one. It appears in the output only if it gets a route.
 func (c *Conversion) Gateway(name string) *Gateway { return c.ensureGateway(name) }
 
 // ensureGateway creates the Gateway with this label, unless it exists.
@@ -71,10 +73,10 @@ func (c *Conversion) ensureGateway(name string) *Gateway {
 	return g
 }
 
-// Gateways returns the copies of the input's Gateways, and those that were made.
+// Gateways returns the copied and the generated Gateways.
 func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
 
-// ListenersOf returns those of the Gateway or ListenerSet that a parent of a route names. The caller may change their fields.
+// ListenersOf returns the listeners of the Gateway or ListenerSet that a route's parentRef names. The caller may modify them.
 func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gatewayv1.Listener {
 	for _, set := range g.sets {
 		if ref.Kind != nil && string(*ref.Kind) == set.Kind && string(ref.Name) == set.Name &&
@@ -85,7 +87,7 @@ func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gateway
 	return g.Spec.Listeners
 }
 
-// attach names the Gateways, and gives each route its parents among them.
+// attachRoutes chooses the final names of the Gateways, and points the parentRefs of all routes to them.
 func (c *Conversion) attach() {
 	c.dropRefusedListeners()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
@@ -130,7 +132,7 @@ func (c *Conversion) layOut() {
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && len(g.routes) == 0 })
 }
 
-// forgetListeners undoes layOut.
+// forgetListeners undoes generateListeners.
 func (c *Conversion) forgetListeners() {
 	c.Steps = slices.DeleteFunc(c.Steps, func(s report.Step) bool { return s.Text == createDefaultCertificate && len(c.Products) == 1 })
 	for _, g := range c.gateways {
@@ -166,6 +168,7 @@ func (c *Conversion) createGateways() {
 	}
 }
 
+// eachListener visits each listener that a route needs. TLS needs one per hostname; other protocols need only one, with the host "".
 func (c *Conversion) eachListener(visit func(r *Route, l Listener, host string, g *Gateway)) {
 	for _, r := range c.routes {
 		for _, l := range r.On {
@@ -184,7 +187,7 @@ func usesTLS(l Listener) bool {
 	return l.Protocol == gatewayv1.HTTPSProtocolType || l.Protocol == gatewayv1.TLSProtocolType
 }
 
-// listen adds the listeners that need no default certificate.
+// addListener adds a listener, unless it needs the default certificate.
 func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
 	switch {
 	case !usesTLS(l):
@@ -209,13 +212,14 @@ func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
 	}
 }
 
-// ordersCertificates reports whether headgate.yaml gets the address that turns ACME on.
+// ordersCertificates reports whether headgate.yaml has a valid acme.email, which enables ACME.
 func (c *Conversion) ordersCertificates() bool {
-	w := cmp.Or(c.settings["acme.email"], &wish{values: []string{"missing"}}) // only --set gets past this value
+	// The placeholder is invalid, so it succeeds only if --set overrides it.
+	w := cmp.Or(c.settings["acme.email"], &wish{values: []string{"missing"}})
 	return c.options.Set("acme.email", w.from.origin(), w.values...)
 }
 
-// terminate spells the mode out for the protocol TLS, whose CRD wants that.
+// terminateTLS returns the TLS settings of a listener. For the protocol TLS, the CRD requires an explicit mode.
 func terminate(protocol gatewayv1.ProtocolType, secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
 	tls := gateways.Terminate(secret)
 	if protocol == gatewayv1.TLSProtocolType {
@@ -224,6 +228,7 @@ func terminate(protocol gatewayv1.ProtocolType, secret snapshot.Key) *gatewayv1.
 	return tls
 }
 
+// addDefaultListener adds a listener with the default certificate, unless another listener already covers the host.
 func (c *Conversion) listenByDefault(_ *Route, l Listener, host string, g *Gateway) {
 	if g.layout.Covers(l.Port, l.Protocol, host) {
 		return
@@ -233,7 +238,8 @@ func (c *Conversion) listenByDefault(_ *Route, l Listener, host string, g *Gatew
 		c.Step(createDefaultCertificate,
 			report.Kubectl(g.Namespace, "create", "secret", "tls", g.DefaultCertificate.Name, "--cert", "CERTIFICATE", "--key", "KEY"))
 	}
-	if l.Protocol == gatewayv1.HTTPSProtocolType { // TLS may share its port, and then both cannot be without a host
+	// Only HTTPS gets a catch-all listener. A TLS listener may share the port, and at most one of them can omit the hostname.
+	if l.Protocol == gatewayv1.HTTPSProtocolType {
 		host = ""
 	}
 	g.layout.Listen(l.Port, l.Protocol, host, terminate(l.Protocol, g.DefaultCertificate))
@@ -292,7 +298,8 @@ func AsksForAddress(annotation string) bool {
 	return hasPrefix(annotation, []string{"lbipam.cilium.io/", "io.cilium/lb-ipam-", "metallb.io/", "metallb.universe.tf/", "kube-vip.io/", snapshot.ServicePrefix + "loadBalancerIPs"})
 }
 
-// holdAddresses leaves the addresses and the DNS names of a Gateway to the original until Options.TakeOver.
+// withholdAddresses removes the address requests and DNS names from a copied Gateway, unless --take-over is given. Until then they
+// belong to the original.
 func (c *Conversion) holdAddresses(m *Manifest) {
 	spec, _ := m.Body["spec"].(Map)
 	infrastructure, _ := spec["infrastructure"].(Map)

@@ -8,9 +8,10 @@ import (
 	"headgate/config"
 )
 
-// A migration in place starts like any other: the product converts every object into routes. Those routes say what each object means
-// to the old gateway. The frame then checks whether headgate would give the unchanged object the same meaning. If so, it drops the
-// routes, and writes configuration that adopts the object and attaches its policies. If not, the routes stay, as a copy.
+// An in-place migration serves the old gateway's objects unchanged ("adopts" them) wherever possible. It starts like any other
+// migration: the product's converter turns every object into routes, which describe how the old gateway treats it. The framework then
+// checks whether headgate would treat the unchanged object in the same way. If so, it drops the routes, and writes configuration that
+// adopts the object and attaches its policies. If not, the routes are written as a copy.
 //
 //	inplace_ingresses.go  adopts Ingress classes
 //	inplace_requests.go   compares an Ingress with its converted routes, request by request
@@ -20,7 +21,7 @@ import (
 
 // InPlace holds the choices for a migration that leaves objects where they are.
 type InPlace struct {
-	// ClassAddresses are by the name of an Ingress class, and GatewayAddresses by the namespace/name of a Gateway.
+	// ClassAddresses is keyed by the name of an Ingress class, and GatewayAddresses by the "namespace/name" of a Gateway.
 	ClassAddresses, GatewayAddresses map[string][]netip.Addr
 }
 
@@ -45,8 +46,8 @@ func includes(class config.IngressClass, name string) bool {
 	return class.Name == name || slices.Contains(class.Aliases, name) || name == "" && class.WatchIngressWithoutClass
 }
 
-// adopt decides which objects stay in place. It runs when the routes are final, and before they are written.
-// originals is the result of describeGatewayAPI from before the product has changed anything.
+// adopt decides which objects stay in place. It runs when the routes are final, and before they are written. originals describes the
+// Gateway API objects as they were before the converter changed them.
 func (c *Conversion) adopt(originals map[any]string) {
 	c.adoptGateways(originals)
 	c.adoptClasses()
@@ -102,8 +103,8 @@ func sayCopied(o *Object, why string) {
 	o.Get("metadata.name").Note("it is copied, and not served in place, because %s; convert again after each change to it", why)
 }
 
-// meetsAdopted reports whether a Gateway of the output needs an address of its own, because the shared addresses also serve an adopted
-// class or Gateway that the old gateway kept apart from it.
+// needsSeparateAddress reports whether an output Gateway needs its own address. That is the case if the shared addresses serve an
+// adopted class or Gateway that used to have a different address from it.
 func (r *run) meetsAdopted(gateway *Manifest) bool {
 	if own := r.sharesAddresses; own != nil {
 		return own.Namespace != gateway.Namespace || own.Name != gateway.Name

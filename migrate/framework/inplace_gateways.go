@@ -14,8 +14,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// describeGatewayAPI returns a text for each copied Gateway and route. The text leaves out the policies. So if it is the same after the
-// conversion, the original needs nothing but policies, and can be served in place.
+// In an in-place migration, headgate serves the old gateway's Gateways and routes unchanged ("adopts" them) if policies alone can
+// reproduce their behaviour. Otherwise they are copied.
+//
+// describeGatewayAPI serializes each Gateway and route, without its policies. If the text is the same before and after the conversion,
+// the original needs only policies, and can be served in place.
 func (c *Conversion) describeGatewayAPI() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {
@@ -28,7 +31,7 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 	for _, r := range c.routes {
 		parts := []any{r.Hostnames, r.Annotations, r.On}
 		for _, ref := range r.Parents {
-			ref.Name = "" // attach writes the name of the Gateway's copy there
+			ref.Name = "" // The name changes later to that of the Gateway's copy, which does not count.
 			parts = append(parts, ref)
 		}
 		for _, rule := range r.Rules {
@@ -39,7 +42,7 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 	return texts
 }
 
-// adoptGateways serves a Gateway in place only if all its routes can stay, because a copy of one route would lose against its original.
+// adoptGateways serves a Gateway in place only if all its routes can stay too. A copied route would lose against its older original.
 func (c *Conversion) adoptGateways(originals map[any]string) {
 	converted := c.describeGatewayAPI()
 	changed := func(part any) bool { return originals[part] != converted[part] }
@@ -49,6 +52,7 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 		copied[g] = c.whyGatewayIsCopied(g, changed)
 	}
 	maps.DeleteFunc(copied, func(_ *Gateway, why string) bool { return why == "" })
+	// If a route has one copied Gateway, all its Gateways must be copied. Repeat until nothing changes.
 	for before := -1; before != len(copied); {
 		before = len(copied)
 		for _, r := range c.routes {
@@ -74,7 +78,7 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 	}
 }
 
-// whyGatewayIsCopied returns "" if the Gateway and its routes can be served in place.
+// whyGatewayIsCopied explains why a Gateway and its routes cannot be served in place, or returns "" if they can.
 func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) string {
 	for _, in := range c.installations {
 		if why := in.whyNotAdopted(); why != "" && slices.Contains(in.Gateways, g) {
@@ -111,7 +115,7 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		if !r.HTTP() && rule.closed {
 			return fmt.Sprintf("%s must fail closed, and cannot have a policy", r.Source)
 		}
-		// A rule can also be selected by its index, but a new version of a chart may insert a rule, and so move the protection.
+		// A policy needs the rule's name. Its index would not be safe, because a chart upgrade may insert a rule and so shift the protection.
 		if rule.Name == nil && !r.hasUniformChecks() && !c.followsFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
@@ -129,7 +133,8 @@ func (r *Route) hasUniformChecks() bool {
 	return !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return r.checksOf(rule) != r.checksOf(r.Rules[0]) })
 }
 
-// followsFilters reports whether all policies of a rule come from its ExtensionRef filters, and can follow them.
+// policiesFollowFilters reports whether all policies of a rule replace its ExtensionRef filters, so that they can be attached wherever
+// those filters are referenced.
 func (c *Conversion) followsFilters(r *Route, rule *Rule) bool {
 	return c.followsNames(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
 }
@@ -170,8 +175,8 @@ func (c *Conversion) keepGateway(g *Gateway) {
 	}
 }
 
-// giveAddresses puts the copy of a Gateway onto the addresses that were chosen for its original, and reserves them for it. The copy also
-// names them itself, so that a host with an older headgate.yaml does not serve it on all addresses.
+// assignAddresses gives the copy of a Gateway the addresses that the user chose for its original, and reserves them in headgate.yaml.
+// They are also written into spec.addresses, so that a host with an older headgate.yaml does not serve the copy on all addresses.
 func (c *Conversion) giveAddresses(m *Manifest, g *Gateway) {
 	spec, _ := m.Body["spec"].(Map)
 	if len(g.addresses) == 0 || spec == nil {

@@ -14,15 +14,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// unusedPrefix is an annotation prefix that no chart writes. With it, headgate ignores the annotations of ingress-nginx, as the old
-// gateway did. Those that restrict access then count as foreign, and fail closed.
+// unusedPrefix is an annotation prefix that no chart uses. Configuring it makes headgate ignore the annotations of ingress-nginx, as
+// the old gateway did. Annotations that restrict access then count as another product's, and fail closed.
 const unusedPrefix = "ingress.headgate.io"
 
-// classPlan is the adoption of the Ingress classes of one installation.
+// classPlan decides which Ingresses of one installation of the old gateway headgate can serve unchanged ("in place", or "adopted").
+// The others are copied, which means converted to HTTPRoutes. A "check" is a piece of access control.
 type classPlan struct {
 	*Conversion
 	installation *Installation
-	// gateway is the generated Gateway whose place the class takes.
+	// gateway is the generated Gateway that would serve the Ingresses if they were copied.
 	gateway   *Gateway
 	names     []string
 	addresses []netip.Addr
@@ -59,8 +60,8 @@ func (c *Conversion) adoptClasses() {
 	c.setIngressDefaults(plans[0].installation.From, mode)
 }
 
-// reportGuardsWithoutHost names the protected routes that match every host. The old gateway may let such a route win over an Ingress that
-// is added later. In headgate, the route of a host always wins.
+// reportProtectedCatchAlls reports the protected routes that match every host. The old gateway may let such a route win over an
+// Ingress that is added later, whereas in headgate a specific hostname always wins.
 func (p *classPlan) reportGuardsWithoutHost() {
 	for _, r := range p.routes {
 		if r.Installation == p.installation && r.HTTP() && len(r.Hostnames) == 0 && slices.ContainsFunc(r.Rules, r.guards) {
@@ -87,7 +88,7 @@ func (c *Conversion) planClass(in *Installation) *classPlan {
 	for _, name := range p.names {
 		p.addresses = append(p.addresses, c.options.InPlace.ClassAddresses[name]...)
 	}
-	// Further Gateways, such as one for an internal load balancer, have longer labels than the main one.
+	// Pick the main Gateway, which has the shortest label. Others exist, for example, for an internal load balancer.
 	for _, g := range in.Gateways {
 		if g.Source == nil && g.Spec.TLS == nil && (p.gateway == nil || len(g.label) < len(p.gateway.label)) {
 			p.gateway = g
@@ -122,7 +123,7 @@ func (p *classPlan) whyNotAdopted() string {
 	return ""
 }
 
-// chooseRedirectMode returns the mode in which the fewest Ingresses must be copied. headgate.yaml has one for all classes.
+// chooseRedirectMode returns the HTTPS redirect setting with which the fewest Ingresses must be copied. It applies to all classes.
 func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 	if c.redirects != "" { // an earlier product has chosen
 		return c.redirects
@@ -158,7 +159,8 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 			}
 		}
 	}
-	// A host is served either by Ingresses or by routes. An Ingress with several hosts can pass that on, so repeat until nothing changes.
+	// A host is served either by Ingresses or by routes, so all Ingresses that share a host with a copy must be copied too. That can
+	// spread through their other hosts, so repeat until nothing changes.
 	for before := -1; before != len(copied); {
 		before = len(copied)
 		taken := p.hostsOfCopies(copied)
@@ -173,7 +175,8 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 	return copied
 }
 
-// hostsOfIngress includes the hosts of its converted routes. An Ingress without a host has routes for those where it has priority.
+// hostsOfIngress returns the hosts of an Ingress and of its converted routes. An Ingress without a host can have routes for specific
+// hosts, where the old gateway gave it priority.
 func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 	for _, path := range pathsOf(o) {
 		hosts = append(hosts, path.host)
@@ -184,7 +187,7 @@ func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 	return hosts
 }
 
-// hostsOfCopies returns a copied source for each host that has one. "" stands for all hosts that nothing else names.
+// hostsOfCopies maps each host that copies serve to one of their source objects. "" stands for the catch-all host.
 func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object {
 	taken := map[string]*Object{}
 	var redirects []*Route
@@ -202,13 +205,13 @@ func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object 
 			}
 		}
 	}
-	if len(taken) > 0 && len(redirects) > 0 { // the redirect is written only beside other copies
+	if len(taken) > 0 && len(redirects) > 0 { // The HTTPS redirect becomes a catch-all route, but only if there are other copies.
 		taken[""] = cmp.Or(taken[""], redirects[0].Source)
 	}
 	return taken
 }
 
-// whyCopied looks for what an Ingress cannot express in headgate, whatever its neighbors are. It returns "" if there is nothing.
+// whyCopied explains why an Ingress needs features that headgate offers only for routes, or returns "". It ignores conflicts over hosts.
 func (p *classPlan) whyCopied(o *Object) string {
 	if o.Get("spec.defaultBackend").Exists() && len(o.Get("spec.rules").Items()) > 0 {
 		return "it has both rules and a default backend"
@@ -310,7 +313,7 @@ func (p *classPlan) write() {
 		class.WatchIngressWithoutClass = class.WatchIngressWithoutClass || ClassOf(o) == ""
 		p.keep(o)
 	}
-	// This includes the Ingresses that have no routes, such as one on a port that clients cannot reach.
+	// Exclude all Ingresses that are not served in place, even those without routes, such as one on a port that clients cannot reach.
 	for _, o := range p.in.Objects("Ingress") {
 		if includes(class, ClassOf(o)) && !p.Adoption.Keeps(o) && !isSolver(o) {
 			class.Except = append(class.Except, o.Namespace+"/"+o.Name)
@@ -359,7 +362,7 @@ func (c *Conversion) foreignAnnotations(o *Object) []foreign.Finding {
 	return foreign.NewReader(unusedPrefix).Read(keyOf(o), values)
 }
 
-// setIngressDefaults turns off what headgate does for Ingresses by default, because ingress-nginx does it, and other gateways do not.
+// setIngressDefaults turns off the defaults that headgate has only for compatibility with ingress-nginx, such as HSTS.
 func (c *Conversion) setIngressDefaults(from Field, mode redirectMode) {
 	c.Set(from, "sslRedirect", fmt.Sprint(mode != redirectNever))
 	if mode == redirectAlways {
@@ -370,7 +373,7 @@ func (c *Conversion) setIngressDefaults(from Field, mode redirectMode) {
 		key, value, _ := strings.Cut(pair, "=")
 		c.Set(from, key, value)
 	}
-	// The converters write the old gateway's limit for routes, and Ingresses have a key of their own.
+	// The converters set the old gateway's body limit for HTTPRoutes. Ingresses have a separate key, so copy the value.
 	c.Set(from, "maxBodySize", cmp.Or(c.settings["httpRouteMaxBodySize"], &wish{values: []string{"0"}}).values...)
 	if !c.servesIngressNginx() {
 		c.Set(from, "annotationsPrefix", unusedPrefix)

@@ -9,7 +9,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// originals reads the input as the daemon will read the cluster.
+// During an in-place migration, users may keep editing the old gateway's objects (the originals). Each converted copy therefore
+// records fingerprints of the originals that control access to it, and the daemon makes the copy fail closed if they change.
+//
+// originals parses the input in the same way as the daemon will parse the cluster, so that both compute the same fingerprints.
 func (r *run) originals() *foreign.Originals {
 	if r.knownOriginals == nil {
 		var manifests []Map
@@ -22,7 +25,7 @@ func (r *run) originals() *foreign.Originals {
 	return r.knownOriginals
 }
 
-// nameOriginals gives the copy of a route the fingerprints of all objects that decide who has access to it.
+// annotateOriginals adds to a copied route the fingerprints of all objects that control access to it.
 func (c *Conversion) nameOriginals(m *Manifest, r *Route) {
 	if c.Adoption == nil || c.isPortRedirect(r) {
 		return
@@ -49,8 +52,8 @@ func (c *Conversion) nameOriginals(m *Manifest, r *Route) {
 	}
 }
 
-// confirmUncopied lists the IngressRoutes that the conversion has seen, and that need no copy, such as that of Traefik's
-// dashboard. The daemon would otherwise take them for later additions, and close the hosts that they concern.
+// confirmUncopied records in the configuration the IngressRoutes that need no copy, such as the one for Traefik's dashboard. The
+// daemon would otherwise treat them as added after the migration, and block their hosts.
 func (c *Conversion) confirmUncopied() {
 	for _, o := range c.Objects(snapshot.KindIngressRoute) {
 		if c.kindOf(o) != nil && len(c.routesOf(o)) == 0 {
