@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/luastate"
 )
 
+// YAML templates for valid filters and matches. "<x|y>" is replaced by a random choice of x or y.
 const (
 	filtersOfBoth = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: b}], remove: [c]}}|` +
 		`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: a, value: b}]}}|` +
@@ -23,7 +24,7 @@ const (
 	anyValue = `[{name: a, value: b, type: <Exact|RegularExpression>}]`
 )
 
-// damage changes some fields below v to what a manifest can hold.
+// damage walks v recursively, and replaces about one value in 25 with a zero, duplicated or unusual value.
 func damage(chance *rand.Rand, v reflect.Value) {
 	hit := chance.IntN(25) == 0
 	switch kind := v.Kind(); {
@@ -53,7 +54,8 @@ func damage(chance *rand.Rand, v reflect.Value) {
 	}
 }
 
-// Manifests pass no CRD: any field can be missing or out of range.
+// Manifest files are not validated against a CRD, so any field can be missing or out of range. Translating such objects must not panic,
+// must produce valid JSON for nginx, and must give short, well-formed error messages.
 func FuzzDamagedObjects(f *testing.F) {
 	edits := randomEdits()
 	for range 4 {
@@ -90,7 +92,7 @@ func FuzzDamagedObjects(f *testing.F) {
 	})
 }
 
-// The CRDs accept any text as the name in a reference.
+// The CRDs accept any text as the name in a reference. An invalid name must not be watched, and must be escaped in messages.
 func TestImpossibleNamesAreQuotedAndNotWatched(t *testing.T) {
 	s := newScene(t)
 	s.edge(`{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: b/cert}]}}`,

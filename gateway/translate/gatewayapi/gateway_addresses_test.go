@@ -7,8 +7,12 @@ import (
 	"headgate/gateway/ipam"
 )
 
+// A Gateway selects its address pool with the same annotations and labels as a LoadBalancer Service, including those of MetalLB and
+// Cilium.
+// The default pool "edge" starts at 192.0.2.10.
 func TestAGatewayAsksForAPoolAsAServiceDoes(t *testing.T) {
 	const private = "198.51.100.20"
+	// Each case is {metadata, spec.infrastructure, expected address or "" for none}.
 	for _, c := range [][3]string{
 		{"", "", "192.0.2.10"},
 		{"", "annotations: {metallb.io/address-pool: private}", private},

@@ -14,6 +14,9 @@ func httpsListener(name, more string) string {
 	return "{name: " + name + ", protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}, " + more + "}"
 }
 
+// In this file's expected strings, "edge = ok" is the status of an object, and "edge.web = 1 ok" is a listener's number of routes and its
+// status. "!Type:Reason" is a False condition, and an empty value means that there is no status or no problem.
+// The GatewayClass "us" belongs to headgate.
 func TestOnlyOurClassesAreServed(t *testing.T) {
 	s := newScene(t)
 	s.edge(webListener)
@@ -22,7 +25,8 @@ func TestOnlyOurClassesAreServed(t *testing.T) {
 	s.Spec("GatewayClass us", "controllerName: example.org/other")
 	s.expect("us =", "edge =", "shop =", "hosts =", "edge problems =")
 
-	s.Origin = "site.yaml:1" // manifests have no other controller, and no status
+	// Objects from manifest files cannot be meant for another controller, so a missing class or parent is reported as a problem.
+	s.Origin = "site.yaml:1"
 	s.edge(webListener)
 	s.Spec("HTTPRoute a/shop", "parentRefs: [{name: typo}]")
 	s.expect("edge problems = spec.gatewayClassName", "shop problems = spec.parentRefs[0]")
@@ -110,7 +114,7 @@ func TestWantedAddresses(t *testing.T) {
 		t.Errorf("verdicts %+v, want only the second one refused", w)
 	}
 
-	// A wrong edit does not take down a Gateway that is in use.
+	// An invalid edit does not take down a Gateway that already has an address.
 	g := s.edge(webListener, "infrastructure: {parametersRef: {group: x, kind: X, name: x}}")
 	g.Status = snapshot.AddressStatus{Ours: true, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.20")}}
 	s.expect("edge = !Accepted:InvalidParameters", "edge addresses = 192.0.2.20", "edge.web = 0 ok")

@@ -18,7 +18,8 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
-// randomEdits are names and objects in which <x|y> stands for one of x and y.
+// randomEdits returns pairs of {object name, YAML} templates. "<x|y>" stands for a random choice of x or y.
+// Choices can be nested or empty, and repeating an option makes it more likely.
 func randomEdits() [][2]string {
 	const (
 		host      = "<x.example|y.example|'*.example'>"
@@ -61,7 +62,7 @@ func randomEdits() [][2]string {
 
 var choice = regexp.MustCompile(`<[^<>]*>`)
 
-// choose resolves the choices in a text of randomEdits.
+// choose replaces each "<x|y>" in a template with a random option, innermost first.
 func choose(chance *rand.Rand, text string) string {
 	for strings.Contains(text, "<") {
 		text = choice.ReplaceAllStringFunc(text, func(group string) string {
@@ -72,6 +73,8 @@ func choose(chance *rand.Rand, text string) string {
 	return text
 }
 
+// Random objects are created, changed and deleted. After each step, the incremental build must equal a build from scratch.
+// The four seeds also select different settings, such as manifest files, ACME and address pools.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	edits, served := randomEdits(), 0
 	for seed := range uint64(4) {
@@ -82,7 +85,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		if seed == 3 {
 			s.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
 		}
-		if seed%3 > 0 { // all share the hosts' addresses
+		if seed%3 > 0 { // without pools, Gateways share the edge host's addresses with the Ingresses
 			s.Options.Addresses.Pools = nil
 			s.Options.Listeners = append(s.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
 		}
@@ -113,6 +116,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 	}
 }
 
+// crowdedScene creates a Gateway with the given number of routes. edit changes the path of one route.
 func crowdedScene(t testing.TB, routes int) (s scene, edit func(route, version int)) {
 	s = newScene(t)
 	s.edge(webListener, anySet)

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An edit of an annotation leaves the generation as it is.
+// Changing the ACME annotation must take effect, although Kubernetes does not increase an object's generation for that.
+// Secrets in the pseudo-namespace "@acme" are certificates that ACME has issued.
 func TestTheAnnotationOfACMEIsEdited(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
@@ -34,7 +35,9 @@ func TestTheAnnotationOfACMEIsEdited(t *testing.T) {
 	check("yes", "0 orders, 1 problems, a/cert")
 }
 
-// ordersAndCertificates describes a build: what is ordered for whom, what the first listener offers, and the problems.
+// ordersAndCertificates runs a build and compares a summary with want. The parts are "<host> for <object>" for each ACME order,
+// "offers <Secret> only=<bool>" for each certificate of the first listener, and "<reason> at <object>" for each problem.
+// only=true means that the certificate is used only for the specific names that it was chosen for.
 func (s scene) ordersAndCertificates(want string) {
 	s.t.Helper()
 	r := s.Build()
@@ -53,6 +56,7 @@ func (s scene) ordersAndCertificates(want string) {
 	}
 }
 
+// edgeWithACME writes the Gateway a/edge with ACME enabled, and one HTTPS listener with the given extra fields.
 func (s scene) edgeWithACME(listener string) {
 	s.Apply("Gateway a/edge", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
 		"spec: {gatewayClassName: us, listeners: [{name: https, port: 443, protocol: HTTPS, allowedRoutes: {namespaces: {from: All}}, "+listener+"}]}")
@@ -87,7 +91,9 @@ func TestTheListsCountForTheRoutesOfAListenerWithoutSecrets(t *testing.T) {
 	s.ordersAndCertificates("x.example for a/shop; CertificateNotIssued at a/shop")
 }
 
-// The Gateway has an address of its own, so the two do not compete for requests.
+// An Ingress in namespace b and a Gateway in namespace a use the same host name, on different addresses. The older object owns the name.
+// The Gateway may order the first certificate only if it is the owner, or if the owner's namespace has attached a route to it.
+// It may always renew an existing certificate.
 func TestTheFirstOrderIsUpToTheOwnerOfTheName(t *testing.T) {
 	const ingress = "metadata: {annotations: {headgate.io/acme: '%t'}}\nspec: {ingressClassName: headgate, " +
 		"rules: [{host: x.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}"

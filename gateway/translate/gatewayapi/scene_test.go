@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
+// YAML fragments that many tests use.
 const (
 	webListener = "{name: web, port: 80, protocol: HTTP}"
 	toEdge      = "parentRefs: [{name: edge, namespace: a}]"
@@ -20,7 +21,8 @@ const (
 	anySet      = "allowedListeners: {namespaces: {from: All}}"
 )
 
-// scene has the Service "app" and the Secret "cert" in the namespaces a and b.
+// scene is the fixture of this package's tests: a fake cluster whose objects a test edits and then translates with Build.
+// It starts with headgate's GatewayClass "us", and with a Service "app" and a Secret "cert" in each of the namespaces a and b.
 type scene struct {
 	*composetest.World
 	t testing.TB
@@ -39,7 +41,7 @@ func aCertificate() *snapshot.Secret {
 	return composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"*.example"}})
 }
 
-// edge writes the Gateway a/edge.
+// edge creates or replaces the Gateway a/edge. The arguments are YAML: its listeners, and further fields of its spec.
 func (s scene) edge(listeners string, more ...string) *snapshot.Gateway {
 	return s.Spec("Gateway a/edge", append(more, "gatewayClassName: us", "listeners: ["+listeners+"]")...).(*snapshot.Gateway)
 }
@@ -48,7 +50,8 @@ func (s scene) grant(name, fromKind, fromNamespace, to string) {
 	s.Spec("ReferenceGrant "+name, fmt.Sprintf("from: [{group: %s, kind: %s, namespace: %s}], to: [{%s}]", snapshot.GatewayGroup, fromKind, fromNamespace, to))
 }
 
-// brief gives the conditions that are not the usual ones, with "!" before those that are false.
+// brief formats conditions as "Type:Reason", with a leading "!" if they are False. It omits healthy conditions, and returns "ok" if
+// none remain. It also checks observedGeneration, which may be old only in Accepted, while a route falls back to an earlier version.
 func (s scene) brief(meta *snapshot.Meta, conditions []metav1.Condition) string {
 	var words []string
 	fallsBack := slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
@@ -72,7 +75,15 @@ func (s scene) brief(meta *snapshot.Meta, conditions []metav1.Condition) string 
 	return strings.Join(words, " ")
 }
 
-// expect compares lines "subject = verdict". A subject is the name of an object, "object.listener", "hosts" or "upstreams".
+// expect runs a build and checks lines of the form "subject = value". Several values are separated by ", ". For example:
+//
+//	shop = ok                    the conditions of an object; a route has one value for each parent
+//	edge.web = 1 ok              the number of attached routes and the conditions of a listener
+//	edge sets = 1                the number of attached ListenerSets
+//	edge addresses = 192.0.2.10  the addresses of a Gateway
+//	shop problems = spec.rules   the fields of an object that have problems
+//	hosts = a.example@web        the served host names and their listeners
+//	upstreams = a/app/80         the Service ports that receive traffic
 func (s scene) expect(lines ...string) {
 	s.t.Helper()
 	r, got := s.Build(), map[string][]string{}

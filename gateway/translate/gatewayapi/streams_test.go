@@ -12,6 +12,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// expectStreams checks the TCP, UDP and TLS forwarding rules. Each line is "<port> <route> <upstream>=<weight> ...", and TLS streams
+// also list [server names] and [certificates]. A weight without an upstream, as in "=3", is the share of connections that is rejected.
+// An upstream that ends in "#tcp4" or "#udp4" is forwarded by the kernel, and one that ends in "#tcp" by the stream process.
 func (s scene) expectStreams(want ...string) {
 	s.t.Helper()
 	r := s.Build()
@@ -34,8 +37,8 @@ func (s scene) expectStreams(want ...string) {
 func TestTheOldestRouteHasThePort(t *testing.T) {
 	s := newScene(t)
 	s.edge("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}")
-	s.Spec("TCPRoute a/old", toEdge, `rules: [{backendRefs: [{name: app, port: 80, weight: 5}, {name: gone, port: 80, weight: 2}, {name: app, port: 80},
- {name: app, namespace: b, port: 80}, {name: idle, port: 80, weight: 0}]}]`)
+	s.Spec("TCPRoute a/old", toEdge, `rules: [{backendRefs: [{name: app, port: 80, weight: 5}, {name: gone, port: 80, weight: 2},
+ {name: app, port: 80}, {name: app, namespace: b, port: 80}, {name: idle, port: 80, weight: 0}]}]`)
 	s.Spec("TCPRoute a/new", toEdge, toApp)
 	s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
 	const dns = "53 dns a/app/53#udp4=1"
@@ -51,6 +54,8 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 	s.expectStreams("53 new a/app/80#tcp4=1", dns)
 }
 
+// nginx already listens on port 80. The kernel can forward that port anyway, but the PROXY protocol needs the stream process, which
+// cannot.
 func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
 	s := newScene(t)
 	s.edge("{name: one, port: 80, protocol: TCP}, {name: two, port: 81, protocol: TCP}")
@@ -73,6 +78,7 @@ func TestServerNamesHaveOneRoute(t *testing.T) {
 	s.expectStreams("443 old [a.test] []"+app, "443 new [b.test] []"+app)
 }
 
+// Each route has 4,096 names on four listeners. The fifth route exceeds the limit of namespace a, and namespace b is not affected.
 func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	s := newScene(t)
 	var listeners, names []string
@@ -89,6 +95,8 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	s.expect("last problems =", "over problems = spec.rules", "other problems =")
 }
 
+// Another program already uses the listener's UDP port on the host's own addresses. The listener still works on a virtual IP (VIP),
+// so it is fully available, partly available or unavailable depending on its addresses.
 func TestAUDPPortOfAnotherProgram(t *testing.T) {
 	const unavailable, inPart = "!Accepted:PortUnavailable !Programmed:Invalid", "Accepted:PortUnavailable"
 	for name, c := range map[string]struct {
@@ -130,6 +138,8 @@ func TestAUDPPortOfAnotherProgram(t *testing.T) {
 	}
 }
 
+// Each case starts with a valid route to the Service "app" and applies edits. If "app" is still served afterwards,
+// the route has fallen back to its last valid version.
 func TestWhenAStreamRouteFallsBack(t *testing.T) {
 	const (
 		app, other, negative = "{name: app, port: PORT}", "{name: other, port: PORT}", "{name: other, port: PORT, weight: -1}"

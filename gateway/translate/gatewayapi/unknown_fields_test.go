@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fromCluster stores an object as the watch does, so its spec may have unknown fields.
+// fromCluster decodes and stores an object as if it came from the API server, so its spec may have fields that headgate does not know.
 func (s scene) fromCluster(name, spec string) snapshot.Object {
 	s.t.Helper()
 	raw, err := yaml.YAMLToJSON([]byte("{spec: {" + spec + "}, status: {novelty: 1}}"))
@@ -30,6 +30,8 @@ func (s scene) fromCluster(name, spec string) snapshot.Object {
 	return object
 }
 
+// An unknown field closes its listener if it might restrict access, and is otherwise only reported.
+// The numbers in the case names are Gateway API versions.
 func TestUnknownFieldsOfAGateway(t *testing.T) {
 	const tls = "tls: {certificateRefs: [{name: cert}]}"
 	for name, c := range map[string]struct {
@@ -58,7 +60,7 @@ func TestUnknownFieldsOfAGateway(t *testing.T) {
 
 func TestUnknownFieldsOfARule(t *testing.T) {
 	const backend = "backendRefs: [{name: app, port: 80}]"
-	var defaults strings.Builder // more than the decoder reports at once
+	var defaults strings.Builder // more unknown fields than the decoder reports in one pass
 	for i := range 150 {
 		fmt.Fprintf(&defaults, "a%d: 1, ", i)
 	}
@@ -74,7 +76,7 @@ func TestUnknownFieldsOfARule(t *testing.T) {
 		s := newScene(t)
 		s.edge(webListener)
 		s.Spec("HTTPRoute a/web", toEdge, toApp)
-		s.expect("web = ok") // this open version must not stand in for the next one
+		s.expect("web = ok") // the route must not fall back to this unprotected version
 		s.fromCluster("HTTPRoute a/web", toEdge+", rules: [{"+rule+"}]")
 		result := s.Build()
 		if served := len(result.Model.Hosts[0].Routes[0].Backends) > 0; served == closed || len(result.Problems) == 0 {
@@ -83,6 +85,7 @@ func TestUnknownFieldsOfARule(t *testing.T) {
 	}
 }
 
+// Gateway API 1.7 has new names for the fields of sessionPersistence. They must decode to the same object as the old names.
 func TestSessionFieldsOfGatewayAPI17(t *testing.T) {
 	for newer, older := range map[string]string{
 		"cookie: {name: basket, path: /, lifetimeType: Permanent}": "sessionName: basket, cookieConfig: {lifetimeType: Permanent}",

@@ -13,7 +13,8 @@ import (
 // objects wait for that build.
 const maxAliasPaths = 32768
 
-// readAliases gives the hosts their further names: server-alias to the first, from-to-www-redirect to each.
+// readAliases adds extra host names from two annotations: server-alias applies to the first named host of the Ingress,
+// and from-to-www-redirect to every named host.
 func (in *parser) readAliases() {
 	if in.Canary != nil {
 		return
@@ -43,10 +44,11 @@ func (in *parser) readAliases() {
 		for _, name := range names {
 			in.addAlias(host, claim.Alias{Name: model.HostName(name)})
 		}
-		names = nil
+		names = nil // only the first host gets the server aliases
 	}
 }
 
+// addAlias adds an alias to a host, unless the Ingress already uses that name for a host or for another alias.
 func (in *parser) addAlias(host *claim.Host, alias claim.Alias) {
 	if in.Host(alias.Name.In(in.Class)) != nil || in.aliases[alias.Name] {
 		return

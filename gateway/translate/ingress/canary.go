@@ -5,8 +5,9 @@ import (
 	"headgate/gateway/filter/canary"
 )
 
-// asCanary hides the annotations that a canary inherits from its main Ingress. It returns a function that completes the claim once
-// the others have been read. For any other Ingress, both do nothing.
+// asCanary prepares the parsing of a canary Ingress, which receives a share of the traffic of a main Ingress. A canary inherits most
+// annotations and its TLS settings from the main Ingress, so its own are removed here. Call the returned function after the remaining
+// annotations have been read. If the Ingress is not a canary, neither step does anything.
 func (in *parser) asCanary(reader *annotations.Reader) (complete func()) {
 	counting, guarded := reader.OfCanary(in.src.Annotations)
 	if counting == nil {

@@ -11,16 +11,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// What ingress-nginx calls itself by default; Source.TakeOver serves what is meant for it.
+// The default controller name and class name of ingress-nginx. With Source.TakeOver, headgate serves them too.
 const (
 	nginxController = "k8s.io/ingress-nginx"
 	nginxClass      = "nginx"
 )
 
-// classes knows which IngressClasses are ours.
+// classes records which of the cluster's IngressClasses headgate serves.
 type classes struct {
-	ours map[string]bool // by name; false: somebody else's
-	// standard is the one of ours that is the default of the cluster; nil: none.
+	ours map[string]bool // by name; false if the class belongs to another controller
+	// defaultClass is the cluster's default IngressClass if headgate serves it, and nil otherwise.
 	standard *snapshot.IngressClass
 	// hasDefault is set if any class is the default, ours or not.
 	hasDefault bool
@@ -33,7 +33,7 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 			(r.TakeOver && class.Controller == nginxController) || r.listedAs(class.Name) != nil
 		c.ours[class.Name] = ours
 		c.hasDefault = c.hasDefault || class.Default
-		// Of several the API server takes the youngest, then the first by name.
+		// If several classes are marked as default, the API server picks the newest, and then the first by name.
 		if ours && class.Default && (c.standard == nil || class.Created.After(c.standard.Created)) {
 			c.standard = class
 		}
@@ -41,8 +41,9 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 	return c
 }
 
-// Owns reports whether an Ingress is ours. spec.ingressClassName decides before the annotation, and that
-// before the rule for Ingresses without a class.
+// Owns reports whether headgate serves an Ingress. c is its translation, and lastGood is the version that was served before, or nil.
+// It checks spec.ingressClassName first, then the class annotation, and then the rules for Ingresses without a class.
+// A "listed" class is one that headgate.yaml names in ingressClasses.
 func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	src := ingressOf(c)
 	if hasClass(src) {
@@ -57,7 +58,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 		}
 		ours, exists := r.classes.ours[*name]
 		if !exists && r.isOurAnnotation(*name) {
-			if c.Meta.Applied() { // a host without a cluster needs no IngressClass
+			if c.Meta.Applied() { // objects from `headgate apply` need no IngressClass
 				return true, nil
 			}
 			return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
@@ -79,10 +80,10 @@ func hasClass(in *snapshot.Ingress) bool {
 	return (in.Spec.IngressClassName != nil && *in.Spec.IngressClassName != "") || in.Annotations[annotations.IngressClass] != ""
 }
 
-// ownsByDefault decides on an Ingress without a class where one of our classes is the default. In a cluster that class
-// counts when an Ingress is created: the API server writes it into the Ingress then. One without a class is older, or lost it,
-// and may be somebody else's. Only those that headgate serves already stay its own. A manifest never met an API server: there
-// the default holds.
+// ownsByDefault decides whether the default IngressClass makes headgate serve an Ingress that has no class.
+// In a cluster, the API server writes the default class into each new Ingress. So an Ingress without a class predates the default or has
+// lost its class, and may belong to another controller. headgate serves it only if it has served it before.
+// An Ingress from a manifest file (it has no UID) never passed an API server, so the default always applies to it.
 func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	standard := r.classes.standard
 	switch {
@@ -97,7 +98,7 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 		r.classless.add(c.Meta.Key)
 		return true, nil
 	case lastGood == nil && !r.classless.has(c.Meta.Key) && !r.last.Classless.Has(c.Meta.Key):
-		return false, nil // neither this host nor another one of the cluster served it before
+		return false, nil // no edge host has served it before
 	}
 	r.classless.add(c.Meta.Key)
 	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
@@ -105,8 +106,9 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 			"write ingressClassName: %s", standard.Name))}
 }
 
-// defaultWasDeleted reports that no class is the default, and that the object of a configured class is missing. It is false if a listed
-// class lacks its object too. That one may have been the default, and its Ingresses must not move to the shared addresses.
+// defaultWasDeleted reports whether headgate's default IngressClass seems to have been deleted: no class is the default, and headgate's
+// class does not exist. It returns false if a listed class is missing too. That class may have been the default,
+// and its Ingresses must not move from its own addresses to the shared addresses.
 func (r *reader) defaultWasDeleted() bool {
 	missing := func(name string) bool {
 		_, exists := r.classes.ours[name]
@@ -120,16 +122,17 @@ func (r *reader) defaultWasDeleted() bool {
 	return !r.classes.hasDefault && (missing(r.IngressClass) || r.TakeOver && missing(nginxClass))
 }
 
-// servedWithoutClass reports whether this host or a partner has served the Ingress because of a default class.
+// servedWithoutClass reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) servedWithoutClass(key snapshot.Key) bool {
 	shared := r.last.Classless
 	return r.classless.has(key) || shared.Has(key) && !shared.All
 }
 
-// classless are Ingresses without a class that are ours anyway. What the cluster loses for a while stays among them.
+// classless is the set of Ingresses that headgate serves although they have no class.
+// An Ingress stays in the set even if it temporarily disappears from the cluster.
 type classless struct {
 	keys map[snapshot.Key]struct{}
-	list []snapshot.Key // sorted; nil when keys have changed since
+	list []snapshot.Key // the cached result of sorted, or nil after a change
 }
 
 func (c *classless) has(key snapshot.Key) bool {
@@ -151,7 +154,7 @@ func (c *classless) forget(key snapshot.Key) {
 	}
 }
 
-// sorted is never nil, and the same slice while nothing changes.
+// sorted returns the keys in order. The result is never nil, and is the same slice until the set changes.
 func (c *classless) sorted() []snapshot.Key {
 	if c.list == nil {
 		c.list = slices.SortedFunc(maps.Keys(c.keys), snapshot.Key.Compare)
@@ -166,7 +169,7 @@ func (r *reader) isOurAnnotation(value string) bool {
 	return value == r.IngressClass || (r.TakeOver && value == nginxClass)
 }
 
-// anyController is a controller name to write into an IngressClass.
+// anyController returns a controller name that an error message can suggest for a new IngressClass.
 func (r *reader) anyController() string {
 	if len(r.ControllerNames) > 0 {
 		return r.ControllerNames[0]

@@ -12,13 +12,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// readFilters reads all that the paths share.
+// readFilters translates the annotations of an Ingress into the filters and proxy settings that all its paths share.
 func (in *parser) readFilters() {
 	r := in.reader
 	v := &in.values
 	in.readAnnotations(r.annotations)
 	in.translateSnippets()
-	settings := v.Settings // a copy, so that the claim does not keep the parser alive
+	settings := v.Settings // copy it, so that the result does not keep the whole parser in memory
 	in.settings = &settings
 	in.filters = &claim.Filters{KeepTrailingSlash: v.PreserveTrailingSlash, RedirectWithPort: v.RedirectWithPort, Rewrite: v.RewriteTarget}
 	switch {
@@ -29,11 +29,13 @@ func (in *parser) readFilters() {
 	}
 	in.Listener.Passthrough = v.Passthrough
 	in.Listener.Ciphers = v.Ciphers
+	// Let each kind of filter, such as CORS or authentication, read its own annotations.
 	in.forFilters().Read(all.Kinds())
 	in.addSnippets()
-	in.Rest = in.filters
+	in.Rest = in.filters // the filters for requests that match none of the paths
 }
 
+// forFilters returns the view of the Ingress that the filter packages read from and add to.
 func (in *parser) forFilters() *filter.Ingress {
 	return &filter.Ingress{
 		Claim: in.Claim, Values: &in.values, Filters: in.filters, Settings: in.settings, IngressOptions: &in.reader.options,
@@ -44,7 +46,7 @@ func (in *parser) forFilters() *filter.Ingress {
 	}
 }
 
-// withoutRewrite returns a copy of the filters that leaves the path alone, and so sends no X-Forwarded-Prefix.
+// withoutRewrite returns a copy of the filters that does not rewrite the path, and therefore sends no X-Forwarded-Prefix.
 func withoutRewrite(f *claim.Filters) *claim.Filters {
 	out := *f
 	out.Rewrite = claim.Rewrite{}
@@ -57,7 +59,7 @@ func withoutRewrite(f *claim.Filters) *claim.Filters {
 	return &out
 }
 
-// forCatchAll returns a copy of the filters that neither redirects nor rewrites, as in ingress-nginx.
+// forCatchAll returns the filters for an Ingress that has only a default backend. As in ingress-nginx, they neither redirect nor rewrite.
 func forCatchAll(f *claim.Filters) *claim.Filters {
 	out := withoutRewrite(f)
 	out.ToHTTPS = claim.RedirectNever

@@ -9,12 +9,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// readForeign closes an Ingress whose annotations ask for access control that is not enforced. It attaches the policies that
-// the configuration has for the Ingress, some of which may replace that access control.
+// readForeign handles "foreign" annotations, which were written for other ingress controllers such as Kong or Traefik.
+// If one of them restricts access, the Ingress fails closed (Withheld is set), because headgate cannot enforce it.
+// The function also attaches the policies that headgate.yaml defines for the Ingress, which may replace such annotations.
 func (in *parser) readForeign(mapper foreign.Mapper) {
 	all := ingressOf(in.Claim).Annotations
 	findings := in.reader.foreign.Read(in.Key(), all)
-	if in.ListedClass != "" {
+	if in.ListedClass != "" { // the class is listed in headgate.yaml, so it may come from another controller
 		foreign.CloseEntryPoints(findings)
 		in.StringPrefixes = mapper.Following && all[foreign.RouterMiddlewares] != ""
 	}
@@ -32,7 +33,8 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 	}
 }
 
-// rereadForeign parses the Ingresses with annotations of other products again, if the objects that those may name have changed.
+// rereadForeign parses the Ingresses with foreign annotations again if an object that such annotations can refer to has changed,
+// for example a Traefik Middleware.
 func (r *reader) rereadForeign(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) {
 	if !r.Mappings.Adopting {
 		return

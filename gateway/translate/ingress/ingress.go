@@ -1,6 +1,8 @@
-// Package ingress is the source that turns Ingresses into claims, with the annotations and the behaviour of ingress-nginx. It decides
-// which Ingresses are ours. It looks at one Ingress at a time: conflicts, Services and Secrets are left to gateway/compose. It does
-// no I/O.
+// Package ingress translates Ingresses into claims, with the annotations and the behaviour of ingress-nginx. A claim is headgate's
+// kind-independent description of the hosts and paths that an object asks to have served.
+//
+// The package also decides which Ingresses headgate serves. It looks at one Ingress at a time and does no I/O.
+// gateway/compose resolves conflicts, Services and Secrets later.
 package ingress
 
 import (
@@ -20,44 +22,40 @@ const Kind = "Ingress"
 
 // Source implements claim.Source. Its fields come from the administrator's configuration.
 type Source struct {
-	// IngressClass is the value of the annotation kubernetes.io/ingress.class that means us.
-	// The zero value matches no annotation.
+	// IngressClass is the value of the annotation kubernetes.io/ingress.class that selects headgate. "" matches no annotation.
 	IngressClass string `json:"IngressClass"`
-	// ControllerNames are the values of an IngressClass's spec.controller that mean us. The zero value
-	// matches none.
+	// ControllerNames lists the values of an IngressClass's spec.controller that select headgate.
 	ControllerNames []string `json:"ControllerNames"`
-	// Classes are served by their names.
+	// Classes lists additional classes that are served by name, whichever controller they have.
 	Classes []Class `json:"IngressClasses,omitempty"`
-	// TakeOver also serves what belongs to ingress-nginx: controller "k8s.io/ingress-nginx" and the
-	// annotation value "nginx".
+	// TakeOver also serves the Ingresses of ingress-nginx: the controller "k8s.io/ingress-nginx" and the annotation value "nginx".
 	TakeOver bool `json:"TakeOver"`
 	// WatchWithoutClass also serves Ingresses that name no class at all.
 	WatchWithoutClass bool `json:"WatchWithoutClass"`
-	// AnnotationPrefix stands before "/" in the names of our annotations; "" means
-	// annotations.DefaultPrefix.
+	// AnnotationPrefix is the part of the annotation names before the "/". "" means annotations.DefaultPrefix.
 	AnnotationPrefix string `json:"AnnotationPrefix"`
 	// SSLRedirect is the default of the annotation ssl-redirect.
 	SSLRedirect bool `json:"SSLRedirect"`
-	// GlobalAuth holds the defaults of auth-url and its companions, by their names; empty means none.
+	// GlobalAuth holds default values for auth-url and the related annotations, by annotation name.
 	GlobalAuth map[string]string `json:"GlobalAuth"`
-	// AnnotationDefaults apply where an Ingress says nothing.
+	// AnnotationDefaults are used for annotations that an Ingress does not set.
 	AnnotationDefaults annotations.Defaults `json:"AnnotationDefaults,omitzero"`
-	// NoAuthLocations are the beginnings of paths, as rules write them, that need no authentication.
+	// NoAuthLocations lists path prefixes that need no authentication. They are compared with the paths of the Ingress rules.
 	NoAuthLocations []string `json:"NoAuthLocations"`
-	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
+	// LimitRateStatus and LimitInFlightStatus are the status codes for requests that exceed a limit. 0 means 503.
 	LimitRateStatus     int `json:"LimitRateStatus"`
 	LimitInFlightStatus int `json:"LimitInFlightStatus"`
-	// LimitForGroup has the hosts of the group count limit-rps and limit-rpm together.
+	// LimitForGroup makes limit-rps and limit-rpm apply to all edge hosts together, instead of to each host.
 	LimitForGroup bool `json:"LimitForGroup,omitzero"`
 	// FirewallBlocks is set for a class whose own ConfigMap has "SecRuleEngine On".
 	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off. Typed annotations can then set only TypedResponseHeaders.
 	IgnoreSnippets       bool     `json:"IgnoreSnippets"`
 	TypedResponseHeaders []string `json:"TypedResponseHeaders"`
-	// IgnoreForeign serves paths although other products restrict access to them.
+	// IgnoreForeign serves paths even if they have access rules for other products, which headgate does not enforce.
 	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
-	ACME          claim.ACME `json:"IngressACME,omitzero"` // headgate diff sends it beside that of compose.Options
-	// Mappings attach policies to Ingresses that do not name them.
+	ACME          claim.ACME `json:"IngressACME,omitzero"` // the JSON name must differ from that of compose.Options.ACME
+	// Mappings attach EdgePolicies to Ingresses through headgate.yaml, without editing the Ingresses.
 	Mappings foreign.Mappings `json:"IngressMappings,omitzero"`
 	// GlobalSnippets apply to every Ingress.
 	GlobalSnippets snippet.Global `json:"GlobalSnippets"`
@@ -80,7 +78,7 @@ func (s Source) newReader() *reader {
 		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := known.Parse(s.GlobalAuth); len(errs) > 0 {
-		options.GlobalAuth = &annotations.Values{} // closes the paths; the configuration has checked it before
+		options.GlobalAuth = &annotations.Values{} // fail closed; validating the configuration should have caught this
 	} else if len(s.GlobalAuth) > 0 {
 		options.GlobalAuth = values
 	}
@@ -112,6 +110,8 @@ type reader struct {
 	foreignObjects *foreign.Objects
 }
 
+// Read calls change for each Ingress that has changed since the last snapshot, with a nil claim for a deleted Ingress.
+// It returns true if the classes have changed, so that the ownership of all Ingresses must be decided again.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	last := r.last
 	r.last = s
@@ -135,6 +135,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 	return newClasses || !last.Classless.Equal(s.Classless)
 }
 
+// Keep exports the state that must survive a restart: the given versions of Ingresses, and the Ingresses served without a class.
 func (r *reader) Keep(versions []*claim.Claim, into *snapshot.Kept) {
 	for _, c := range versions {
 		into.Ingresses = append(into.Ingresses, ingressOf(c))
@@ -142,6 +143,7 @@ func (r *reader) Keep(versions []*claim.Claim, into *snapshot.Kept) {
 	into.Classless = r.classless.sorted()
 }
 
+// Restore imports the state that Keep has exported, and returns the claims of the saved versions.
 func (r *reader) Restore(kept snapshot.Kept) []*claim.Claim {
 	for _, key := range kept.Classless {
 		r.classless.add(key)

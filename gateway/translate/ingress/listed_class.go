@@ -12,33 +12,34 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Class is an entry of the configuration's ingressClasses. Its Ingresses are served whichever controller its IngressClass names.
+// Class is a "listed" class: an entry of ingressClasses in headgate.yaml.
+// headgate serves its Ingresses regardless of the controller that the IngressClass names.
 type Class struct {
 	Name string `json:"Name"`
 	// Aliases are other names by which Ingresses select the class.
 	Aliases []string `json:"Aliases,omitempty"`
 	// Except are Ingresses of the class that are not served, for example because a route replaces them.
 	Except []snapshot.Key `json:"Except,omitempty"`
-	// OwnAddresses keeps the hosts of the class apart from those of all other classes.
+	// OwnAddresses is true if the class has its own IP addresses. Its host names are then separate from those of other classes.
 	OwnAddresses bool `json:"OwnAddresses,omitzero"`
-	// WithoutClass gives the class the Ingresses that name none.
+	// WithoutClass assigns the Ingresses that have no class to this class.
 	WithoutClass bool `json:"WithoutClass,omitzero"`
 	// Shadow is set while another controller still owns the class.
 	Shadow bool `json:"Shadow,omitzero"`
-	// LosesClientIP becomes claim.Claim.LosesClientIP.
+	// LosesClientIP is true if the class's requests arrive through a proxy that hides the client IP.
 	LosesClientIP bool `json:"LosesClientIP,omitzero"`
-	// Defaults takes the place of the Source for reading the annotations of the class's Ingresses. It is nil unless the class has a
-	// ConfigMap of its own.
+	// Defaults replaces the global settings when the annotations of this class's Ingresses are read.
+	// It is nil unless the class has its own ConfigMap.
 	Defaults *Source `json:"Defaults,omitempty"`
 }
 
-// listedClass is a Class, and the reader that has its defaults.
+// listedClass pairs a Class with the reader that applies its defaults.
 type listedClass struct {
 	Class
 	reader *reader
 }
 
-// hostClass is the class in the keys of its hosts.
+// hostClass returns the name that separates the class's hosts from other hosts, or "" if the class uses the shared addresses.
 func (c *Class) hostClass() model.ClassName {
 	if !c.OwnAddresses {
 		return ""
@@ -56,7 +57,7 @@ func (r *reader) listClasses() {
 	}
 }
 
-// listedAs returns nil if the configuration does not list a class under that name.
+// listedAs returns the listed class with the given name or alias, or nil.
 func (r *reader) listedAs(name string) *listedClass {
 	for _, class := range r.listed {
 		if class.Name == name || slices.Contains(class.Aliases, name) {
@@ -66,7 +67,7 @@ func (r *reader) listedAs(name string) *listedClass {
 	return nil
 }
 
-// listedClassOf returns nil unless the Ingress belongs to a listed class. It decides in the same order as Owns.
+// listedClassOf returns the listed class of an Ingress, or nil. Like Owns, it prefers spec.ingressClassName to the annotation.
 func (r *reader) listedClassOf(src *snapshot.Ingress) *listedClass {
 	if len(r.listed) == 0 {
 		return nil
@@ -80,7 +81,7 @@ func (r *reader) listedClassOf(src *snapshot.Ingress) *listedClass {
 	return r.classOfClassless()
 }
 
-// classOfClassless returns the listed class of the Ingresses that name none, or nil.
+// classOfClassless returns the listed class that gets the Ingresses without a class, or nil.
 func (r *reader) classOfClassless() *listedClass {
 	for _, class := range r.listed {
 		if class.WithoutClass {
@@ -102,9 +103,10 @@ func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *c
 	}
 }
 
+// testsClientIP matches nginx snippets that depend on the client IP, such as "allow 10.0.0.0/8;".
 var testsClientIP = regexp.MustCompile(`\b(allow|deny)\s+["']?[0-9a-fA-F]*[.:]|remote_addr|\bgeo\s`)
 
-// requireClientIP closes an Ingress that restricts access by the client IP, if its class would see the address of a proxy instead.
+// requireClientIP makes an Ingress fail closed if it restricts access by client IP, but its class only sees the address of a proxy.
 func (in *parser) requireClientIP() {
 	if !in.LosesClientIP {
 		return

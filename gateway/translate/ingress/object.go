@@ -8,17 +8,18 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The annotations that are named outside of gateway/annotations.
+// The annotations that this package refers to by name.
 const (
 	useRegex       = "use-regex"
 	rewriteTarget  = "rewrite-target"
 	proxySSLVerify = "proxy-ssl-verify"
 )
 
-// object implements claim.Object: it names the fields of an Ingress.
+// object implements claim.Object for Ingresses. A claim is the kind-independent translation of a Kubernetes object.
+// Later stages use these methods to name the original fields, such as "spec.rules[0].http.paths[1]", in their error messages.
 type object struct {
 	src    *snapshot.Ingress
-	prefix string // of annotations, with "/"
+	prefix string // the annotation prefix, including the "/"
 }
 
 // ingressOf returns the Ingress behind a claim that this package made.

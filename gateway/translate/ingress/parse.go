@@ -16,21 +16,21 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// parser turns one version of an Ingress into a claim.
+// parser translates one version of an Ingress into a claim: the hosts and paths that it asks headgate to serve, and its problems.
 type parser struct {
 	*claim.Claim
 	reader *reader
 	src    *snapshot.Ingress
 	values annotations.Values
-	// filters and settings are shared by the paths.
+	// filters and settings come from the annotations, and are shared by all paths.
 	filters  *claim.Filters
 	settings *claim.Settings
-	// perhapsRegex is set if the annotation that says whether paths are regular expressions is invalid.
+	// perhapsRegex is true if use-regex or rewrite-target is invalid, so that it is unknown whether the paths are regular expressions.
 	perhapsRegex bool
 	isCanary     bool
-	// snippets is nil if there are none.
+	// snippets holds the translated nginx snippet annotations, or nil.
 	snippets *snippet.Result
-	// aliases are those of all hosts.
+	// aliases is the set of alias names that have been added to any host.
 	aliases map[model.HostName]bool
 }
 
@@ -54,7 +54,7 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	completeCanary()
 	in.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
 	in.Policies = append(in.Policies, edgepolicy.Named(in.Key(), src.Annotations)...)
-	if src.PolicyLabel {
+	if src.PolicyLabel { // the policy annotation was written as a label by mistake
 		in.Policies = append(in.Policies, edgepolicy.Misplaced(in.Key(), "metadata.labels"))
 	}
 	in.readRules()
@@ -64,7 +64,8 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	return in.Claim
 }
 
-// parseWithDraft also reads what the draft of a manifest protects.
+// parseWithDraft parses an Ingress and its draft. While a manifest has a mistake, the last good version is served, and the draft is
+// the readable part of the new version. The draft is only used to find paths that must fail closed.
 func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	draft, has := src.Draft.(*snapshot.Ingress)
 	if !has {
@@ -74,7 +75,7 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	if c.Invalid = "its manifest has a mistake"; !src.OnlyDraft() {
 		c = r.parse(src)
 	}
-	if !hasClass(draft) { // the mistake may have cost it
+	if !hasClass(draft) { // the mistake may have removed the class, so copy it from the served version
 		draft = new(*draft)
 		draft.Spec.IngressClassName = src.Spec.IngressClassName
 		draft.Annotations = maps.Collect(maps.All(draft.Annotations))
@@ -87,7 +88,7 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 func (in *parser) note(p problem.Problem) { in.Problems = append(in.Problems, p) }
 
 func (in *parser) readAnnotations(reader *annotations.Reader) {
-	if in.src != ingressOf(in.Claim) { // a canary, which gets the defaults from its main Ingress
+	if in.src != ingressOf(in.Claim) { // only a canary has a modified src; it inherits the defaults from its main Ingress
 		reader = reader.WithDefaults(annotations.Defaults{})
 	}
 	var faults []annotations.Fault
@@ -97,13 +98,13 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		switch f.Kind {
 		case annotations.Invalid:
 			in.refuse(field, f.Message)
-			if f.Closes {
+			if f.Closes { // the annotation controls access, so the paths fail closed
 				in.Withheld = cmp.Or(in.Withheld, f.Message)
 			}
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
 			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
 		case annotations.Unknown, annotations.Idle, annotations.Defaulted:
-			if !edgepolicy.Misspelled(f.Name) { // such a one closes the paths, and is reported for that
+			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere
 				in.note(in.Warning(field, f.Kind.Reason(), f.Message))
 			}
 		}
@@ -116,13 +117,13 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 	in.Guards = reader.Guards(in.src.Annotations)
 }
 
-// refuse notes an annotation that keeps this version from being served.
+// refuse reports an invalid annotation, which prevents this version of the Ingress from being served.
 func (in *parser) refuse(field, message string) {
 	in.note(in.Problem(field, problem.InvalidAnnotation, message))
 	in.Invalid = cmp.Or(in.Invalid, message)
 }
 
-// checkPeerSecret keeps an Ingress from using the private key of another namespace.
+// checkPeerSecret rejects a proxy-ssl-secret in another namespace, so that an Ingress cannot use another tenant's private key.
 func (in *parser) checkPeerSecret() {
 	t := in.values.PeerTLS
 	if t == nil || t.SecretNamespace == "" || t.SecretNamespace == in.src.Namespace {

@@ -6,7 +6,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Restrictions implements claim.Restricter: they are those of an Ingress without annotations.
+// Restrictions returns the access restrictions that the administrator has configured for all Ingresses of a class, such as a global
+// IP allow-list or global authentication. It finds them by parsing an empty Ingress, to which only the defaults apply.
+// It implements claim.Restricter.
 func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
 	defaults := &s
 	for _, listed := range s.Classes {

@@ -13,9 +13,11 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxPathBytes bounds a path of a rule. nginx reads request lines up to 8 KiB by default.
+// maxPathBytes limits the length of a rule's path. By default, nginx accepts request lines of up to 8 KiB.
 const maxPathBytes = 4096
 
+// readRules translates spec.rules into hosts and paths. A rule with an invalid host is normally dropped. If the Ingress restricts access
+// and the intended host can be guessed, its paths return 503 on that host instead, so that no other Ingress serves them unprotected.
 func (in *parser) readRules() {
 	places := make(map[model.HostName]int, len(in.src.Spec.Rules))
 	for i := range in.src.Spec.Rules {
@@ -53,7 +55,7 @@ func (in *parser) restricted() bool {
 
 func (in *parser) readPaths(rule int, src *networkingv1.HTTPIngressRuleValue, into *claim.Host) {
 	if src == nil {
-		return // all of the host goes to the default backend
+		return // all requests for the host go to the default backend
 	}
 	into.Paths = slices.Grow(into.Paths, len(src.Paths))
 	for j := range src.Paths {
@@ -65,12 +67,13 @@ func (in *parser) readPaths(rule int, src *networkingv1.HTTPIngressRuleValue, in
 
 func (in *parser) newPath(at claim.Position, value string) claim.Path {
 	p := claim.Path{Position: at, Match: claim.Match{Value: value}, Filters: in.filters, Settings: in.settings}
-	if in.filters.Rewrite.Text == value { // see asksRegex
+	if in.filters.Rewrite.Text == value { // as in ingress-nginx, a rewrite-target that equals the path has no effect
 		p.Filters = withoutRewrite(in.filters)
 	}
 	return p
 }
 
+// readPath translates one path, and returns false if it is dropped. If the Ingress restricts access, an invalid path fails closed instead.
 func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
 	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
 	if why := invalidPath(p.Value); why != "" {
@@ -97,8 +100,9 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 	return p, true
 }
 
-// asksRegex follows ingress-nginx: a rewrite-target that equals the path rewrites nothing. What looks like a regular expression
-// and may be meant as one is closed as one: letter by letter it would match nothing, and another path would serve its requests.
+// asksRegex reports whether a path is a regular expression. As in ingress-nginx, that is so with use-regex, or with a rewrite-target that
+// differs from the path. If those annotations are invalid, a path that looks like a regex is treated as one.
+// As a literal it would match nothing, and another path would serve its requests.
 func (in *parser) asksRegex(m *claim.Match) bool {
 	if in.perhapsRegex && !m.Plain() {
 		return true
@@ -122,6 +126,7 @@ func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {
 	}
 }
 
+// readBackend converts an Ingress backend. The second result is an error message, or "".
 func readBackend(src *networkingv1.IngressBackend) (claim.Backend, string) {
 	if src.Service == nil {
 		if src.Resource != nil {
@@ -145,8 +150,8 @@ func readBackend(src *networkingv1.IngressBackend) (claim.Backend, string) {
 	return out, ""
 }
 
-// readDefaultBackend lets spec.defaultBackend serve the hosts of the Ingress, or every host that nobody
-// claims when the Ingress has no rules.
+// readDefaultBackend makes spec.defaultBackend the fallback for the hosts of the Ingress.
+// If the Ingress has no rules, it becomes the catch-all for every host that no other Ingress serves.
 func (in *parser) readDefaultBackend() {
 	src := in.src.Spec.DefaultBackend
 	bare := len(in.src.Spec.Rules) == 0
@@ -181,7 +186,7 @@ func knownPathType(t networkingv1.PathType) bool {
 	return false
 }
 
-// readableBeginning is what of an invalid path can be compared.
+// readableBeginning returns the part of an invalid path before its first control character, up to maxPathBytes.
 func readableBeginning(p string) string {
 	if i := strings.IndexFunc(p, isControl); i >= 0 {
 		p = p[:i]
@@ -191,6 +196,7 @@ func readableBeginning(p string) string {
 
 func isControl(r rune) bool { return r < 0x20 || r == 0x7f }
 
+// invalidPath returns the reason why a non-empty path is invalid, or "".
 func invalidPath(p string) string {
 	switch {
 	case p[0] != '/':
