@@ -11,7 +11,12 @@ import (
 	"headgate/migrate/framework"
 )
 
-// restrict gives a rule its checks. Those of a route replace those of the host, so each rule names its own.
+// This file converts the access control of Contour's HTTPProxies: IP filters, rate limits, JWT verification and external
+// authorization. Reading a framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report.
+// Field.Close makes the rules that depend on the field (Rule.From) fail closed, and so does an access setting that is never read.
+//
+// convertAccessControl adds all checks to a rule. A route's settings override those of its virtual host, so each rule gets its own
+// policies.
 func (h *host) restrict(rule *framework.Rule, r *route) {
 	h.filterAddresses(rule, r.field)
 	h.limitRate(rule, r.field)
@@ -19,7 +24,8 @@ func (h *host) restrict(rule *framework.Rule, r *route) {
 	h.authorize(rule, h.spec.Get("authorization"), r.field.Get("authPolicy"))
 }
 
-// noteOverridden marks the checks of the host that no route has kept. Behind a tcpproxy they stay unread, which closes it.
+// noteOverridden marks the virtual host's checks that no route uses, so that they do not count as unconverted. With a tcpproxy they
+// stay unread, so the tcpproxy fails closed.
 func (h *host) noteOverridden() {
 	if h.root.Get("spec.tcpproxy").Exists() {
 		return
@@ -36,7 +42,7 @@ func (h *host) noteOverridden() {
 	}
 }
 
-// keep notes that a rule is made from a field.
+// keep records that a rule depends on a field.
 func (h *host) keep(rule *framework.Rule, field framework.Field) {
 	if rule.From = append(rule.From, field); field.Object() == h.root {
 		h.used[field.Path()] = true
@@ -51,7 +57,7 @@ func (h *host) filterAddresses(rule *framework.Rule, holder framework.Field) {
 		field := holder.Get(pair[0])
 		var networks []string
 		for _, item := range field.Items() {
-			item.Get("source").AcceptText() // at the edge, the peer is the client
+			item.Get("source").AcceptText() // Peer and Remote are the same, because clients connect to headgate directly
 			networks = append(networks, item.Get("cidr").Text())
 		}
 		if networks != nil {
@@ -108,7 +114,7 @@ func (h *host) verifyTokens(rule *framework.Rule, policy framework.Field) {
 	}
 }
 
-// readProvider returns nil if it has closed the provider.
+// readProvider converts a JWT provider to the `jwt` settings of an EdgePolicy. It returns nil if the provider must fail closed.
 func (h *host) readProvider(provider framework.Field, name string) framework.Map {
 	issuer := provider.Get("issuer").Text()
 	audiences := provider.Get("audiences").Texts()
@@ -116,7 +122,7 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 		provider.Close("headgate checks the issuer of every token; add issuer")
 		return nil
 	}
-	// Envoy demands only the claims that it compares.
+	// Envoy requires only the claims that it is configured to compare, so all others are optional.
 	jwt := framework.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}
 	remote := provider.Get("remoteJWKS")
 	if len(audiences) > 0 {
@@ -139,14 +145,14 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 	return jwt
 }
 
-// authorize asks the server of the host, or else the global one.
+// authorize adds the virtual host's authorization server to a rule, or else the global server, unless authorization is disabled.
 func (h *host) authorize(rule *framework.Rule, ofHost, ofRoute framework.Field) {
 	server := h.authorization
 	if ofHost.Get("extensionRef.name").Text() != "" {
 		server = ofHost
 	}
 	disabled := h.authorization.Get("authPolicy.disabled").Bool()
-	if ofHost.Exists() { // even without an authPolicy, it turns the global server on
+	if ofHost.Exists() { // an authorization section enables the global server even without an authPolicy
 		disabled = ofHost.Get("authPolicy.disabled").Bool()
 	}
 	if ofRoute.Exists() {
@@ -167,7 +173,7 @@ func (c *converter) asksGlobalServer() bool {
 	return c.authorization.Exists() && !c.authorization.Get("authPolicy.disabled").Bool()
 }
 
-// askGlobalServer is for the routes that cannot name a server of their own.
+// askGlobalServer adds globalExtAuth to a rule of an Ingress or a Gateway API route, which cannot name its own server.
 func (c *converter) askGlobalServer(rule *framework.Rule) {
 	if c.asksGlobalServer() {
 		c.askServer(rule, c.authorization)
@@ -241,7 +247,8 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	return backend.BackendObjectReference
 }
 
-// exactNames leaves patterns unread, which closes: a client could forge a header that the server is meant to set.
+// exactNames returns the header names that are matched exactly. Patterns stay unread, so the route fails closed. Ignoring them would
+// let a client forge a header that the server is meant to set.
 func exactNames(field framework.Field) (names []string) {
 	for _, item := range field.Items() {
 		item.Get("ignoreCase").AcceptBool()

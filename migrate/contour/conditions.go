@@ -13,9 +13,12 @@ import (
 	"headgate/migrate/framework"
 )
 
-// conditions are those of a route together with those of the includes above it.
+// This file converts the match conditions of Contour's HTTPProxies into Gateway API matches. Field.Close reports a condition that
+// cannot be converted, and makes its route fail closed.
+//
+// conditions combines the conditions of a route with the conditions of all includes that lead to it.
 type conditions struct {
-	// path is "" for the root. A prefix is compared as a string in Contour.
+	// path is "" if no condition has a path. Contour compares prefixes as strings, so /app also matches /apple.
 	path   string
 	kind   pathKind
 	values []condition
@@ -29,20 +32,20 @@ const (
 	byRegex
 )
 
-// condition is on a header or a query parameter.
+// condition is a condition on a header or a query parameter.
 type condition struct {
 	field framework.Field
 	query bool
 	name  string
-	// exact is set if pattern matches nothing else.
+	// pattern is a regular expression for the value. exact is also set if the condition is a plain comparison.
 	pattern, exact string
-	// orMissing lets a negated condition hold without the header, too.
+	// orMissing means that a negated condition also matches if the header is missing.
 	negated, orMissing bool
 }
 
 var slashes = regexp.MustCompile(`//+`)
 
-// and adds a list of conditions.
+// and returns c combined with a list of further conditions. Paths are concatenated.
 func (c conditions) and(list framework.Field) conditions {
 	c.values = slices.Clone(c.values)
 	paths := 0
@@ -109,7 +112,8 @@ func (c conditions) key() string {
 	return fmt.Sprint(c.kind, cmp.Or(c.path, "/"), slices.Compact(values))
 }
 
-// settleConditions does what depends on the other routes of the host.
+// settleConditions resolves the interactions between the routes of a host. Of two routes with equal conditions, the later one wins. A
+// match on a missing header is only possible if another route takes the requests that have the header.
 func (h *host) settleConditions() {
 	routes := h.routes()
 	byKey := map[string]*route{}
@@ -131,7 +135,7 @@ func (h *host) settleConditions() {
 		withSlash := r.conditions
 		withSlash.path += "/"
 		if r.kind == byPrefix && r.path != "" && byKey[withSlash.key()] != nil {
-			r.kind, r.narrowed = byExact, r.path // all that is left to it of whole segments
+			r.kind, r.narrowed = byExact, r.path // Another route has the prefix /a/, so this route's prefix /a keeps only the exact path.
 		}
 		for i, v := range r.values {
 			opposite := r.conditions
@@ -145,12 +149,13 @@ func (h *host) settleConditions() {
 	}
 }
 
-// keepBarePaths leaves /a to the route that has it in Contour, if the prefix /a/ has other checks. That prefix would take it.
+// keepBarePaths handles a difference in prefix matching: in Gateway API, the prefix /a/ also matches /a, but in Contour it does not.
+// If the route that gets /a in Contour has different access checks, it receives an extra exact match for /a.
 func (h *host) keepBarePaths() {
 	routes := slices.DeleteFunc(h.routes(), func(r *route) bool { return r.replaced })
 	for _, r := range routes {
 		bare, hasSlash := strings.CutSuffix(r.path, "/")
-		// Contour adds /a itself to a prefix that is replaced.
+		// With a prefix rewrite, Contour also sends /a to this route.
 		if r.kind != byPrefix || !hasSlash || bare == "" || r.field.Get("pathRewritePolicy").Exists() {
 			continue
 		}
@@ -169,7 +174,8 @@ func (h *host) keepBarePaths() {
 	}
 }
 
-// outerRoute returns the route without further conditions that gets a path, or nil.
+// outerRoute returns the route that Contour would choose for a path, among the routes without header or query conditions. It may
+// return nil.
 func outerRoute(routes []*route, path string) (found *route) {
 	for _, r := range routes {
 		switch {
@@ -177,7 +183,8 @@ func outerRoute(routes []*route, path string) (found *route) {
 		case r.kind == byExact && r.path == path:
 			return r
 		case r.kind == byRegex:
-			if matches, _ := regexp.MatchString("^(?:"+r.path+")$", path); matches { // the judge reports a wrong one
+			// the validation of the output reports an invalid regex
+			if matches, _ := regexp.MatchString("^(?:"+r.path+")$", path); matches {
 				return r
 			}
 		case r.kind == byPrefix && strings.HasPrefix(path, r.path) && (found == nil || len(r.path) > len(found.path)):
@@ -187,7 +194,7 @@ func outerRoute(routes []*route, path string) (found *route) {
 	return found
 }
 
-// checks is the same for routes that admit the same clients.
+// checks returns a string that is equal for routes with the same access control.
 func (r *route) checks() string {
 	text := strconv.FormatBool(r.broken)
 	for _, key := range []string{"ipAllowPolicy", "ipDenyPolicy", "jwtVerificationPolicy", "authPolicy", "directResponsePolicy"} {
@@ -205,7 +212,7 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 		m = framework.Regex(c.path)
 	case byPrefix:
 	}
-	// Only the first match on a name counts, so those of one name become one regular expression.
+	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
 	for values := slices.DeleteFunc(slices.Clone(c.values), func(v condition) bool { return v.orMissing }); len(values) > 0; {
 		first := values[0]
 		var same []condition
@@ -221,6 +228,7 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	return m
 }
 
+// addValue adds the conditions on one header or query parameter to a match. Several or negated conditions become lookaheads.
 func addValue(m *gatewayv1.HTTPRouteMatch, same []condition) {
 	first := same[0]
 	name := first.name

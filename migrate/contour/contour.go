@@ -1,4 +1,6 @@
-// Package contour converts Contour's HTTPProxies, Ingresses and configuration. It does no I/O.
+// Package contour converts Contour's HTTPProxies, Ingresses and configuration into Gateway API objects and EdgePolicies, for `headgate
+// migrate contour`. A route whose access control cannot be converted is "closed": it rejects all requests until somebody fixes it. The
+// package does no I/O.
 package contour
 
 import (
@@ -15,11 +17,11 @@ const (
 	// kindDeployment has the configuration for the Gateway provisioner.
 	kindDeployment = "ContourDeployment"
 
-	// toHTTPS is the status of Envoy's redirect.
+	// toHTTPS is the status with which Envoy redirects to HTTPS.
 	toHTTPS = 301
 )
 
-// Product describes Contour.
+// Product tells the migration framework how to recognize and convert a Contour installation.
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
@@ -40,6 +42,7 @@ func Product() framework.Product {
 	}
 }
 
+// tunes lists the fields of an HTTPProxy that cannot restrict access. If they are not converted, the route is still served.
 func tunes() []string {
 	return []string{
 		"spec.virtualhost.corsPolicy", "spec.virtualhost.rateLimitPolicy", "spec.tcpproxy.loadBalancerPolicy", "spec.tcpproxy.healthCheckPolicy",
@@ -49,11 +52,11 @@ func tunes() []string {
 	}
 }
 
-// converter is the work on one installation.
+// converter holds the state of one conversion.
 type converter struct {
 	*framework.Conversion
 	settings
-	// included are the HTTPProxies that a root reaches.
+	// included is the set of HTTPProxies that are reachable from a root HTTPProxy.
 	included map[*framework.Object]bool
 	// ownProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets. That overrides the annotations of the Service.
 	ownProtocol map[string]bool
@@ -63,9 +66,9 @@ func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, ownProtocol: map[string]bool{}}
 	c.readSettings()
 	for _, delegation := range c.Objects(kindDelegation) {
-		delegation.Get("spec.delegations").Use() // the frame writes a ReferenceGrant where one is needed
+		delegation.Get("spec.delegations").Use() // mark as converted; the framework writes ReferenceGrants where needed
 	}
-	for _, r := range c.Routes() { // the copies of routes of Gateway API
+	for _, r := range c.Routes() { // so far, these are the Gateway API routes that were copied from the input
 		for _, rule := range r.Rules {
 			if r.HTTP() {
 				c.askGlobalServer(rule)
@@ -84,11 +87,13 @@ func convert(conversion *framework.Conversion) {
 	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.asksGlobalServer() {
 		for _, in := range c.OwnInstallations() {
-			in.Guard(&framework.Check{From: c.authorization}) // only a rule can have the filter ExternalAuth
+			// Record that all routes need this check, because ExternalAuth cannot be set on a whole Gateway.
+			in.Guard(&framework.Check{From: c.authorization})
 		}
 	}
 }
 
+// table returns the rows of the manual's table of conversions.
 func table() []framework.Row {
 	return []framework.Row{
 		{

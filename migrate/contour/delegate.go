@@ -10,18 +10,20 @@ import (
 	"headgate/migrate/framework"
 )
 
-// plainPath finds the leading segments of a path that the field delegate accepts.
+// plainPath matches the leading segments of a path, up to the first segment that an EdgePolicy's `delegate` block would reject.
 var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
 // maxDelegated is how many hosts one policy may have.
 const maxDelegated = 256
 
-// delegate keeps each team within the prefixes of its includes, as Contour does. The listener for http admits a team to all hosts, so
-// those without teams get an entry, too.
+// delegate preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
+// includes it. It adds EdgePolicies with a `delegate` block to the Gateways. Hosts without includes from other namespaces get an entry
+// too, because the shared HTTP listener would otherwise let any team attach routes to them.
 func (c *converter) delegate(hosts []*host) {
 	entries := map[string][]framework.Map{}
 	add := func(h *host) {
-		// A name that the policy refuses would close the Gateway. Twins are closed.
+		// Skip invalid and duplicate hostnames, because an invalid policy would make the whole Gateway fail closed. The routes of duplicate
+		// hosts already fail closed.
 		_, err := model.ParseHostName(h.name)
 		if err == nil && !slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name }) {
 			entries[h.gateway] = append(entries[h.gateway], framework.Map{"host": h.name, "paths": h.delegatedPaths()})
@@ -33,7 +35,7 @@ func (c *converter) delegate(hosts []*host) {
 		}
 	}
 	for _, h := range hosts {
-		// The entry of a wildcard would also confine the Ingresses below it.
+		// Skip wildcard hosts, because their entry would also restrict the Ingresses of all matching hostnames.
 		if entries[h.gateway] != nil && !strings.HasPrefix(h.name, "*") && !h.root.Get("spec.tcpproxy").Exists() {
 			add(h)
 		}
@@ -41,7 +43,7 @@ func (c *converter) delegate(hosts []*host) {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		g := c.Gateway(name)
 		for some := range slices.Chunk(entries[name], maxDelegated) {
-			// A mistake in one HTTPProxy must not close the Gateway, so the policy comes from no field.
+			// The policy is linked to no source field, so that an error in one HTTPProxy cannot make the whole Gateway fail closed.
 			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": some}))
 		}
 		if g.Namespace != c.OwnNamespace() {
@@ -51,7 +53,8 @@ func (c *converter) delegate(hosts []*host) {
 	}
 }
 
-// delegatedPaths lists for each prefix all namespaces whose includes cover it. Contour lets a team have routes inside a longer prefix of another.
+// delegatedPaths maps each included prefix to all namespaces that may define routes there. As in Contour, a namespace that has /a may
+// also define routes below another namespace's /a/b.
 func (h *host) delegatedPaths() map[string][]string {
 	granted := map[string][]string{}
 	for _, m := range h.members {
@@ -78,7 +81,8 @@ func (h *host) delegatedPaths() map[string][]string {
 	return paths
 }
 
-// neighbours are the namespaces with other routes that cover the host: those of Ingresses, twins and wildcards.
+// neighbours returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or from
+// wildcards.
 func (h *host) neighbours() (namespaces []string) {
 	for _, r := range h.Routes() {
 		covers := func(name string) bool {

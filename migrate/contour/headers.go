@@ -10,10 +10,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// envoyVariable finds what Envoy would fill in for each request.
+// envoyVariable matches the variables that Envoy expands in header values, such as %REQ(Host)%. Gateway API has no equivalent.
 var envoyVariable = regexp.MustCompile(`%(REQ\([^)]*\)(:\d+)?|(CONTOUR|DOWNSTREAM|UPSTREAM|RESPONSE|TLS)_\w+|HOSTNAME|PROTOCOL)%`)
 
-// variablesOf fills in Contour's own variables. Those of a Service are known only if there is just one.
+// variablesOf returns a replacer that expands Contour's static variables. The Service's name and port are known only if there is a
+// single backend.
 func variablesOf(namespace string, backends []gatewayv1.HTTPBackendRef) *strings.Replacer {
 	pairs := []string{"%CONTOUR_NAMESPACE%", namespace}
 	if len(backends) == 1 && backends[0].Port != nil {
@@ -22,7 +23,8 @@ func variablesOf(namespace string, backends []gatewayv1.HTTPBackendRef) *strings
 	return strings.NewReplacer(pairs...)
 }
 
-// editHeaders adds two header policies to a rule. They replace what it does to the same headers.
+// editHeaders converts Contour's request and response header policies into filters of a Gateway API rule. They override the rule's
+// earlier changes to the same headers.
 func editHeaders(rule *framework.Rule, request, response framework.Field, variables *strings.Replacer) {
 	eachEdit(request, variables, func(name, value string) {
 		switch {
@@ -35,7 +37,8 @@ func editHeaders(rule *framework.Rule, request, response framework.Field, variab
 	eachEdit(response, variables, func(name, value string) { framework.SetHeader(rule.ResponseHeaders(), name, value) })
 }
 
-// eachEdit gives "" as the value of a header that is to be removed. An HTTPProxy has a list below set, and the configuration a mapping.
+// eachEdit calls edit for each header of a policy, with the value "" for a removal. The field `set` is a list in an HTTPProxy, but a
+// map in Contour's configuration.
 func eachEdit(policy framework.Field, variables *strings.Replacer, edit func(name, value string)) {
 	set := func(name string, field framework.Field) {
 		value := variables.Replace(field.Text())

@@ -8,43 +8,47 @@ import (
 	"headgate/migrate/framework"
 )
 
-// host is a root HTTPProxy with all that it includes.
+// This file resolves the include trees of Contour's HTTPProxies, and turns each tree into Gateway API routes. Reading a
+// framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report, and Field.Close also makes
+// the affected routes fail closed.
+//
+// host is a root HTTPProxy together with all HTTPProxies that it includes.
 type host struct {
 	*converter
 	root *framework.Object
-	// spec is its virtualhost.
+	// spec is the root's spec.virtualhost.
 	spec framework.Field
 	name string
-	// gateway is "" for the product's own.
+	// gateway names the Gateway that serves the host. "" means the default Gateway for Contour.
 	gateway string
-	// from are the fields of the root that concern all routes of the host.
+	// from lists the root's fields that all routes of the host depend on.
 	from    []framework.Field
 	members []*member
-	// used has the paths of the checks of the root that some route keeps.
+	// used holds the field paths of the root's access checks that at least one route uses.
 	used map[string]bool
 }
 
 // member is an HTTPProxy at one place in the tree of includes.
 type member struct {
 	proxy *framework.Object
-	// conditions are those of the includes that lead to it, and via are those includes.
+	// via lists the includes that lead to this HTTPProxy, and conditions combines their conditions.
 	conditions conditions
 	via        []framework.Field
 	routes     []*route
 }
 
-// route is an entry of spec.routes, or an include that leads nowhere.
+// route is an entry of spec.routes, or an invalid include whose paths must fail closed.
 type route struct {
 	field framework.Field
 	conditions
 	namespace string
-	// broken is set for an include, and replaced if a later route has the same conditions.
+	// broken is set for an invalid include. replaced is set if a later route has the same conditions.
 	broken, replaced bool
-	// narrowed is the prefix as it was written, if the route has become an exact one.
+	// narrowed is the original prefix, if the route was changed from a prefix match to an exact match.
 	narrowed string
 }
 
-// A tree in which each HTTPProxy includes the next one twice doubles at every level.
+// maxMembers limits the size of an include tree, which doubles at every level if each HTTPProxy includes the next one twice.
 const maxMembers = 1000
 
 func (c *converter) convertProxies() (hosts []*host) {
@@ -77,7 +81,7 @@ func (c *converter) convertProxies() (hosts []*host) {
 			status.Differs("Contour calls it invalid, so the copy may serve what Contour does not; correct what its status says, or delete it")
 		}
 		if !c.included[proxy] && !proxy.Get("spec.virtualhost").Exists() {
-			classOf(proxy)
+			classOf(proxy) // only marks the class as read
 			proxy.Get("spec").Differs("no root HTTPProxy in the input includes it, so it has no host name and is not converted; add its root to the input, or delete it")
 		}
 	}
@@ -90,7 +94,7 @@ func classOf(o *framework.Object) string {
 		o.Get("spec.ingressClassName").Text())
 }
 
-// gatewayOf keeps several installations apart, for one of them may be private.
+// gatewayOf returns the Gateway for an object. Each ingress class gets its own, because one Contour installation may be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
 	class, label := classOf(o), ""
 	if class != usualClass {
@@ -100,7 +104,7 @@ func (c *converter) gatewayOf(o *framework.Object) string {
 }
 
 func (h *host) convert() {
-	// Routes can override these, so they are in the From of the rules that they apply to.
+	// Routes can override these fields, so only the rules that really use them depend on them.
 	ofRules := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
 	for _, key := range h.spec.Keys() {
 		if !slices.Contains(ofRules, key) {
@@ -128,10 +132,11 @@ func (h *host) convert() {
 	h.noteOverridden()
 }
 
-// include adds a member behind those that it includes. That is the order in which Contour lets routes replace each other.
+// include adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
+// as in Contour.
 func (h *host) include(m *member, above []*framework.Object) {
 	h.included[m.proxy], above = true, append(slices.Clip(above), m.proxy)
-	classOf(m.proxy) // the root decides
+	classOf(m.proxy) // only marks the class as read; the root's class applies
 	var seen []string
 	for _, include := range m.proxy.Get("spec.includes").Items() {
 		namespace := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace)
@@ -173,7 +178,7 @@ func (h *host) routes() (all []*route) {
 	return all
 }
 
-// addRoutes writes the routes of a member: one for those that need TLS, and one for the others.
+// addRoutes writes up to two routes for a member: one for the rules that redirect HTTP to HTTPS, and one for the other rules.
 func (h *host) addRoutes(m *member, secure *framework.Listener) {
 	plain := framework.HTTP()
 	plain.Gateway = h.gateway
@@ -200,7 +205,7 @@ func (h *host) addRoutes(m *member, secure *framework.Listener) {
 	}
 	switch {
 	case redirected == nil:
-	case len(on) == 1: // TLS goes to the tcpproxy
+	case len(on) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
 		for _, rule := range redirected {
 			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(toHTTPS))
 			rule.BackendRefs = nil

@@ -10,9 +10,11 @@ import (
 	"headgate/migrate/ingresses"
 )
 
+// convertIngress converts an Ingress with Contour's annotations into Gateway API routes. r.On lists the listeners of a route. Close
+// reports an annotation to the user, and makes the route fail closed.
 func (c *converter) convertIngress(ingress *framework.Object) {
 	annotation := func(name string) framework.Field { return ingress.Annotation(prefix + name) }
-	annotation("websocket-routes").AcceptText() // they always work
+	annotation("websocket-routes").AcceptText() // needs no conversion, because headgate always allows WebSockets
 	limitVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
 	gateway := c.gatewayOf(ingress)
 	certificates := annotation("tls-cert-namespace")
@@ -30,8 +32,8 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 		switch allowHTTP := ingress.Annotation("kubernetes.io/ingress.allow-http"); {
 		case ingress.Annotation("ingress.kubernetes.io/force-ssl-redirect").Text() == "true":
 			c.RedirectToHTTPS(r, toHTTPS)
-		case allowHTTP.Text() != "false":
-		case len(r.On) == 1:
+		case allowHTTP.Text() != "false": // HTTP stays allowed
+		case len(r.On) == 1: // HTTP is forbidden, but there is no HTTPS listener
 			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
 		default:
 			r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })
@@ -39,9 +41,11 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 	})
 }
 
+// convertPath applies the annotations to the rule for one Ingress path, which is rule.From[0].
 func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object) {
 	kind := rule.From[0].Get("pathType").Text()
 	path := rule.From[0].Get("path").Text()
+	// Contour treats an ImplementationSpecific path with these characters as a regular expression.
 	if kind != "Prefix" && kind != "Exact" && strings.ContainsAny(path, "^+*[]%") {
 		rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(path)}
 	}

@@ -14,13 +14,16 @@ import (
 	"headgate/migrate/framework"
 )
 
-// rule converts a route of a member.
+// rule converts one route of an HTTPProxy (m) into a Gateway API rule. Reading a framework.Field marks it as converted. Field.Note and
+// Field.Differs add a line to the migration report, for harmless and for changed behaviour.
 func (h *host) rule(m *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
 	if !r.broken {
 		h.fill(rule, r)
 	}
+	// In Contour, the prefix /app also matches /apple. StringPrefix preserves that, except for the prefix that is delegated to another
+	// namespace.
 	switch {
 	case r.kind != byPrefix && r.narrowed != r.path || strings.HasSuffix(r.path, "/"):
 	case r.namespace != h.root.Namespace && r.path == m.conditions.path:
@@ -33,7 +36,7 @@ func (h *host) rule(m *member, r *route) *framework.Rule {
 
 func (h *host) fill(rule *framework.Rule, r *route) {
 	field := r.field
-	field.Get("enableWebsockets").AcceptBool() // they always work
+	field.Get("enableWebsockets").AcceptBool() // headgate always allows WebSockets
 	h.convertCORS(rule)
 	h.restrict(rule, r)
 	switch redirect, direct := field.Get("requestRedirectPolicy"), field.Get("directResponsePolicy"); {
@@ -54,12 +57,13 @@ func (h *host) fill(rule *framework.Rule, r *route) {
 	editHeaders(rule, h.requestHeaders, h.responseHeaders, variables)
 	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
 	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders)
-	if h.spec.Get("tls.clientValidation.forwardClientCertificate").Exists() { // the backend trusts it
+	// The backend trusts this header, so remove the client's value.
+	if h.spec.Get("tls.clientValidation.forwardClientCertificate").Exists() {
 		framework.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
 	}
 }
 
-// newPath replaces what the route has matched.
+// newPath returns a path modifier that replaces the route's original prefix.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
 		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.narrowed, r.path)))
@@ -67,7 +71,8 @@ func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	return framework.ReplacePrefix(replacement)
 }
 
-// rewrite takes the replacement for the prefix that the includes have added up to, or else the one for all prefixes.
+// rewrite converts replacePrefix. It uses the entry for the route's full prefix, including the prefixes of its includes, or else the
+// entry without a prefix.
 func (r *route) rewrite(rule *framework.Rule) {
 	replacements := map[string]string{}
 	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
@@ -124,7 +129,7 @@ func (h *host) tune(rule *framework.Rule, field framework.Field) {
 	}
 }
 
-// noteAffinityCookie takes a rewrite of Contour's own cookie that asks for what the cookie of headgate has anyway.
+// noteAffinityCookie accepts a cookie rewrite for Contour's session cookie if headgate's session cookie already has the same attributes.
 func (h *host) noteAffinityCookie(route framework.Field) {
 	usual := framework.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
@@ -134,7 +139,7 @@ func (h *host) noteAffinityCookie(route framework.Field) {
 	}
 }
 
-// timeout reads a time of Contour. It is 0 for "infinity"; "0s" means that it is not set.
+// timeout parses a Contour timeout. "infinity" gives (0, true). An empty value and "0s" count as not set.
 func timeout(field framework.Field) (d time.Duration, set bool) {
 	if text := field.Text(); text == "" || text == "infinity" || text == "infinite" {
 		return 0, text != ""
@@ -143,7 +148,7 @@ func timeout(field framework.Field) (d time.Duration, set bool) {
 	return d, d > 0
 }
 
-// longest writes a timeout for a setting that cannot be turned off.
+// longest formats a timeout for a setting that cannot be turned off. Zero (infinity) becomes 24 hours.
 func longest(d time.Duration) string { return units.Duration(cmp.Or(d, 24*time.Hour)) }
 
 func limitTime(rule *framework.Rule, field framework.Field) {
@@ -172,7 +177,7 @@ func retriedCodes(field framework.Field, conditions []string, retriable []int) (
 	return slices.Compact(codes)
 }
 
-// retry follows limitTime.
+// retry sets the retries of a rule. Call it after setRequestTimeout, because the timeout per try must not exceed the request timeout.
 func retry(rule *framework.Rule, count, perTry framework.Field, codes []int) {
 	attempts := cmp.Or(count.Int(), 1)
 	if d, set := timeout(perTry); set && d > 0 {
@@ -190,7 +195,8 @@ func retry(rule *framework.Rule, count, perTry framework.Field, codes []int) {
 	rule.SetRetry(count, attempts, codes)
 }
 
-// The forms of an origin that Gateway API has, too.
+// These patterns match the CORS origins that Gateway API can express: a regex for any subdomain, such as https://.*\.example\.com, or
+// a literal origin.
 var (
 	anySubdomain = regexp.MustCompile(`^\^?(https?://)\(?(?:\.|\[[^\]]+\])[*+]\)?\\\.((?:[a-z0-9-]|\\\.)+(?::\d+)?)\$?$`)
 	plainOrigin  = regexp.MustCompile(`^(\*|https?://[\w.-]+(:\d+)?)$`)

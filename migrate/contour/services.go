@@ -12,6 +12,10 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts the backends of Contour's HTTPProxies: weights, mirrors, protocols, load balancing and health checks. Field.Note
+// and Field.Differs add a line to the migration report, and Field.Close also makes the route fail closed.
+//
+// addBackends adds the services of a route to a Gateway API rule.
 func (h *host) addBackends(rule *framework.Rule, r *route) {
 	services := r.field.Get("services").Items()
 	if services == nil {
@@ -28,6 +32,7 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 			rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
 			continue
 		}
+		// Collect the backend's own header filters in a temporary rule.
 		var own framework.Rule
 		own.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
 		editHeaders(&own, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"), variablesOf(r.namespace, own.BackendRefs))
@@ -37,12 +42,13 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 	h.balance(rule, r.field, "http")
 }
 
-// backend reads name and port of an entry of services.
+// backend converts one entry of a `services` list into a backend reference.
 func (c *converter) backend(service framework.Field) gatewayv1.HTTPBackendRef {
 	return c.Backend(service.Object().Namespace, service.Get("name").Text(), service.Get("port").Int())
 }
 
-// weightOf is nil while no Service has a weight. Once one has, those without get no requests.
+// weightOf returns a Service's weight, or nil if no Service of the list has one. As in Contour, once any Service has a weight, the
+// Services without one get no requests.
 func weightOf(service framework.Field, all []framework.Field) *int32 {
 	weight := framework.Weight(service, all)
 	if len(all) == 1 || !slices.ContainsFunc(all, func(s framework.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }) {
@@ -55,7 +61,7 @@ func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 	return fmt.Sprintf("%s/%s:%d", namespace, backend.Name, *backend.Port)
 }
 
-// speak sets the protocol of a backend. holder has the fields protocol and validation.
+// speak sets the protocol and the TLS verification of a backend. holder is the object with the fields `protocol` and `validation`.
 func (c *converter) speak(holder framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
 	namespace := holder.Object().Namespace
 	name := string(backend.Name)
@@ -75,7 +81,7 @@ func (c *converter) speak(holder framework.Field, backend gatewayv1.HTTPBackendR
 			names = slices.Insert(names, 0, first)
 		}
 		c.VerifyBackend(validation, keyIn(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
-		protocol = map[string]string{"h2": "h2c"}[protocol] // the policy adds TLS
+		protocol = map[string]string{"h2": "h2c"}[protocol] // the BackendTLSPolicy adds TLS, so only HTTP/2 remains to be set
 	}
 	c.ownProtocol[portKey(namespace, backend)] = true
 	c.setProtocol(holder.Get("protocol"), namespace, name, port, protocol)
@@ -95,7 +101,7 @@ func (c *converter) setProtocol(field framework.Field, namespace, name string, p
 	}
 }
 
-// annotatedProtocol finds the annotation of a Service that lists a port by number or name.
+// annotatedProtocol returns the protocol that a Service's upstream-protocol annotations set for a port, and that annotation.
 func (c *converter) annotatedProtocol(namespace, name string, port int) (protocol string, annotation framework.Field) {
 	service := c.Find("Service", namespace, name)
 	if service == nil {
@@ -144,7 +150,7 @@ func (c *converter) readServices() {
 	}
 }
 
-// balance reads the balancing and the health check of a route or a tcpproxy. check is "http" or "tcp".
+// balance converts the load balancing and the health check of a route or a tcpproxy into Service annotations. check is "http" or "tcp".
 func (c *converter) balance(rule *framework.Rule, holder framework.Field, check string) {
 	annotate := func(field framework.Field, name, value string) {
 		for _, backend := range rule.BackendRefs {
@@ -192,7 +198,7 @@ func (c *converter) speaksTLS(service framework.Field) bool {
 	return protocol == "tls" || protocol == "h2"
 }
 
-// expectedStatuses converts ranges that exclude their end.
+// expectedStatuses converts Contour's half-open status ranges into inclusive ranges such as "200-299".
 func expectedStatuses(health framework.Field) string {
 	var ranges []string
 	for _, r := range health.Get("expectedStatuses").Items() {

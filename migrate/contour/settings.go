@@ -10,18 +10,20 @@ import (
 	"headgate/migrate/framework"
 )
 
-// settings are the parts of Contour's configuration that change routes.
+// settings holds the parts of Contour's global configuration that affect routes.
 type settings struct {
-	alwaysSecure   bool
+	alwaysSecure   bool // disablePermitInsecure
 	rootNamespaces []string
-	// authorization is for the hosts without their own.
+	// authorization is globalExtAuth, the server for all hosts that name none.
 	authorization framework.Field
 	// The default header policies, and whether Ingresses get them.
 	requestHeaders, responseHeaders framework.Field
 	headersOfIngresses              bool
 }
 
-// readSettings reads the file, wherever it is, and the custom resource. They spell most keys differently.
+// readSettings reads Contour's global configuration from contour.yaml (in a ConfigMap or in Helm values), from its custom resources,
+// and from its command line. Field.Differs adds a warning to the migration report. CloseAll makes all routes fail closed, and is used
+// if a global access restriction may be missing.
 func (c *converter) readSettings() {
 	var files []framework.Field
 	for _, configMap := range c.Objects("ConfigMap") {
@@ -41,7 +43,7 @@ func (c *converter) readSettings() {
 	}
 	for _, file := range files {
 		c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) })
-		// The header policies and the server are read for each rule.
+		// Report the unconverted settings. policy and globalExtAuth are skipped, because they are read later, for each rule.
 		for _, key := range slices.DeleteFunc(file.Keys(), func(key string) bool { return key == "policy" || key == "globalExtAuth" }) {
 			for _, field := range file.Key(key).Unread() {
 				field.Differs("it is not converted")
@@ -67,7 +69,7 @@ func (c *converter) readSettings() {
 	}
 	for _, workload := range c.Workloads() {
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
-			if strings.Contains(container.Get("image").Text(), "envoy") { // the controller's own Service is always a ClusterIP
+			if strings.Contains(container.Get("image").Text(), "envoy") { // only Envoy's Service shows how Contour is exposed
 				c.ReadExposure(workload)
 			}
 			args := container.Get("args")
@@ -81,7 +83,7 @@ func (c *converter) readSettings() {
 	}
 }
 
-// harmlessFlag matches the flags of "contour serve" that are converted, or that do not decide who is admitted.
+// harmlessFlag matches the flags of "contour serve" that are converted, or that cannot restrict access.
 var harmlessFlag = regexp.MustCompile(`^(xds-|contour-|envoy-|leader-election-|kubernetes-|debug|health-|http-|stats-|accesslog-|log-|` +
 	`(c|config-path|incluster|insecure|kubeconfig|root-namespaces|use-proxy-protocol|ingress-status-address|disable-leader-election)$)`)
 
@@ -93,7 +95,7 @@ func (c *converter) addInstallation(from framework.Field, flags framework.Settin
 	c.ListUnknown(from, flags, harmlessFlag)
 }
 
-// addRelease is addInstallation for the values of the chart.
+// addRelease records an installation that is known only from its Helm values.
 func (c *converter) addRelease(values framework.Field) {
 	flags := framework.Flags(values.Get("contour.extraArgs"))
 	if name := values.Get("contour.ingressClass.name"); name.Text() != "" {
@@ -126,6 +128,8 @@ func (c *converter) behindProxy(field framework.Field, key string) {
 	field.Differs("Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
 }
 
+// readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
+// spellings and returns the right field.
 func (c *converter) readConfiguration(whole framework.Field, get func(inFile, inResource string) framework.Field) {
 	c.alwaysSecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.alwaysSecure
 	if auth := whole.Get("globalExtAuth"); len(auth.Keys()) > 0 {
@@ -148,6 +152,7 @@ func (c *converter) readConfiguration(whole framework.Field, get func(inFile, in
 	if hops := get("network.num-trusted-hops", "envoy.network.numTrustedHops"); hops.Int() > 0 {
 		c.behindProxy(hops, "useForwardedHeaders")
 	}
+	// Each row has the key in contour.yaml, in the custom resource, and in headgate.yaml.
 	for _, t := range [][3]string{
 		{"connect-timeout", "connectTimeout", "upstreams.connectTimeout"},
 		{"stream-idle-timeout", "streamIdleTimeout", "upstreams.readTimeout"},
@@ -169,5 +174,5 @@ func (c *converter) readConfiguration(whole framework.Field, get func(inFile, in
 	}
 }
 
-// list splits a text at commas.
+// list splits a comma-separated list.
 func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }

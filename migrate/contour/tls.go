@@ -11,7 +11,10 @@ import (
 	"headgate/migrate/framework"
 )
 
-// keyIn reads "name" or "namespace/name".
+// This file converts the TLS settings and the TCP proxies of Contour's HTTPProxies. Field.Differs adds a warning to the migration
+// report. Field.Close makes the affected routes fail closed, and so does an access setting that is never read.
+//
+// parseKey parses "namespace/name", or a plain name in the given namespace.
 func keyIn(namespace, text string) snapshot.Key {
 	if other, name, qualified := strings.Cut(text, "/"); qualified {
 		return snapshot.Key{Namespace: other, Name: name}
@@ -19,12 +22,13 @@ func keyIn(namespace, text string) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: text}
 }
 
-// secret reads the name of a Secret. It is the zero value if the object may not use it.
+// secret returns the key of the Secret that a field names, or the zero key if the field's object may not use that Secret.
 func (c *converter) secret(field framework.Field) snapshot.Key {
 	return c.delegated(field, keyIn(field.Object().Namespace, field.Text()))
 }
 
-// delegated keeps the frame from granting a Secret that its owner has not delegated.
+// delegated returns the Secret's key if it is in the same namespace or a TLSCertificateDelegation allows its use. Otherwise it returns
+// the zero key, so that no ReferenceGrant is generated for it.
 func (c *converter) delegated(field framework.Field, secret snapshot.Key) snapshot.Key {
 	user := field.Object().Namespace
 	if secret.Namespace == user {
@@ -42,7 +46,7 @@ func (c *converter) delegated(field framework.Field, secret snapshot.Key) snapsh
 	return snapshot.Key{}
 }
 
-// secureListener returns nil for a host without TLS.
+// secureListener returns the HTTPS or TLS listener of a virtual host, or nil if the host has no TLS.
 func (h *host) secureListener() *framework.Listener {
 	tls := h.spec.Get("tls")
 	if tls.Peek() == nil {
@@ -81,7 +85,8 @@ func limitVersions(lowest, highest framework.Field) {
 	}
 }
 
-// verifyClients moves the host to a Gateway that asks for certificates. It leaves crlSecret unread, which closes.
+// verifyClients moves the host to a Gateway that requests client certificates. crlSecret is not supported and stays unread, so a host
+// that has it fails closed.
 func (h *host) verifyClients(field framework.Field) {
 	field.Get("crlOnlyVerifyLeafCert").AcceptBool()
 	if field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
@@ -100,7 +105,7 @@ func (h *host) verifyClients(field framework.Field) {
 	}
 }
 
-// convertTCP follows the includes of a tcpproxy to the one that has the Services.
+// convertTCP converts a tcpproxy into a TLSRoute. It follows the includes to the HTTPProxy that lists the Services.
 func (h *host) convertTCP(secure *framework.Listener) {
 	if secure == nil {
 		h.root.Get("spec.tcpproxy").Close("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
@@ -122,7 +127,7 @@ func (h *host) convertTCP(secure *framework.Listener) {
 			field.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
 			break
 		}
-		classOf(child)
+		classOf(child) // only marks the class as read
 		h.included[child], out.Source, field = true, child, child.Get("spec.tcpproxy")
 	}
 	services := field.Get("services").Items()

@@ -1,7 +1,8 @@
-// Package edits carries a person's edits of objects.yaml over to the next run of `headgate migrate`. It is a three-way merge of the
-// file that the last run generated, the file as the person has left it, and the file that this run has generated.
+// Package edits preserves the user's manual edits of objects.yaml when `headgate migrate` runs again. It is a three-way merge of the
+// file that the last run generated ("base"), the edited file ("theirs"), and the file that this run has generated ("ours").
 //
-// If the person and this run have changed the same field, this run wins. The old gateway may have gained a check, which must not be lost.
+// If the user and this run have changed the same field, this run wins. The old gateway may have gained an access check, which must not
+// be lost.
 package edits
 
 import (
@@ -26,11 +27,12 @@ import (
 type Result struct {
 	// Text is the new content of the file.
 	Text []byte
-	// Kept names the objects that the person has changed, added or removed, such as "HTTPRoute shop/web".
+	// Kept names the objects that the user has changed, added or removed, such as "HTTPRoute shop/web".
 	Kept []string
-	// Lost names those whose edits were dropped, because this run has changed the same fields.
+	// Lost names the objects whose edits were dropped, because this run has changed the same fields.
 	Lost []string
-	// ClosedAgain names the routes that the person had opened, and whose edits were dropped because they have a new cause to fail closed.
+	// ClosedAgain names the routes that failed closed until the user edited them. Their edits were dropped, because there is a new reason
+	// to fail closed.
 	ClosedAgain []string
 }
 
@@ -60,13 +62,13 @@ func Keep(lastGenerated, edited, generated []byte, withNewCause []string) (Resul
 	return r, nil
 }
 
-// merge writes one object. The document of a file that lacks the object is the zero value.
+// merge appends the merged version of one object to r.Text. If a file lacks the object, its document is the zero value.
 func (r *Result) merge(name string, base, theirs, ours document) error {
 	text := ours.text
 	switch merged, clean := mergeValues(base.value, theirs.value, ours.value); {
 	case reflect.DeepEqual(theirs.value, ours.value):
 		text = theirs.text // it may have comments
-	case reflect.DeepEqual(theirs.value, base.value):
+	case reflect.DeepEqual(theirs.value, base.value): // not edited
 	case !clean:
 		r.Lost = append(r.Lost, name)
 	case reflect.DeepEqual(merged, theirs.value):
@@ -128,7 +130,7 @@ func (d document) source() string {
 	return name
 }
 
-// opens reports whether an edited object has fewer closed rules than the generated one. Comments do not count.
+// opens reports whether an edited object has fewer rules that fail closed than the generated object. It ignores YAML comments.
 func (d document) opens(generated document) bool {
 	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), framework.ClosedPolicy) }
 	return d.value != nil && closedRules(d.value) < closedRules(generated.value)
@@ -146,7 +148,7 @@ func split(file []byte) (all []document, err error) {
 			return all, nil
 		}
 		d := document{text: bytes.TrimPrefix(text, []byte("---\n"))}
-		if err != nil || yaml.UnmarshalStrict(text, &d.value) != nil { // the error may quote the text
+		if err != nil || yaml.UnmarshalStrict(text, &d.value) != nil { // the parser's error is dropped, because it may quote secrets
 			return nil, fmt.Errorf("document %d is not valid YAML", number)
 		}
 		if d.value == nil {
@@ -180,7 +182,8 @@ func byName(documents []document) map[string]document {
 	return all
 }
 
-// namesInOrder puts the person's own objects first, because they are mostly policies that the routes refer to.
+// namesInOrder returns the output order. Objects that the user has added come first, because they are mostly policies that the routes
+// refer to.
 func namesInOrder(theirs, ours []document) (names []string) {
 	generated := byName(ours)
 	for _, d := range theirs {

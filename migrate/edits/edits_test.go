@@ -8,11 +8,15 @@ import (
 	"headgate/migrate/edits"
 )
 
+// route returns a minimal HTTPRoute as YAML. The filter "not-converted" marks a route that fails closed.
 func route(name, annotation, filters string) string {
 	const format = "---\nkind: HTTPRoute\nmetadata:\n  annotations:\n    dns: %s\n  name: %s\nspec:\n  filters:\n  - %s\n"
 	return fmt.Sprintf(format, annotation, name, filters)
 }
 
+// Each case has the three inputs of the merge: the previously generated file, the user's edited file and the newly generated file.
+// Then come the expected output, and the objects whose edits are kept and lost. Usually the user has replaced "not-converted" by the
+// policy "own". In "the take-over", the new run only changes an annotation, so both changes must survive.
 func TestKeep(t *testing.T) {
 	const policy = "---\n# mine\nkind: EdgePolicy\nmetadata: {name: own}\n"
 	closed, open, other := route("a", "held", "not-converted"), route("a", "held", "own"), route("b", "held", "none")
