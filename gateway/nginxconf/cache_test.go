@@ -7,6 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
+// The cache must return its previous nginx.conf if a change cannot affect the file, and must render again otherwise.
+// A new profile (set of proxy settings) needs a new location, whereas a new hostname does not appear in the file.
 func TestCacheRendersOnlyWhatDiffers(t *testing.T) {
 	var cache Cache
 	var last Config
@@ -30,6 +32,7 @@ func TestCacheRendersOnlyWhatDiffers(t *testing.T) {
 		if want, _ := Render(&m, layout); err != nil || !bytes.Equal(got.Text, want.Text) {
 			t.Fatalf("after %s the cache differs from Render: %v", step.what, err)
 		}
+		// A reused result shares its memory with the previous result.
 		if reused := last.Text != nil && &last.Text[0] == &got.Text[0]; reused != step.reused {
 			t.Errorf("after %s: reused is %t", step.what, reused)
 		}

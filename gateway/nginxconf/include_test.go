@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/snippet/nginxsyntax"
 )
 
+// renderWithIncludes renders a test case with one included file in each nginx context, and parses the result.
 func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 	t.Helper()
 	layout := testLayout()
@@ -30,7 +31,7 @@ func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 	return parsed
 }
 
-// withFilters has the locations that filters ask for.
+// caseWithFilters returns a test case with the kinds of locations that only routes with filters need.
 func withFilters() goldenCase {
 	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
 	routes := []*model.Route{
@@ -45,7 +46,8 @@ func withFilters() goldenCase {
 	}
 }
 
-// A file is tested once, and objects of the cluster add locations later. None of those may repeat a directive of the file.
+// An administrator's include file is validated once, but later routes add new locations that also include it. nginx rejects duplicate
+// directives, so every non-repeatable directive that headgate writes into a location must be forbidden in such a file.
 func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 	repeatable := []string{"include", "set", "if", "proxy_set_header", "grpc_set_header", "fastcgi_param"}
 	seen := 0
@@ -63,7 +65,7 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 			}
 			for _, d := range location.Block {
 				if !slices.Contains(repeatable, d.Name) && checkDirective(LocationContext, d) == nil {
-					t.Errorf("%s: %s is not reserved in locations; add it to reservations", c.name, d.Name)
+					t.Errorf("%s: %s is not reserved in locations; add it to directiveRules", c.name, d.Name)
 				}
 			}
 		})
@@ -73,6 +75,7 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 	}
 }
 
+// Each case has a context, the content of an include file, and a part of the expected error. "" means that the file is valid.
 func TestReservedDirectives(t *testing.T) {
 	for _, c := range []struct {
 		context    Context

@@ -47,12 +47,13 @@ func httpsListener(s string) model.Listener {
 	return model.Listener{Address: netip.MustParseAddrPort(s), Scheme: model.HTTPS, HTTP2: true}
 }
 
+// routeWithProfile returns a route that needs the profile, which is a set of proxy settings with its own nginx location.
 func routeOf(p model.Profile) *model.Route {
 	return &model.Route{Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/"}}, Profile: p}
 }
 
 type goldenCase struct {
-	name   string // of the file in testdata
+	name   string // also names the golden file in testdata
 	model  model.Model
 	layout func(*Layout)
 }
@@ -119,7 +120,7 @@ func overQUIC(addresses ...string) []model.Listener {
 	return listeners
 }
 
-// protocolModel has a route for each protocol and each way of speaking it.
+// protocolModel has a route for each backend protocol, with and without TLS settings and other options.
 func protocolModel(s model.Settings) model.Model {
 	pem := []byte("-----BEGIN CERTIFICATE-----")
 	m := model.Model{
@@ -130,7 +131,7 @@ func protocolModel(s model.Settings) model.Model {
 				ID: "abcdef012345", Certificate: pem, Key: model.Secret("key"), CA: pem, Verify: true, Depth: 3, Name: "b.internal", ServerName: true,
 				Protocols: []string{"TLSv1.2"}, Ciphers: "HIGH:!aNULL",
 			},
-			{ID: "bcdef0123456", CA: pem, Name: "c.internal", ServerName: true}, // asks for a name, verifies nothing
+			{ID: "bcdef0123456", CA: pem, Name: "c.internal", ServerName: true}, // sends SNI without verifying the certificate
 		},
 		FastCGI: []*model.FastCGI{{ID: "cdef01234567", Index: "index.php", Params: []model.FastCGIParam{
 			{Name: "EVIL", Value: `a"b\c';{}#`}, {Name: "SCRIPT_FILENAME", Value: "/var/www/index.php"}, {Name: "SERVER_NAME", Variable: "host"},
@@ -159,7 +160,7 @@ func protocolModel(s model.Settings) model.Model {
 	return m
 }
 
-// bufferModel has sizes and conditions at their ends.
+// bufferModel has extreme buffer sizes and retry conditions.
 func bufferModel() model.Model {
 	h := &model.Host{Name: "a.test"}
 	all := model.RetryError | model.RetryTimeout | model.RetryInvalidHeader | model.Retry500 | model.Retry502 | model.Retry503 | model.Retry504 |
@@ -197,7 +198,7 @@ func TestGolden(t *testing.T) {
 				t.Errorf("the order of the listeners changes the text (%v)", err)
 			}
 			if bytes.Count(config.Text, []byte(config.Generation)) != 1 {
-				t.Errorf("the generation %s does not stand in the text once", config.Generation)
+				t.Errorf("the generation %s does not appear exactly once in the text", config.Generation)
 			}
 			configs[c.name] = string(config.Text)
 		})
@@ -208,7 +209,7 @@ func TestGolden(t *testing.T) {
 	goldenconf.Compare(t, "testdata", configs)
 }
 
-// TestNothingFromObjectsIsWritten: whatever stands in objects, the text stays the same.
+// Strings from Kubernetes objects must never reach nginx.conf. Appending nginx syntax to each of them must leave the file unchanged.
 func TestNothingFromObjectsIsWritten(t *testing.T) {
 	build := func(evil func(string) string) *model.Model {
 		r := routeOf(model.Profile{Buffering: true})
@@ -244,6 +245,8 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 	}
 }
 
+// The daemon decides about reloads by comparing fields of Config. Each case makes one change, and its booleans say which fields must
+// differ.
 func TestFacts(t *testing.T) {
 	base := func() (*model.Model, Layout) {
 		return &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}, testLayout()
@@ -290,6 +293,7 @@ func TestFacts(t *testing.T) {
 		"default profile": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.DefaultProfile.Buffering = true }},
 	} {
 		got := render(c.change)
+		// Each pair is {has changed, should have changed}.
 		for what, changed := range map[string][2]bool{
 			"Listeners":  {!slices.Equal(got.Listeners, was.Listeners), c.listeners},
 			"Profiles":   {!cmp.Equal(got.Profiles, was.Profiles), c.profiles},
@@ -322,12 +326,13 @@ func TestLogPhase(t *testing.T) {
 			t.Fatal(err)
 		}
 		if in := bytes.Contains(config.Text, []byte("log_by_lua_block")); in != c.want || config.LogPhase != c.want {
-			t.Errorf("%s: in the text %v, told %v", name, in, config.LogPhase)
+			t.Errorf("%s: in the text %v, in Config.LogPhase %v", name, in, config.LogPhase)
 		}
 	}
 }
 
-// TestRefusedProfiles: what a profile lacks costs that profile; one that is only kept is left out without a word.
+// A profile with missing or invalid TLS or FastCGI settings must be reported in Refused, without failing the whole file.
+// If that profile is only kept from the running configuration, it must be dropped silently.
 func TestRefusedProfiles(t *testing.T) {
 	good := &model.Identity{ID: "0123456789ab", Verify: true, CA: []byte("ca"), Name: "a.test"}
 	with := func(change func(*model.Identity)) *model.Identity {
@@ -387,7 +392,7 @@ func TestRefusedProfiles(t *testing.T) {
 	}
 }
 
-// TestFilesOfIdentities: each file that the text names is among the files, once, and no other.
+// Config.Files must list exactly the certificate files that nginx.conf references, each once.
 func TestFilesOfIdentities(t *testing.T) {
 	m := protocolModel(testSettings())
 	l := testLayout()
@@ -494,14 +499,14 @@ func FuzzLayoutPath(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// What was accepted stands in quotes, and nothing in it ends them.
+		// An accepted path must be quoted, and must have no character that could end the quotes.
 		if !bytes.Contains(c.Text, []byte(`pid "`+s+`";`)) || strings.ContainsAny(s, "\"'\\;{}$`\n\r") {
 			t.Errorf("%q was written", s)
 		}
 	})
 }
 
-// TestListenersOfOlderProxies: what a proxy cannot is left out of the text, and of the names of the listeners.
+// Features that the installed nginx lacks must appear neither in the file nor in the names of the listeners.
 func TestListenersOfOlderProxies(t *testing.T) {
 	m := &model.Model{Settings: testSettings(), Listeners: append(overQUIC("0.0.0.0:443"), model.Listener{
 		Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP, HTTP2: true,
@@ -509,7 +514,7 @@ func TestListenersOfOlderProxies(t *testing.T) {
 	for _, c := range []struct {
 		http2Directive, http3 bool
 		want                  []string
-		directives            int // "http2 on"
+		directives            int // how often "http2 on" appears
 	}{
 		{false, false, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, 0},
 		{true, false, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, 2},

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// text writes the whole file.
+// renderFile returns the whole nginx.conf. generation is the version hash that the workers report back to the daemon.
 func (c conf) text(generation name) []byte {
 	w := &writer{}
 	w.lines("# Written by headgate. A change here is lost with the next reload.")
@@ -83,8 +83,8 @@ func (c conf) main(w *writer) {
 		w.directive("error_log", c.errorLog, literal("notice"))
 	}
 	w.lines("pcre_jit on;")
-	// A second thread makes libc and the kernel take locks for every request, so the pool is only declared once a route may need
-	// it.
+	// The pool hashes passwords. It is declared only if a route may need it, because with a second thread,
+	// libc and the kernel take locks for every request.
 	if !c.noThreads && c.mayHashPasswords() {
 		w.lines("thread_pool headgate_passwords threads=1;")
 	}
@@ -92,7 +92,7 @@ func (c conf) main(w *writer) {
 
 func tempFolders() []literal { return []literal{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} }
 
-// TempFolders are those that nginx makes in Layout.TempDir.
+// TempFolders returns the subfolders that nginx creates in Layout.TempDir.
 func TempFolders() []string {
 	var names []string
 	for _, kind := range tempFolders() {
@@ -101,7 +101,7 @@ func TempFolders() []string {
 	return names
 }
 
-// base writes the settings that hold for every server, with ingress-nginx's defaults.
+// writeHTTPDefaults writes the settings that apply to every server. They follow the defaults of ingress-nginx.
 func (c conf) base(w *writer) {
 	if c.hasErrorQueue {
 		w.directive("error_log", c.errorQueue, literal("notice"))
@@ -114,7 +114,7 @@ func (c conf) base(w *writer) {
 		onOff("server_tokens", c.http.ServerTokens),
 		"sendfile on;",
 		"request_pool_size 16k;",                 // a proxied request takes several pools of the default size
-		"limit_rate_after $headgate_rate_after;", // read only for a response with a rate
+		"limit_rate_after $headgate_rate_after;", // evaluated only for responses with a bandwidth limit
 		"tcp_nopush on;",
 		"tcp_nodelay on;",
 		"reset_timedout_connection on;",

@@ -1,7 +1,7 @@
 package nginxconf
 
-// outboxes writes the queues to the daemon (outbox.lua). They hold the counts of about 100,000 routes and seconds, and the records
-// of 16,000 requests.
+// declareOutboxes declares the shared dicts in which workers queue data for the daemon (outbox.lua). They have room for about
+// 100,000 per-route, per-second counts, and for the records of 16,000 requests.
 func (c conf) outboxes(w *writer) {
 	if c.settings.RequestMetrics {
 		w.lines("lua_shared_dict headgate_traffic 16m;", "lua_shared_dict headgate_failures 4m;")
@@ -14,7 +14,7 @@ func (c conf) outboxes(w *writer) {
 	}
 }
 
-// tracing writes the settings of tracing.lua.
+// writeTracingSettings adds the settings for tracing.lua to the Lua configuration table in nginx.conf.
 func (c conf) tracing(w *writer) {
 	t := c.settings.Tracing
 	if !t.Enabled {

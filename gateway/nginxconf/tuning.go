@@ -8,7 +8,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// tuning writes what snippets ask of a location. Their texts come through variables, which lua/headgate/filter/snippet fills.
+// writeTuning writes the directives that the nginx snippets of Ingresses need in a location. No text from a snippet is written here.
+// The directives use variables instead, which lua/headgate/filter/snippet fills for each request.
 func (c conf) tuning(w *writer, p profile) {
 	t := p.Tuning
 	c.headerDefaults(w, p)
@@ -33,7 +34,7 @@ func (c conf) tuning(w *writer, p profile) {
 	}
 }
 
-// compression writes where a location differs from globalCompression.
+// writeLocationCompression writes the compression settings in which a location differs from the global settings.
 func (c conf) compression(w *writer, p profile) {
 	t := p.Tuning
 	writeToggle(w, "gzip", t.Gzip)
@@ -42,7 +43,7 @@ func (c conf) compression(w *writer, p profile) {
 	writeNumber(w, "gzip_min_length", t.GzipMinBytes)
 	types := t.GzipTypes.Of(model.GzipTypeWords())
 	if len(types) > 1 {
-		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" }) // nginx would warn that it is always there
+		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" }) // always compressed, so nginx would warn
 	}
 	writeWords(w, "gzip_types", types)
 	writeWords(w, "gzip_proxied", t.GzipProxied.Of(model.GzipProxiedWords()))
@@ -63,14 +64,14 @@ func writeToggle(w *writer, directive literal, t model.Toggle) {
 	}
 }
 
-// writeWords takes constants of package model.
+// writeWords writes the words without quotes, so they must be constants from package model.
 func writeWords(w *writer, directive literal, words []string) {
 	if len(words) > 0 {
 		w.directive(directive, name(strings.Join(words, " ")))
 	}
 }
 
-// headerVariable is where a profile takes the value of a request header from, or nil if rules cannot replace it.
+// headerVariable returns the variable through which a snippet can override a request header, or nil if it cannot.
 func (p profile) headerVariable(h header) value {
 	if variable := model.HeaderVariable(string(h.name)); p.Tuning.Headers && variable != "" {
 		return name("$" + variable)
@@ -78,6 +79,7 @@ func (p profile) headerVariable(h header) value {
 	return nil
 }
 
+// writeHeaderDefaults initializes each of those variables with the header's normal value.
 func (c conf) headerDefaults(w *writer, p profile) {
 	for _, h := range c.peerHeaders() {
 		if variable := p.headerVariable(h); variable != nil {

@@ -2,12 +2,12 @@ package nginxconf
 
 import "headgate/gateway/model"
 
-// uploadCopy is the suffix of a location that differs from its profile only in how it handles request bodies. nginx cannot change
-// that for a single request, so lua/headgate/route/uploads.lua chooses among these copies.
+// uploadCopy is the name suffix of an extra location for large uploads. Each profile (a set of proxy settings) has one normal location.
+// nginx cannot switch body buffering per request, so we write copies that differ only in that, and route/uploads.lua picks one.
 type uploadCopy literal
 
 const (
-	// streamedCopy passes a body on as it arrives, although its profile buffers bodies. It serves those that do not fit on the disk.
+	// streamedCopy forwards a body as it arrives, instead of buffering it. It serves bodies that do not fit on the disk.
 	streamedCopy uploadCopy = "_streamed"
 	// wideCopy also has a large body buffer, which nginx uses as the HTTP/2 flow control window of a streamed body.
 	wideCopy uploadCopy = "_wide"
@@ -19,7 +19,7 @@ const uploadWindowKiB = 1024
 // defaultCopyName stands for "location /" in the names of its copies.
 const defaultCopyName = "headgate"
 
-// uploadCopies returns the copies that a profile needs. Each makes nginx.conf longer, so a profile that buffers gets the wide one
+// uploadCopies returns the copies that a profile needs. Each copy makes nginx.conf longer, so a buffering profile gets wideCopy
 // only if it allows very large bodies.
 func (c conf) uploadCopies(p profile) []uploadCopy {
 	if p.Calls || p.firewall != nil { // ModSecurity needs the whole body
@@ -40,7 +40,7 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	return copies
 }
 
-// asCopy returns the settings of a copy. Name is of no use on the result, because it is a hash of the settings.
+// asCopy returns the settings of a copy. Do not call Name on the result, because it would hash the changed settings.
 func (p profile) asCopy(kind uploadCopy) profile {
 	p.copyOf = p.Name()
 	p.uploadCopy = kind

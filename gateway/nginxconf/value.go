@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// value is an argument of a directive. No type that implements it can hold nginx syntax.
+// value is an argument of an nginx directive. The writer accepts only values, never plain strings, which prevents injection:
+// each implementation is a constant, a number, or validated or escaped text.
 type value interface{ appendTo([]byte) []byte }
 
 // literal is a constant of this package. A string variable does not convert to it implicitly, so a parameter of this type only
@@ -57,7 +58,7 @@ func parsePath(s string) (path, error) {
 	return path{s}, nil
 }
 
-// parseSearchPath reads a list of patterns as Lua has it; an empty one is Lua's built-in list (";;").
+// parseSearchPath validates a ";"-separated Lua search path. An empty list becomes ";;", which means Lua's built-in path.
 func parseSearchPath(patterns string) (path, error) {
 	var all []string
 	for p := range strings.SplitSeq(patterns, ";") {
@@ -78,7 +79,7 @@ func parseSearchPath(patterns string) (path, error) {
 	return path{strings.Join(all, ";")}, nil
 }
 
-// name is a user, a group or a build: letters, digits, "_", "-", ".", not starting with "-".
+// name is a validated word that is written without quotes, such as a user name. parseName accepts letters, digits, "_", "-" and ".".
 type name string
 
 func (n name) appendTo(b []byte) []byte { return append(b, n...) }
@@ -143,7 +144,7 @@ func (j join) appendTo(b []byte) []byte {
 	return b
 }
 
-// writer writes directives, four spaces an indent.
+// writer builds the text of nginx.conf, indenting each level by four spaces.
 type writer struct {
 	buf   []byte
 	depth int

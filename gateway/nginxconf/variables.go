@@ -1,7 +1,9 @@
 package nginxconf
 
-// maps declares the variables. nginx computes a map only when its variable is read. Those that Lua
-// sets are declared here and not by "set", which would run again, and reset them, in subrequests.
+// declareVariables declares headgate's nginx variables. nginx evaluates a map only when its variable is read.
+//
+// `map "" $name { default ...; }` declares a variable that Lua sets. We avoid the set directive, which would run again in subrequests and
+// reset the value. Lua can only set a variable that nginx.conf reads, so dummy maps such as $headgate_declared mention them all.
 func (c conf) maps(w *writer) {
 	w.lines(
 		`# Set by the router for the balancer and the log. The last map only has nginx give an index to what Lua sets or reads.`,
@@ -21,6 +23,8 @@ func (c conf) maps(w *writer) {
 		`# The router sets these where it knows better.`,
 	)
 	c.hostMap(w)
+	// These maps compute request headers. $headgate_upgrade forwards Upgrade only over HTTP/1.1, and never for h2c, which would let a client
+	// bypass routing. $hg_loop is the next CDN-Loop header, and is empty once the request has passed through headgate five times.
 	w.lines(
 		`map "" $hg_id { default $request_id; }`,
 		`map "" $hg_head { default $headgate_host; }`,

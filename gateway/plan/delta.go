@@ -8,19 +8,18 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// Delta is a change of the pushed state. Each list is sorted, so that equal changes are equal bytes.
+// Delta is an update of the configuration in nginx's shared dict. The dict holds bodies, which are JSON values stored under their hash,
+// and pointers, which map a name such as "host/shop.example" to a hash. Each list is sorted, so equal updates encode to equal bytes.
 type Delta struct {
 	// Add are bodies that the dict lacks, by hash.
 	Add []Body
-	// Set are pointers to write, in the order of the contract: upstreams, certificates and settings
-	// before the hosts and SNI names that may refer to them.
+	// Set lists the pointers to write. Upstreams, certificates and settings come before the hosts and SNI names that reference them.
 	Set []Pointer
 	// Delete are pointers to remove after the commit, hosts and SNI names first.
 	Delete []string
 	// Drop are hashes of bodies that no pointer names any more.
 	Drop []string
-	// TooLarge are pointers whose body exceeds luastate.MaxValueBytes. The proxy keeps their old bodies, as with Keep. They do not
-	// count for Empty.
+	// TooLarge lists the pointers whose body exceeds luastate.MaxValueBytes. The proxy keeps their old bodies. Empty ignores this list.
 	TooLarge []string
 }
 
@@ -40,9 +39,10 @@ func (d Delta) Empty() bool {
 	return len(d.Add) == 0 && len(d.Set) == 0 && len(d.Delete) == 0 && len(d.Drop) == 0
 }
 
-// Changes computes the delta that turns a dict with pointers and bodies into state.
+// Changes computes the delta that brings a dict to the given state. pointers and bodies describe the dict's current content:
+// the hash of each pointer, and the length of each body by hash.
 //
-// An object with Keep, or one that is too large, leaves its pointer as it is. If the pointer does not exist, nothing is pushed.
+// An object that has Keep set, or is too large, leaves its pointer unchanged. If that pointer does not exist, nothing is pushed.
 func Changes(pointers map[string]string, bodies map[string]int, state luastate.State) Delta {
 	var d Delta
 	objects := state.Objects()
@@ -108,7 +108,7 @@ func gone(pointers map[string]string, objects []*luastate.Object) []string {
 	return names
 }
 
-// comparePointers puts what is referred to before what refers to it, then orders by name.
+// comparePointers sorts referenced objects before the objects that reference them, and then by name.
 func comparePointers(a, b string) int {
 	if ra, rb := rank(a), rank(b); ra != rb {
 		return ra - rb
@@ -142,7 +142,7 @@ func (d Delta) Records(revision uint64) []luastate.Record {
 	return rs
 }
 
-// Apply updates pointers and bodies in place, as the proxy did when it acknowledged the delta.
+// Apply updates the daemon's view of the dict in place. Call it after the proxy has acknowledged the delta.
 func (d Delta) Apply(pointers map[string]string, bodies map[string]int) {
 	for _, b := range d.Add {
 		bodies[b.Hash] = len(b.Data)

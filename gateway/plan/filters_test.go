@@ -8,11 +8,13 @@ import (
 	"headgate/gateway/plan"
 )
 
+// requiredFilter stands for an access check. Unlike CORS, it is not optional.
 type guard struct{}
 
 func (guard) Kind() string { return "guard" }
 
-// A route that waits for the profile that runs filters does without CORS, but not without access control.
+// A route gets its first filters, which need a new nginx location (Profile.Steps), but the reload is postponed.
+// Until then, the route may be served without CORS, but must be unavailable if it would lack an access check.
 func TestPostponedFilters(t *testing.T) {
 	with := func(filters ...model.Filter) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Filters: filters, Profile: model.Profile{Steps: len(filters) > 0}}}}}}

@@ -6,7 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// ChangedHandshakes lists the hosts whose TLS handshake differs between two configurations, sorted by key.
+// ChangedHandshakes lists the hosts whose client CAs or ciphers differ between two configurations, sorted by key.
+// Such a change needs a reload of nginx.
 func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 	if slices.Equal(applied.Hosts, desired.Hosts) {
 		return nil
@@ -22,6 +23,7 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 		}
 		delete(gone, h.Key())
 	}
+	// The remaining hosts go back to the default handshake.
 	for _, h := range gone {
 		changed = append(changed, model.TLSHost{Name: h.Name, Class: h.Class, Source: h.Source})
 	}
@@ -29,8 +31,8 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 	return changed
 }
 
-// WaitingHandshakes says how hosts are served while the proxy keeps the applied handshakes. Workers answer 503 for a route whose
-// authority they lack.
+// WaitingHandshakes reports, for each changed host, whether it is still served while the reload is postponed.
+// A host that needs a client CA which the running nginx lacks fails closed with 503.
 func WaitingHandshakes(applied, desired model.HostTLS) []Waiting {
 	authorities := map[model.HostKey]string{}
 	for _, h := range applied.Hosts {

@@ -2,7 +2,8 @@ package plan
 
 import "headgate/gateway/luastate"
 
-// changes computes the same as Changes, faster. Few of 25,000 objects differ between two states, and it looks only at those.
+// changes computes the same Delta as the function Changes, but examines only the objects that differ from the previous state.
+// Typically those are a few out of 25,000.
 func (a Applied) changes(next luastate.State) Delta {
 	if !a.Known || a.State.Empty() {
 		return Changes(a.Pointers, a.Bodies, next)
@@ -19,12 +20,12 @@ func (a Applied) changes(next luastate.State) Delta {
 	return s.delta
 }
 
-// merge holds the state of Applied.changes.
+// deltaBuilder collects the updates for nginx's shared dict, in which a pointer (a name) leads to the hash of a JSON body.
 type merge struct {
 	applied Applied
 	delta   Delta
 	added   map[string]struct{} // hashes of delta.Add
-	loose   map[string]struct{} // hashes that a pointer named and does not any more
+	loose   map[string]struct{} // hashes that have lost a pointer
 }
 
 func (s *merge) change(old, next *luastate.Object) {
@@ -54,13 +55,13 @@ func (s *merge) set(o *luastate.Object) {
 }
 
 func (s *merge) remove(o *luastate.Object) {
-	if have, ok := s.applied.Pointers[o.Pointer]; ok { // one that was to be kept may never have been there
+	if have, ok := s.applied.Pointers[o.Pointer]; ok { // an object with Keep may never have been pushed
 		s.delta.Delete = append(s.delta.Delete, o.Pointer)
 		s.loose[have] = struct{}{}
 	}
 }
 
-// drop finds the bodies that no pointer names any more.
+// dropUnusedBodies adds to the delta the bodies that no pointer references any more.
 func (s *merge) drop(next luastate.State) {
 	if len(s.loose) == 0 {
 		return

@@ -2,12 +2,11 @@ package plan
 
 import "headgate/gateway/luastate"
 
-// MaxStateBytes bounds the dict (1 TiB). A larger estimate must be wrong.
+// MaxStateBytes limits the nginx shared dict that holds the routing configuration to 1 TiB. A larger estimate must be wrong.
 const MaxStateBytes = int64(1) << 40
 
-// needBytes estimates the dict that holds the desired state and, at the same time, the bodies that
-// go away with it: the new ones are written before the old ones are dropped. A quarter is added for fragments of
-// the slab, and for the old bodies of objects that are kept.
+// needBytes estimates the dict memory that an update needs. New values (bodies) are written before the old values are dropped,
+// so both must fit. A quarter is added for fragmentation, and for old values that the proxy keeps.
 func needBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 	sum := state.DictBytes()
 	for _, hash := range d.Drop {
@@ -16,8 +15,8 @@ func needBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 	return sum + sum/4
 }
 
-// HeldBytes is the size of a new dict for the state that a log holds (the length of each body by its
-// hash): least, doubled until it fits.
+// DictSizeFor returns the size of a new dict for a saved state: minBytes, doubled until the state fits.
+// pointers maps each name to a hash, and bodies maps each hash to the length of its value.
 func HeldBytes(pointers map[string]string, bodies map[string]int, least int64) int64 {
 	var need int64
 	for pointer := range pointers {
@@ -34,8 +33,8 @@ func HeldBytes(pointers map[string]string, bodies map[string]int, least int64) i
 	return size
 }
 
-// refusedGrowth bounds the growth after a refused push. A dict this many times larger than the estimate was not refused for its
-// size, and doubling it forever would exhaust the host's memory.
+// maxOversizeFactor limits growth after the proxy has rejected an update for lack of memory. If the dict is already this many times
+// larger than the estimate, its size cannot be the cause, and doubling it forever would exhaust the host's memory.
 const refusedGrowth = 8
 
 // stateBytes returns the size that the dict should have: the current one, doubled until the state fits, and doubled once more if

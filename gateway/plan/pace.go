@@ -9,22 +9,24 @@ import (
 )
 
 const (
-	// Turn is the longest wait of new settings whose namespace has used its share of reloads. All waiting settings share one
-	// reload.
+	// MaxReloadDelay is the longest time that a namespace must wait after it has used up its share of reloads.
+	// All postponed changes are then applied in one reload.
 	Turn = 10 * time.Minute
 	// reloadWindow is how long a reload counts against the namespaces that caused it.
 	reloadWindow = time.Hour
 )
 
-// Pace rate-limits the reloads that new settings of Ingresses cause. Each reload leaves a generation of old workers that lives as
-// long as its connections, such as WebSockets. The number of generations is limited, and beyond the limit the oldest connections
-// are cut. Within an hour, a namespace may cause as many lasting generations as there are free places, so alone it gets half.
-// Further reloads wait for a Turn. Without long connections nothing waits. The zero value is ready.
+// ReloadLimiter rate-limits the nginx reloads that namespaces cause by using new profiles (sets of proxy settings).
+//
+// Each reload leaves a generation of old workers, which drains until its last connection, such as a WebSocket, has closed. The number of
+// generations is limited, and beyond that limit the oldest connections are cut. A namespace may reload at once as long as it has caused
+// fewer reloads in the last hour than there are free slots. So one namespace alone can fill half of the slots, and then has to wait.
+// Without long-lived connections, nothing waits. The zero value is ready to use.
 type Pace struct{ caused []caused }
 
 type caused struct {
 	at time.Time
-	by []string // namespaces
+	by []string
 }
 
 // Wait returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
@@ -52,14 +54,14 @@ func (p *Pace) count(namespace string) int {
 	return n
 }
 
-// Note counts a reload for the namespaces that asked for it.
+// Record counts a reload against the namespaces that needed it.
 func (p *Pace) Note(asking []string, now time.Time) {
 	if len(asking) > 0 {
 		p.caused = append(p.caused, caused{now, asking})
 	}
 }
 
-// Asking lists the namespaces whose routes need a profile that the proxy lacks, sorted.
+// NamespacesNeedingReload returns the sorted namespaces whose routes need a profile that the running nginx.conf lacks.
 func Asking(m *model.Model, lacks func(model.Profile) bool) []string {
 	var asking []string
 	eachLacking(m, lacks, func(_, _ int, r *model.Route) { asking = append(asking, r.Source.Namespace) })
@@ -71,14 +73,14 @@ func Asking(m *model.Model, lacks func(model.Profile) bool) []string {
 type Waiting struct {
 	Source model.Source
 	Host   model.HostKey
-	// Served is set if it is served with its previous settings. Otherwise it answers 503.
+	// Served is set if the route is served with its previous settings. Otherwise it responds with 503.
 	Served bool
 }
 
 const waits = "its new settings wait for a reload of nginx"
 
-// Postpone returns a copy of m that needs no profile that the proxy lacks. A route that asks for one keeps its previous profile,
-// and is otherwise as in m. It answers 503 if it had no profile, or if the previous one cannot run its access control.
+// Postpone returns a copy of m that can be served without a reload. A route whose profile nginx lacks keeps its profile from the model
+// before, and gets all its other changes. It responds with 503 if it is new, or if the old profile cannot enforce its access control.
 func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Model, []Waiting) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
@@ -98,21 +100,21 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		if _, inspected := model.FilterOf[inspection.Filter](r.Filters); served && inspected {
 			served = previous.Profile.Firewall == r.Profile.Firewall
 		}
-		if served && r.Profile.BodyFilter { // the filter may keep something in the body from the client
+		if served && r.Profile.BodyFilter { // the filter may remove secrets from the response body
 			served = previous.Profile.BodyFilter
 		}
-		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // the filter and its profile need one another
+		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // Lua-controlled retries and TLS need a matching profile
 			served = previous.Profile.Supervised == r.Profile.Supervised && previous.Profile.Protocol == r.Profile.Protocol
 		}
 		if served && previous.Profile.Protocol != r.Profile.Protocol && previous.Source.Service != r.Source.Service {
 			namespace, _ := previous.Source.ServiceName()
-			served = namespace == r.Source.Namespace // nobody checks the grant for a backend that is no longer named
+			served = namespace == r.Source.Namespace // a former backend in another namespace may have lost its ReferenceGrant
 		}
 		if served {
 			changed.Profile = previous.Profile
 			changed.PeerHost = previous.PeerHost
 			if previous.Profile.Protocol != r.Profile.Protocol {
-				changed.Backends = previous.Backends // the port goes with the protocol
+				changed.Backends = previous.Backends // the new port may not speak the old protocol
 			}
 		} else {
 			changed.Profile = m.Settings.DefaultProfile
@@ -150,7 +152,7 @@ func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *mod
 }
 
 func eachLacking(m *model.Model, lacks func(model.Profile) bool, visit func(host, route int, r *model.Route)) {
-	last := m.Settings.DefaultProfile // neighbours mostly have the same
+	last := m.Settings.DefaultProfile // neighbouring routes usually share a profile, so reuse the last result
 	missing := false
 	for i, h := range m.Hosts {
 		for k, r := range h.Routes {

@@ -7,7 +7,8 @@ import (
 	"headgate/gateway/plan"
 )
 
-// The grant for the former backend may be gone by now, and the route no longer depends on it.
+// A route switches to a gRPC Service, which needs a reload. While that reload is postponed, a route normally keeps its old backend.
+// Here the old backend is in another namespace, whose ReferenceGrant may have been withdrawn, so the route must drop it.
 func TestAWaitingRouteKeepsNoBackendOfAnotherNamespace(t *testing.T) {
 	routeTo := func(service string, profile model.Profile) *model.Model {
 		return &model.Model{Profiles: []model.Profile{profile}, Hosts: []*model.Host{{Routes: []*model.Route{{
@@ -16,8 +17,9 @@ func TestAWaitingRouteKeepsNoBackendOfAnotherNamespace(t *testing.T) {
 		}}}}}
 	}
 	grpc := model.Profile{Protocol: model.ProtocolGRPC}
+	// The arguments are the new model, the old model, and a function that says which profiles nginx lacks.
 	next, _ := plan.Postpone(routeTo("own", grpc), routeTo("b/granted", model.Profile{}), func(p model.Profile) bool { return p == grpc })
 	if r := next.Hosts[0].Routes[0]; len(r.Backends) > 0 {
-		t.Errorf("it sends to %v", r.Backends)
+		t.Errorf("the route still sends requests to %v", r.Backends)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestPace: one namespace that asks for reloads again and again gets half of the places, then a turn each ten minutes; another one need not
-// wait. What waits goes along with whatever is due.
+// Each reload occupies one of eight slots for draining workers. A namespace that keeps requesting reloads gets four at once,
+// and then one every ten minutes. Another namespace does not have to wait, and its reload also applies the postponed changes.
 func TestPace(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	const places = 8
@@ -46,21 +46,28 @@ func TestPace(t *testing.T) {
 		ask("greedy")
 		now = now.Add(time.Second)
 	}
+	// Four reloads at once, one together with "shop", and five or six within the hour.
 	if loads["greedy"] > 4+1+6 || loads["greedy"] < 4+1+5 {
 		t.Errorf("within an hour: %v", loads)
 	}
 	for range 20 {
-		draining = 1 // its workers are about to end: nobody has a connection that lasts
+		draining = 1 // old workers exit quickly, because there are no long-lived connections
 		if wait := ask("greedy"); wait != 0 {
-			t.Errorf("with the places free, it waits for %v", wait)
+			t.Errorf("with free slots, it waits for %v", wait)
 		}
 	}
 }
 
+// nginx lacks two profiles (sets of proxy settings), and the reload is postponed. The routes must then behave as follows:
+//   - /tuned keeps its old buffers, but gets its new backend.
+//   - /secure switches to HTTPS, so it keeps both its old protocol and its old backend.
+//   - /fresh is new, so it is unavailable.
+//   - /usual needs no new profile, and is unaffected.
 func TestPostpone(t *testing.T) {
 	standard, previous, fresh := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
 	https := model.Profile{Protocol: model.ProtocolHTTPS}
 	lacks := func(p model.Profile) bool { return p == fresh || p == https }
+	// MaxBodyBytes stands for any setting that needs no reload. It is 3 in the old model and 5 in the new model.
 	route := func(path string, p model.Profile, backend string) *model.Route {
 		return &model.Route{
 			Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}}, Profile: p, MaxBodyBytes: int64(len(backend)),
@@ -73,7 +80,7 @@ func TestPostpone(t *testing.T) {
 	before := of(nil, route("/tuned", previous, "old"), route("/secure", standard, "old"))
 	m := of([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"), route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
 	if got := fmt.Sprint(Asking(m, lacks)); got != "[n]" {
-		t.Errorf("%s ask for it", got)
+		t.Errorf("the namespaces that need a reload are %s", got)
 	}
 	next, waiting := Postpone(m, before, lacks)
 	var got []string
@@ -85,16 +92,17 @@ func TestPostpone(t *testing.T) {
 		t.Errorf("got  %s\nwant %s\n%+v", strings.Join(got, "; "), want, next.Profiles)
 	}
 	if fmt.Sprint(waiting) != "[{{Ingress n i  } h.test true} {{Ingress n i  } h.test true} {{Ingress n i  } h.test false}]" {
-		t.Errorf("told %v", waiting)
+		t.Errorf("the waiting routes are %v", waiting)
 	}
 	if m.Hosts[1].Routes[0].Profile != fresh {
 		t.Error("the model was changed")
 	}
 	if next, _ = Postpone(m, nil, lacks); next.Hosts[1].Routes[0].Unavailable == "" {
-		t.Error("served with settings that nobody knows")
+		t.Error("a route without a previous version is served")
 	}
 }
 
+// A route that newly needs Lua-controlled TLS to its backend must be unavailable until the reload, whatever its old profile was.
 func TestPushedTLSWaitsClosed(t *testing.T) {
 	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}
 	of := func(p model.Profile) *model.Model {
@@ -107,6 +115,7 @@ func TestPushedTLSWaitsClosed(t *testing.T) {
 	}
 }
 
+// A response body filter may remove secrets, so the route must be unavailable until nginx can run that filter.
 func TestABodyFilterWaitsClosed(t *testing.T) {
 	of := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p}}}}}

@@ -1,5 +1,6 @@
-// Package plan compares the observed state of the proxy with the desired one, and decides what to do: nothing, a push (with its
-// records), or a reload (with its reasons) before the push. It does no I/O. sync/reconcile carries out the plan.
+// Package plan compares the observed state of nginx with the desired state, and decides what to do. Most changes need only a push,
+// which updates a shared dict in the running nginx. Changes to nginx.conf need a reload first.
+// The package does no I/O; sync/reconcile carries out the plan.
 package plan
 
 import (
@@ -45,7 +46,7 @@ func Reasons() []Reason {
 type Applied struct {
 	// Config is the configuration that a worker reported. Without a Generation nothing is known.
 	Config nginxconf.Config
-	// Pointers maps each pointer in the dict to the hash of its body.
+	// Pointers maps each name in the dict, such as "host/shop.example", to the hash of its JSON body.
 	Pointers map[string]string
 	// Bodies maps the hash of each body in the dict to its length in bytes; 0 where only the name is known.
 	Bodies map[string]int
@@ -54,12 +55,12 @@ type Applied struct {
 	// State is the state that Pointers and Bodies reflect, so that Diff only examines what differs from it. With the zero value,
 	// or unless Known is set, Diff examines everything.
 	State luastate.State
-	// Revision is the committed one.
+	// Revision is the number of the last committed push.
 	Revision uint64
-	// LuaBuild is the build of the Lua files that the proxy runs, Schema what they understand.
+	// LuaBuild identifies the Lua files that the proxy runs, and Schema is the version of the data format that they understand.
 	LuaBuild string
 	Schema   int
-	// BootID changes whenever the dict was made again.
+	// BootID changes whenever the dict is recreated.
 	BootID string
 	// StateBytes is the capacity of the dict; 0 when unknown, or when there is none.
 	StateBytes int64
@@ -79,7 +80,7 @@ type Desired struct {
 	StateBytes int64
 }
 
-// Plan is what to do, in this order: reload when Reload is not empty, then push when Push.
+// Plan says what to do: first reload if Reload is not empty, and then push if Push is set.
 type Plan struct {
 	// Reload lists the reasons, each once, in the order of Reasons.
 	Reload []Reason
@@ -87,11 +88,11 @@ type Plan struct {
 	// Applied and Desired say, and more where the state needs it (reason Resize).
 	StateBytes int64
 	Push       bool
-	// Delta is against Applied; after a reload that made the dict again, compute it again (Changes).
+	// Delta is relative to Applied. If a reload recreates the dict, compute it again with Changes.
 	Delta Delta
 }
 
-// Nothing reports that the proxy is as it should be.
+// Nothing reports whether the proxy is already up to date.
 func (p Plan) Nothing() bool { return len(p.Reload) == 0 && !p.Push }
 
 // Diff plans the change from applied to desired. If Applied.Known is false, the delta is computed against whatever Applied holds,
@@ -136,7 +137,7 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 // no longer used: they cost nothing until the next reload.
 func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 	if maps.Equal(applied.Profiles, desired.Profiles) {
-		return false, false // without hashing the name of each
+		return false, false // a shortcut, because Profile.Name is expensive
 	}
 	known := map[model.IdentityID]bool{"": true}
 	of := map[string]model.IdentityID{}
