@@ -16,7 +16,7 @@ func has(r *compose.Result, reason problem.Reason) bool {
 	return slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Reason == reason })
 }
 
-// repeat joins count copies of a format, each with its own number.
+// repeat formats the numbers 0 to count-1, and joins the results with commas.
 func repeat(count int, format string) string {
 	var all []string
 	for i := range count {
@@ -30,6 +30,8 @@ func rules(host string, paths int) string {
 	return fmt.Sprintf("rules: [{host: %s, http: {paths: [%s]}}]", host, repeat(paths, path))
 }
 
+// After headgate's default IngressClass is deleted, the two existing Ingresses are still served, with warnings.
+// An Ingress without a class that is created later is not served.
 func TestIngressesOutliveTheirClass(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Apply("IngressClass headgate", `{metadata: {annotations: {ingressclass.kubernetes.io/is-default-class: "true"}},
@@ -51,6 +53,7 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 	}
 }
 
+// The limit for aliases times paths is 32,768, which is 256 × 128. Above it, only the main host is served.
 func TestAliasesTimesPathsAreLimited(t *testing.T) {
 	for paths, wantHosts := range map[int]int{128: 257, 129: 1, 3000: 1} {
 		w := composetest.NewWorld()

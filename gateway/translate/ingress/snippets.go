@@ -19,7 +19,9 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// snippetsOf returns the snippets and typed annotations of the Ingress as its author wrote it.
+// snippetsOf returns the snippet annotations of the original Ingress. A snippet is raw nginx configuration, as in ingress-nginx.
+// headgate never pastes it into nginx.conf, but translates it into settings and rules.
+// The result also carries the "typed" annotations, which are headgate's structured replacements for common snippets.
 func (in *parser) snippetsOf() snippet.Ingress {
 	all, prefix := ingressOf(in.Claim).Annotations, in.reader.annotations.Prefix()
 	return snippet.Ingress{
@@ -28,13 +30,14 @@ func (in *parser) snippetsOf() snippet.Ingress {
 	}
 }
 
-// restrictsBySnippet is for canaries, whose own snippets are not served.
+// restrictsBySnippet reports whether the Ingress's snippets may restrict access. It is used for canaries, whose snippets are not applied.
 func (in *parser) restrictsBySnippet() bool {
 	result := new(snippet.Translator).Translate(in.snippetsOf())
 	return result != nil && (result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes }))
 }
 
-// translateSnippets lays the settings of the snippets over in.values, and keeps the rest for addSnippets.
+// translateSnippets translates the snippets. Directives that equal an annotation are merged into in.values.
+// The remaining rules are kept in in.snippets, for addSnippets.
 func (in *parser) translateSnippets() {
 	if in.isCanary {
 		return
@@ -65,7 +68,7 @@ func (in *parser) translateSnippets() {
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.Engine == "on" {
 		firewall.Block = true
-		in.Guards += " blocking"
+		in.Guards += " blocking" // Guards is a fingerprint of all access checks of the Ingress
 	}
 	annotations.Put(v, firewall)
 }
@@ -74,7 +77,8 @@ func (in *parser) annotated(name string) bool {
 	return ingressOf(in.Claim).Annotations[in.reader.annotations.Prefix()+name] != ""
 }
 
-// literalPaths returns nil if the Ingress may serve others too.
+// literalPaths lists the paths of an Ingress that has snippets. It returns nil if the list would be incomplete,
+// because the Ingress has a default backend or a path that may be a regular expression.
 func (in *parser) literalPaths() []string {
 	if !in.annotated(snippet.Server) && !in.annotated(snippet.Configuration) || in.src.Spec.DefaultBackend != nil {
 		return nil
@@ -99,6 +103,7 @@ func (in *parser) fullName(source string) string {
 	return in.reader.annotations.Prefix() + source
 }
 
+// noteFinding reports a finding of the snippet translator as a problem or a warning. If f.Closes is set, the Ingress fails closed.
 func (in *parser) noteFinding(f snippet.Finding) {
 	field := annotations.Field(in.fullName(f.Source))
 	message := "annotation " + in.fullName(f.Source) + ": " + f.Message
@@ -121,6 +126,8 @@ func (in *parser) noteFinding(f snippet.Finding) {
 	}
 }
 
+// applySetting applies a directive that is equivalent to an annotation. If the Ingress also has that annotation,
+// the annotation wins, except for proxy-ssl-verify.
 func (in *parser) applySetting(s snippet.Setting) {
 	f := snippet.Finding{Source: s.Source, Global: s.Global}
 	if in.annotated(s.Annotation) && s.Annotation != proxySSLVerify {
@@ -156,7 +163,8 @@ func (in *parser) applySetting(s snippet.Setting) {
 	}
 }
 
-// peerName resolves "$host" to the first host of the Ingress, if all are plain names. Each name needs a pool of connections.
+// peerName resolves a variable such as "$host" in proxy_ssl_name to the first host of the Ingress. That works only if every rule has
+// a fixed host name, because each backend server name needs its own connection pool. Otherwise the value is returned unchanged.
 func (in *parser) peerName(value string) (name string, ofHost bool) {
 	rules := in.src.Spec.Rules
 	ofHost = len(rules) > 0 && slices.Contains([]string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}, value)
@@ -169,7 +177,7 @@ func (in *parser) peerName(value string) (name string, ofHost bool) {
 	return rules[0].Host, true
 }
 
-// addSnippets comes after all other filters.
+// addSnippets adds the filter that runs the snippets' rules. Call it after all other filters have been added.
 func (in *parser) addSnippets() {
 	s := in.snippets
 	if s == nil || len(s.Rules.Summary) == 0 && !s.Rules.Routes {
@@ -185,7 +193,7 @@ func (in *parser) addSnippets() {
 	if filter.Add(in.filters, f); f.Restricts {
 		in.filters.Checks = append(in.filters.Checks, f)
 	}
-	// Rules can also let clients past the other guards: by an answer, or with satisfy.
+	// The rules also count as an access check if they can bypass other checks, by sending a response or through "satisfy any".
 	if s.Rules.Restricts || in.Guards != "" && (s.Rules.Routes || basicauth.SatisfiesAny(&in.values)) {
 		guard := " rules " + f.ID
 		in.Guards += guard

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/problem"
 )
 
+// readTLS translates spec.tls of an Ingress. Hosts that are invalid, or that no rule serves, are ignored with a warning.
 func (in *parser) readTLS() {
 	var sections []claim.TLS
 	for i := range in.src.Spec.TLS {
@@ -27,7 +28,7 @@ func (in *parser) readTLS() {
 				section.Hosts = append(section.Hosts, name)
 			}
 		}
-		// An entry whose hosts are all unusable must not turn into one for every host.
+		// An entry without hosts applies to every host. So set an entry aside if all of its hosts were ignored.
 		if len(section.Hosts) == 0 && len(src.Hosts) > 0 {
 			in.Listener.Spare = append(in.Listener.Spare, section)
 			continue
@@ -35,10 +36,10 @@ func (in *parser) readTLS() {
 		sections = append(sections, section)
 	}
 	in.Listener.SetTLS(sections)
-	in.Listener.ACME = in.reader.ACME.Wish(in.Claim, in.src.Annotations)
+	in.Listener.ACME = in.reader.ACME.Wish(in.Claim, in.src.Annotations) // whether the Ingress asks for automatic certificates
 }
 
-// servesCovered reports whether the Ingress has a rule for the name, or for one under the wildcard.
+// servesCovered reports whether a rule or an alias of the Ingress matches the TLS host name, which may be a wildcard.
 func (in *parser) servesCovered(name model.HostName) bool {
 	if in.Host(name.In(in.Class)) != nil || in.aliases[name] || slices.ContainsFunc(in.values.Aliases.Entries, name.Covers) {
 		return true

@@ -17,15 +17,20 @@ import (
 	"headgate/gateway/translate/services"
 )
 
+// These tests cover the allocation of addresses to LoadBalancer Services. applyLoadBalancer takes a name, annotations and spec fields.
+// expect takes the served ports, followed by a fragment of each expected problem. "x .1:25" means that Service x is served on
+// 192.0.2.1:25.
+// newLAN has the pool 192.0.2.1 to 192.0.2.3, and headgate's loadBalancerClass is "us". A lease is the allocation for one Service.
 func TestAnAddressIsServedOnceItIsInTheStatus(t *testing.T) {
 	c := newLAN(t)
 	c.balancer("x", "", "")
 	r := c.build()
 	c.equal([]any{r.Leases[0].Assigned, r.Model.Streams, r.Model.ServiceAddresses}, "[[{192.0.2.1 lan }] [] []]")
-	c.balancer("late", "", "loadBalancerIP: 192.0.2.1") // while the write is on its way
+	c.balancer("late", "", "loadBalancerIP: 192.0.2.1") // asks for the address before the status of x is written
 	c.equal(c.expect("x .1:25", "late: 192.0.2.1 belongs to Service a/x").ServiceAddresses, "[{192.0.2.1 lan }]")
 }
 
+// A Service keeps its address when it requests an impossible one, when its pool is removed, and when a new edge host starts.
 func TestAddressesStay(t *testing.T) {
 	c := newLAN(t)
 	for _, name := range []string{"p", "q", "r"} {
@@ -52,10 +57,12 @@ func TestAddressesStay(t *testing.T) {
 	c.expect(all, "in no pool any more", "in no pool any more", "in no pool any more")
 	c.balancer("p", "headgate.io/address-pool: new", "")
 	c.settle()
-	c.builder = compose.New(c.options) // a host that joins
+	c.builder = compose.New(c.options) // a new edge host, without saved state
 	c.expect("r .1:25, q .3:25, p .64:25", "q: ", "r: ")
 }
 
+// headgate leaves a Service without a class alone if its status shows a host name, a node's address or an address outside the pools.
+// It adopts an address from its own pool, and never allocates an address that is in use.
 func TestOtherControllers(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9"))
 	c.apply("Node", "/n1", "", "status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}")
@@ -75,6 +82,7 @@ func TestOtherControllers(t *testing.T) {
 	c.expect("ours .3:25")
 }
 
+// A Service already has an IPv4 address from another controller. It gets an IPv6 address only if it requires or names one.
 func TestAnAdoptedStatusIsWrittenOnlyOnRequest(t *testing.T) {
 	const both = "ipFamilies: [IPv4, IPv6], ipFamilyPolicy: "
 	for _, wish := range []struct{ annotation, policy, want string }{
@@ -140,6 +148,7 @@ func TestDualStack(t *testing.T) {
 	c.expect("p .1:25, r .2:25, p [2001:db8::1]:25", "q: no IPv6 address is free")
 }
 
+// The pool overlaps with the edge's own addresses. A Service may use free ports of a virtual IP, but never an edge host's own address.
 func TestAddressesOfTheEdge(t *testing.T) {
 	c := newLAN(t)
 	c.options.VIPs, c.options.OwnAddresses = addresses("192.0.2.1"), addresses("192.0.2.2")
@@ -151,7 +160,7 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	problems := []string{"belongs to an edge host", "vip: the gateway serves http on port 80", "belongs to ConfigMap n/tcp"}
 	c.equal(c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...).ServiceAddresses, "[{192.0.2.3 lan }]")
 
-	// A Service is recreated before this host has let go of its address.
+	// A Service is recreated while its old address is still configured on this host. It must get that address again.
 	c.builder.RefuseAddresses(addresses("192.0.2.1", "192.0.2.2", "192.0.2.3"), nil, nil)
 	c.set("Service", "any", nil)
 	c.settle()
@@ -159,6 +168,8 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
 }
 
+// Without a status to write to, addresses are chosen by hash. They must not depend on the order of creation, or change when the pool
+// grows.
 func TestWithoutAStatus(t *testing.T) {
 	served := func(size string, names ...string) *cluster {
 		c := newCluster(t, pool("lan", "192.0.2.0/"+size))
@@ -180,8 +191,10 @@ func TestWithoutAStatus(t *testing.T) {
 	c.equal(c.build().Leases, fmt.Sprint(before))
 }
 
-// Whatever is edited, and whichever writes of the status get through: a host without memory serves the same, nobody loses an address
-// without asking for another, and none is given to a stranger while it is taken.
+// This property test makes random edits, and drops some status writes. Three things must always hold:
+//   - A new edge host without saved state serves the same as the running host.
+//   - A Service loses its address only if it requests a different one.
+//   - Only Services with the same sharing key have the same address.
 func TestHostsAgree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.3"))
@@ -226,6 +239,7 @@ func TestHostsAgree(t *testing.T) {
 	})
 }
 
+// An Ingress's auth-url points at an address that is later allocated to a Service. The Ingress must then report the loop.
 func TestHostsLearnOfANewAddress(t *testing.T) {
 	c := newLAN(t)
 	c.options.Sources = append(c.options.Sources, ingress.Source{WatchWithoutClass: true})

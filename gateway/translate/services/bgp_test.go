@@ -6,6 +6,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// headgate reads MetalLB's BGP objects from the namespace "metallb", and ignores those of tenants. This test adds the missing objects one
+// at a time. expect takes the served ports, followed by a fragment of each expected problem.
+// "web .8:25" means that the Service web is served on 192.0.2.8:25.
 func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c := newCluster(t)
 	c.apply("IPAddressPool", "metallb/public", "", "spec: {addresses: [192.0.2.8/29], avoidBuggyIPs: true}")
@@ -28,7 +31,7 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.equal([]any{len(plan.Peers), peer.Address, string(peer.Password), peer.BFD}, "[1 10.0.0.1:179 sesame {300ms 50ms 3}]")
 	c.equal(plan.Routes("edge1", "tor", addresses("192.0.2.8")), "map[192.0.2.8/29:1:2:3 65535:65281 localPref=50]")
 
-	// What cannot be done as it is written is left out, and costs nothing else.
+	// Objects with unsupported settings are reported and ignored. The rest of the BGP configuration does not change.
 	c.apply("BGPAdvertisement", "metallb/some", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
 	c.apply("BGPAdvertisement", "metallb/wide", "", "spec: {aggregationLength: 0}")
 	c.apply("BGPPeer", "metallb/rack", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.2, nodeSelectors: [{matchLabels: {rack: a}}]}")
@@ -50,11 +53,11 @@ func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
 	plan := c.expect("web .8:25").Peering
 	c.equal([]any{plan.AddsToARP(address), len(plan.Peers)}, "[true 1]")
 
-	// MetalLB would not route this Service, so it stays on the link.
+	// The BGPAdvertisement does not select this Service. As in MetalLB, it is then announced only on layer 2.
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
 	c.equal(c.expect("web .8:25", "leave out Services of the pool's L2Advertisement").Peering.Empty(), "true")
 
-	// MetalLB would route it, although the L2Advertisement is for other Services.
+	// As in MetalLB, the Service is announced by BGP even if the L2Advertisement selects other Services.
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.apply("L2Advertisement", "metallb/l2", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
 	c.equal(c.expect("web .8:25").Peering.AddsToARP(address), "true")

@@ -18,12 +18,15 @@ import (
 	"headgate/gateway/translate/services"
 )
 
+// failer is the part of testing.TB that rapid.T also implements.
 type failer interface {
 	Helper()
 	Fatalf(string, ...any)
 }
 
-// cluster plays the API server and the status writer for a Builder. Objects are named "name" in namespace "a", or "namespace/name".
+// cluster is the test fixture. It fakes the API server and the status writer around a compose.Builder, which computes what headgate
+// serves.
+// An object is named "namespace/name", or just "name" in the namespace "a".
 type cluster struct {
 	t       failer
 	options compose.Options
@@ -71,9 +74,10 @@ func newCluster(t failer, pools ...ipam.Pool) *cluster {
 	return c
 }
 
+// newLAN returns a cluster with one pool of three addresses.
 func newLAN(t *testing.T) *cluster { return newCluster(t, pool("lan", "192.0.2.1-192.0.2.3")) }
 
-// restart goes on with the present options, and with what last-good.json would hold.
+// restart simulates a restart of the daemon. The new Builder gets the current options and the state that would be saved to disk.
 func (c *cluster) restart() {
 	var kept compose.Kept
 	text, _ := json.Marshal(c.builder.LastGood())
@@ -84,7 +88,7 @@ func (c *cluster) restart() {
 	c.builder.Remember(kept)
 }
 
-// apply keeps the age and the status of an object that exists.
+// apply creates or updates an object from YAML fragments. An existing object keeps its creation time and its load balancer status.
 func (c *cluster) apply(kindName, name, metadata, body string) {
 	c.t.Helper()
 	kind, _ := snapshot.KindNamed(kindName)
@@ -107,11 +111,13 @@ func (c *cluster) apply(kindName, name, metadata, body string) {
 	c.set(kindName, name, o)
 }
 
+// set stores an object, or deletes it if o is nil.
 func (c *cluster) set(kindName, name string, o snapshot.Object) {
 	kind, _ := snapshot.KindNamed(kindName)
 	kind.Patch(&c.objects, map[snapshot.Key]snapshot.Object{keyOf(name): o})
 }
 
+// balancer applies a Service of type LoadBalancer. Unless spec has ports, it gets port 25.
 func (c *cluster) balancer(name, annotations, spec string) {
 	c.t.Helper()
 	if !strings.Contains(spec, "ports:") {
@@ -132,6 +138,7 @@ func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
 	c.set("Service", name, &s)
 }
 
+// publish writes the assigned addresses into a Service's status, unless they are already served. It reports whether it wrote.
 func (c *cluster) publish(l ipam.Lease) bool {
 	if fmt.Sprint(l.Assigned) == fmt.Sprint(l.Served) {
 		return false
@@ -142,6 +149,7 @@ func (c *cluster) publish(l ipam.Lease) bool {
 
 func (c *cluster) build() *compose.Result { return c.builder.Build(new(c.objects), time.Time{}) }
 
+// settle builds and writes statuses until nothing changes.
 func (c *cluster) settle() *compose.Result {
 	for range 10 {
 		r, written := c.build(), false
@@ -156,7 +164,8 @@ func (c *cluster) settle() *compose.Result {
 	return nil
 }
 
-// expect compares the streams, as "name .1:25", and looks for a text in each problem.
+// expect checks the served ports and the problems after settling. In streams, "x .1:25" means that x is served on 192.0.2.1:25.
+// UDP ports end in "/udp", and ports without a backend in " refused". Each problem must contain the corresponding text.
 func (c *cluster) expect(streams string, problems ...string) *model.Model {
 	c.t.Helper()
 	r := c.settle()

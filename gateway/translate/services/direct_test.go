@@ -13,6 +13,9 @@ const localPolicy = "externalTrafficPolicy: Local"
 
 var smtp = forward.Key{Address: netip.MustParseAddrPort("192.0.2.1:25"), Transport: model.TCP}
 
+// newDirectLAN returns a cluster with two nodes and with direct server return (DSR) enabled. With DSR, the edge forwards packets
+// to the nodes unchanged, so pods see the client IP. The process that forwards them reports in a forward.Verdict whether DSR can work.
+// In expected strings, "x .1:25" means that Service x is served on 192.0.2.1:25.
 func newDirectLAN(t *testing.T) *cluster {
 	c := newLAN(t)
 	c.options.DirectReturn = true
@@ -24,6 +27,7 @@ func newDirectLAN(t *testing.T) *cluster {
 	return c
 }
 
+// DSR starts in two steps: a Ready verdict requests ipMode VIP for the address, and DSR is on once the Service's status has that mode.
 func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c := newDirectLAN(t)
 	c.balancer("x", "", localPolicy)
@@ -43,6 +47,7 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	step(forward.Verdict{Ready: true}, "[192.0.2.1]", true)
 	step(forward.Verdict{}, "[192.0.2.1]", true)
 	step(forward.Verdict{Obstacle: "of a subnet"}, "[]", false, "192.0.2.1 is served without direct return, because of a subnet")
+	// Each node is weighted by its number of ready pods. Terminating pods count only if no pod is ready.
 	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
 
 	const terminating = "conditions: {ready: false, serving: true, terminating: true}"
@@ -71,6 +76,7 @@ func newDirectService(t *testing.T) *cluster {
 	return c
 }
 
+// statusVIP is a status whose address has ipMode VIP.
 var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), Ours: true}
 
 func TestFailingNodesAreReported(t *testing.T) {
@@ -139,6 +145,7 @@ func TestDirectReturnOnASharedAddress(t *testing.T) {
 
 func TestDirectReturnIsRefused(t *testing.T) {
 	c := newDirectLAN(t)
+	// Each case is {annotations, spec, expected problem}.
 	for _, try := range [][3]string{
 		{"headgate.io/direct-return: 'false'", localPolicy, "pods do not see the addresses of clients"},
 		{"headgate.io/direct-return: 'true'", "", "direct return needs spec.externalTrafficPolicy: Local"},

@@ -1,5 +1,6 @@
-// Package services has the sources of TCP and UDP services: Services of type LoadBalancer, and the ConfigMaps tcp-services and
-// udp-services of ingress-nginx. It turns each object into a claim; addresses, conflicts and backends are left to gateway/compose.
+// Package services translates the two sources of TCP and UDP services: Services of type LoadBalancer, and the ConfigMaps tcp-services
+// and udp-services of ingress-nginx. Each object becomes a claim, which describes the addresses and ports ("streams") that it asks for.
+// gateway/compose later allocates the addresses, and resolves conflicts and backends.
 package services
 
 import (
@@ -16,7 +17,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Kind is the kind of the claims of LoadBalancers.
+// Kind is the Kubernetes kind that LoadBalancers reads.
 const Kind = "Service"
 
 // LoadBalancers is the claim.Source of Services of type LoadBalancer.
@@ -32,7 +33,7 @@ func (LoadBalancers) Kind() string { return Kind }
 // NewReader implements claim.Source.
 func (l LoadBalancers) NewReader() claim.Reader { return &serviceReader{LoadBalancers: l} }
 
-// serviceReader keeps no last good versions: a mistake in a Service costs only its field.
+// serviceReader implements claim.Reader. It keeps no last good versions, because an invalid field does not invalidate the whole Service.
 type serviceReader struct {
 	LoadBalancers
 	last []*snapshot.Service
@@ -73,11 +74,12 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		Kind: Kind, Meta: &s.Meta, Object: object{"Services", "spec.ports", lb.Class},
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
-	// Without a class, the status may be that of another installation of headgate.
+	// If the Service has no class, another headgate installation may have written its status.
 	c.Addresses.Status.Ours = lb.Status.Ours && lb.Class != ""
 	readWish(c, s)
 	c.Addresses.Families = withoutPreferred(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
 	readSourceRanges(c, lb)
+	// A draft is a newer manifest of the Service that has a mistake. Allow only the clients that both versions allow.
 	if draft, has := s.Draft.(*snapshot.Service); has && draft.LoadBalancer != nil {
 		newest := &claim.Claim{Kind: Kind, Meta: &s.Meta}
 		readSourceRanges(newest, draft.LoadBalancer)
@@ -98,7 +100,8 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 	return c
 }
 
-// familiesOf fills in for a manifest what the API server would.
+// familiesOf returns the IP families of a Service. For a manifest file without ipFamilies, it supplies the default, as an API server
+// would.
 func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
 	switch {
 	case len(s.Families) > 0:
@@ -111,8 +114,8 @@ func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
 	return []snapshot.Family{snapshot.IPv4}
 }
 
-// withoutPreferred leaves out a family that another controller has not given and that the Service only prefers: that is no reason to
-// overwrite its status.
+// withoutPreferred handles a Service that has one address from another controller. If the second IP family is only preferred, and not
+// required or explicitly requested, it is dropped, so that headgate need not overwrite that controller's status.
 func withoutPreferred(families []snapshot.Family, lb *snapshot.LoadBalancer, wanted []netip.Addr) []snapshot.Family {
 	if lb.Status.Ours || lb.RequireDualStack || len(lb.Status.Addresses) != 1 {
 		return families
@@ -124,6 +127,7 @@ func withoutPreferred(families []snapshot.Family, lb *snapshot.LoadBalancer, wan
 	return []snapshot.Family{given}
 }
 
+// readWish reads which address or pool a Service requests, from its annotations and from spec.loadBalancerIP.
 func readWish(c *claim.Claim, s *snapshot.Service) {
 	wish := c.Addresses
 	fail := func(field string, err error) {
@@ -180,7 +184,7 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 	for i, text := range texts {
 		if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
 			allowed = append(allowed, p)
-		} else if len(allowed) == i { // the first one
+		} else if len(allowed) == i { // report only the first invalid range
 			c.Problems = append(c.Problems, c.Problem(field, problem.InvalidSourceRange,
 				problem.Quote(text)+" is not a CIDR; write one such as 192.0.2.0/24; until then only clients in the valid ranges may connect"))
 		}

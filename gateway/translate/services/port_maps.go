@@ -15,7 +15,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// PortMaps is the claim.Source of the ConfigMaps tcp-services and udp-services. A key without a name stands for none.
+// PortMaps names the ConfigMaps tcp-services and udp-services of ingress-nginx, which map ports to Services, as in "5432": "shop/db:5432".
+// A key with an empty name is not configured. PortMaps implements claim.Source: it translates each ConfigMap into a claim,
+// which lists the ports ("streams") to forward.
 type PortMaps struct {
 	TCP snapshot.Key `json:"TCP"`
 	UDP snapshot.Key `json:"UDP"`
@@ -41,7 +43,7 @@ func (p PortMaps) keys() []snapshot.Key {
 	return slices.DeleteFunc(slices.Compact(keys), func(k snapshot.Key) bool { return k.Name == "" })
 }
 
-// pairOf returns the pair of ConfigMaps that one belongs to.
+// pairOf returns the TCP and UDP pair that contains the given ConfigMap.
 func (p PortMaps) pairOf(key snapshot.Key) ClassPortMaps {
 	for _, class := range p.Classes {
 		if class.TCP == key || class.UDP == key {
@@ -59,7 +61,7 @@ func (p PortMaps) NewReader() claim.Reader {
 type portReader struct {
 	PortMaps
 	last map[snapshot.Key]*snapshot.ConfigMap
-	// good has the last good value of each entry, so that a mistake in one neither closes its port nor holds up the others.
+	// lastGood holds the last valid value of each entry, so that a mistake neither closes that entry's port nor blocks the other entries.
 	good map[snapshot.Key]*snapshot.ConfigMap
 }
 
@@ -68,7 +70,7 @@ func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 		next := s.ConfigMap(key)
 		last, seen := r.last[key]
 		switch r.last[key] = next; {
-		case seen && next == last:
+		case seen && next == last: // unchanged
 		case next != nil:
 			change(claim.Key{Kind: r.Kind(), Key: key}, r.claimOf(next))
 		default:
@@ -83,6 +85,7 @@ func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 
 func (*portReader) Owns(_, _ *claim.Claim) (bool, []problem.Problem) { return true, nil }
 
+// Keep exports the last valid entries, so that Restore can import them after a restart.
 func (r *portReader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	into.PortMaps = slices.SortedFunc(maps.Values(r.good), func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) })
 }
@@ -100,6 +103,7 @@ func (r *portReader) emptyClaim(meta *snapshot.Meta) *claim.Claim {
 	return &claim.Claim{Kind: r.Kind(), Meta: meta, Object: object{plural: "ConfigMaps", ports: "data"}}
 }
 
+// claimOf translates a ConfigMap. An invalid entry keeps its last valid value, if it has one.
 func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	c := r.emptyClaim(&in.Meta)
 	data := in.Data
@@ -130,6 +134,7 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	return c
 }
 
+// add adds a stream as TCP, as UDP, or as both if the same ConfigMap is configured for both protocols.
 func (r *portReader) add(c *claim.Claim, stream claim.Stream) {
 	pair := r.pairOf(c.Meta.Key)
 	stream.Class = pair.Class
@@ -148,7 +153,8 @@ func (r *portReader) add(c *claim.Claim, stream claim.Stream) {
 
 var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z0-9-]{1,63})(?i::(PROXY)?(?::(PROXY)?)?)?$`)
 
-// parseEntry reads "namespace/service:port[:PROXY[:PROXY]]". The first PROXY expects a header, and the second sends one. Field is always set.
+// parseEntry parses a value of the form "namespace/service:port[:PROXY[:PROXY]]". The first PROXY accepts the PROXY protocol from clients,
+// and the second sends it to the backend. The result's Field is set even after an error.
 func parseEntry(key, value string) (claim.Stream, error) {
 	s := claim.Stream{Field: "data[" + key + "]", On: claim.OnListeners, OnlyWithPeers: true}
 	port, err := strconv.ParseUint(key, 10, 16)
@@ -168,7 +174,7 @@ func parseEntry(key, value string) (claim.Stream, error) {
 	}
 	s.Options.AcceptProxy = parts[4] != ""
 	if parts[5] != "" {
-		s.Options.SendProxy = 1
+		s.Options.SendProxy = 1 // the PROXY protocol version
 	}
 	return s, nil
 }

@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// peers returns the endpoint addresses of each upstream.
 func peers(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 	all := map[model.UpstreamID][]netip.AddrPort{}
 	for u := range m.Upstreams.All() {
@@ -20,6 +21,10 @@ func peers(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 	return all
 }
 
+// A dual-stack Service gets one upstream for each protocol and IP family.
+//
+// In this file, applyLoadBalancer takes a name, annotations and spec fields. expect takes the served ports, followed by a fragment of
+// each expected problem. "x .1:53" means that Service x is served on 192.0.2.1:53.
 func TestUpstreams(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1", "2001:db8::1"))
 	const spec = "ipFamilies: [IPv4, IPv6], sessionAffinity: ClientIP, ports: [{name: t, port: 53}, {name: u, port: 53, protocol: UDP}]"
@@ -29,6 +34,7 @@ func TestUpstreams(t *testing.T) {
 	c.endpoints("x6", "x", ports, "{addresses: ['fd00::1']}")
 	before := c.expect(streams)
 	c.equal(peers(before), "map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
+	// The UDP upstream is health-checked on the TCP port, and has the default affinity timeout.
 	c.equal([]any{before.Upstreams.Slice()[2].Check.Port, before.Upstreams.Slice()[2].ClientIP}, "[1 3h0m0s]")
 
 	c.balancer("x", "", spec+", publishNotReadyAddresses: true")
@@ -68,6 +74,7 @@ func TestSourceRanges(t *testing.T) {
 	}
 }
 
+// An invalid annotation makes the TCP port reject connections, unless there are earlier valid annotations to fall back to.
 func TestOptions(t *testing.T) {
 	c := newLAN(t)
 	const ports = "ports: [{port: 25}, {port: 25, protocol: UDP}, {port: 9, protocol: SCTP}]"
@@ -80,6 +87,7 @@ func TestOptions(t *testing.T) {
 	c.equal([]any{s[0].SendProxy, s[0].AcceptProxy, s[0].Retry, s[0].AccessLog, s[0].Upstream, s[1].InKernel()}, "[2 true true true a/x/25#tcp true]")
 }
 
+// This tests the tcp-services and udp-services ConfigMaps. Port 22 is reserved for the edge host, and nginx uses port 80.
 func TestPortMaps(t *testing.T) {
 	c := newCluster(t)
 	c.apply("Service", "db", "", "spec: {ports: [{name: sql, port: 5}, {name: dns, port: 6, protocol: UDP}]}")
@@ -108,6 +116,7 @@ func TestPortMaps(t *testing.T) {
 	c.expect("udp 0.0.0.0:80/udp", "does not exist")
 }
 
+// A namespace is limited to one load balancer here, and to 256 ports with an access log. Namespace b must not be affected.
 func TestBoundsOfANamespace(t *testing.T) {
 	c := newLAN(t)
 	c.options.Addresses.PerNamespace = 1
