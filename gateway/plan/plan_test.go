@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
+// newObject returns one entry of nginx's shared dict. There, a pointer (a name such as "host/a") leads to a hash, and the hash to a body.
 func object(pointer, hash, body string) *luastate.Object {
 	return &luastate.Object{Pointer: pointer, Hash: hash, Body: []byte(body)}
 }
@@ -26,12 +27,13 @@ func config() nginxconf.Config {
 	}
 }
 
-// use puts a profile into a configuration.
+// addProfile adds a profile, which is a set of proxy settings with its own nginx location.
 func use(c *nginxconf.Config, p model.Profile) {
 	c.Profiles[p.Name()] = "hash of " + p.Name()
 	c.ProfileList = append(c.ProfileList, p)
 }
 
+// baseApplied is the state of a running nginx that exactly matches baseDesired. Each test case changes one or both of them.
 func applied() Applied {
 	return Applied{
 		Config:   config(),
@@ -48,13 +50,15 @@ func desired() Desired {
 	}
 }
 
-// put adds an object to the desired state, or replaces the one of its pointer.
+// putObject adds an object to the desired state, replacing any object with the same pointer.
 func put(d *Desired, o *luastate.Object) {
 	objects := append(slices.DeleteFunc(d.State.Objects(), func(old *luastate.Object) bool { return old.Pointer == o.Pointer }), o)
 	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
 	d.State = luastate.NewState(objects...)
 }
 
+// Each case lists the reasons for which nginx must be reloaded; nil means no reload. Removing a profile or the log phase needs no reload.
+// An identity is a set of TLS settings for backends.
 func TestReasons(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
@@ -126,6 +130,8 @@ func TestReasons(t *testing.T) {
 	}
 }
 
+// Each case has a change, the expected update of the dict, and whether a push is needed. Upstreams must be set before the hosts that
+// reference them, and deleted after those hosts. An object with Keep leaves the dict's current value alone.
 func TestDelta(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
@@ -191,6 +197,7 @@ func TestDelta(t *testing.T) {
 	}
 }
 
+// A push must add bodies (B), set pointers (P), commit the revision (R), delete pointers (D) and drop bodies (X), in that order.
 func TestRecordsStandInTheOrderOfTheContract(t *testing.T) {
 	d := Delta{
 		Add: []Body{{"h", []byte("data")}}, Set: []Pointer{{"upstream/u", "h"}, {"host/a", "h"}},
@@ -206,7 +213,10 @@ func TestRecordsStandInTheOrderOfTheContract(t *testing.T) {
 	}
 }
 
+// The dict starts at 1 MiB, and doubles until the old and the new bodies fit together. After nginx has refused a push for lack of memory,
+// it doubles once more, unless it is already far larger than needed.
 func TestStateBytes(t *testing.T) {
+	// largeState returns a state with n hosts of 64 KiB each.
 	large := func(n int) luastate.State {
 		var os []*luastate.Object
 		for i := range n {
@@ -257,8 +267,8 @@ func TestHeldBytes(t *testing.T) {
 	}
 }
 
-// Whatever the way from one state to the next, the dict ends up with exactly the wanted one, never
-// lacks a body that a pointer names, and a second diff finds nothing to do.
+// For any sequence of states, applying the deltas must give exactly the desired dict. No pointer may lack its body at any step,
+// the incremental diff must equal the full diff, and a second diff must be empty.
 func TestPropertyDeltaLeadsToState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pointers, bodies := map[string]string{}, map[string]int{}
@@ -329,6 +339,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 	})
 }
 
+// BenchmarkDiff measures a full diff in which one of 40,000 upstreams has changed.
 func BenchmarkDiff(b *testing.B) {
 	a, d := applied(), desired()
 	a.Pointers, a.Bodies = map[string]string{}, map[string]int{}
