@@ -11,18 +11,22 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// attachment is what an object, or one of its rules, needs from the key policies of headgate.yaml.
+// In an in-place migration, headgate serves the old gateway's objects unchanged, so they cannot reference an EdgePolicy themselves.
+// This file writes entries for the "policies" list of headgate.yaml instead. An entry attaches a policy, and names the old gateway's
+// ("foreign") objects that it replaces, such as a Traefik Middleware. Foreign access control without such a mapping fails closed.
+//
+// attachment lists the policies that an object, or one of its rules, needs.
 type attachment struct {
 	// section is the name of a rule, or "" for the whole object.
 	section  string
 	policies []*Policy
-	closed   bool
-	// findings are the foreign annotations, filters and policies that headgate would close the object for.
+	closed   bool // its access control could not be converted, so it must reject all requests
+	// findings are the foreign annotations, filters and policies that need a mapping.
 	findings []foreign.Finding
 }
 
-// Equivalent records that some policies do all the work of a foreign filter, such as a Middleware, on any route that names it.
-// A migration in place then maps the filter once, and the mapping also covers the routes that are added later.
+// Equivalent records that the policies fully replace a foreign filter, such as a Middleware, on any route that references it. An
+// in-place migration then maps the filter once, which also covers routes that are added later.
 func (c *Conversion) Equivalent(filter *Object, policies []*Policy) {
 	c.equivalents[keyOf(filter)] = policies
 }
@@ -36,7 +40,7 @@ func (r *run) mapper() foreign.Mapper {
 	return foreign.Mapper{Objects: r.originals().Objects}
 }
 
-// followsNames reports whether the policies are exactly those of the filters that the object names.
+// matchesFilterPolicies reports whether the attachment's policies are exactly the equivalents of the filters that the object references.
 func (c *Conversion) followsNames(a attachment) bool {
 	var expected []*Policy
 	for _, f := range a.findings {
@@ -56,7 +60,8 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	target := func(section string) []string {
 		return []string{claim.Target{Object: keyOf(o), Section: section}.String()}
 	}
-	// headgate closes an Ingress on an entry point with an unusual name, which may be private. The conversion has checked the port.
+	// headgate blocks an Ingress whose Traefik entry point has an unusual name, because it may be private. The converter has checked its
+	// port, so confirm the annotation.
 	choosesEntryPoint := func(f foreign.Finding) bool { return f.Effect == foreign.Exposes }
 	for _, f := range a.findings {
 		if choosesEntryPoint(f) {
@@ -94,7 +99,7 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	}
 }
 
-// mapEverywhere maps a filter without targets, so that its policies apply wherever it is named. user is an object that names it.
+// mapEverywhere maps a filter without targets, so that its policies apply wherever it is referenced. user is an object that references it.
 func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
 	replaces := []config.Replaced{c.withFingerprint(user, claim.Replaced{Object: filter})}
 	if len(c.equivalents[filter]) == 0 {
@@ -105,8 +110,9 @@ func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
 	}
 }
 
-// classPolicies returns the policies for an Ingress class that takes the place of a generated Gateway. The class gets each gateway-wide
-// check without the Gateway's exceptions: an Ingress redirects before its checks run, and one that lacks the check is copied.
+// classPolicies returns the policies for an Ingress class that is served instead of a generated Gateway. The class gets each
+// gateway-wide check without the Gateway's exempt hosts. It needs no exemptions, because an Ingress redirects to HTTPS before its
+// checks run, and an Ingress that lacks the check is copied instead.
 func (p *classPlan) classPolicies() []*Policy {
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, placed := range p.gateway.checks {
@@ -117,7 +123,7 @@ func (p *classPlan) classPolicies() []*Policy {
 	return policies
 }
 
-// classEntries returns the key policies of the class.
+// classEntries returns the entries for the "policies" list of the class.
 func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 	if p.gateway.Closed {
 		entries = append(entries, config.DefaultPolicy{Use: p.gateway.Namespace + "/" + ClosedPolicy})
@@ -144,7 +150,7 @@ func (c *Conversion) entryFor(p *Policy, user *Object, targets []string) config.
 	return entry
 }
 
-// qualified writes a policy for an object that uses it, and returns its namespace/name.
+// usePolicyFor adds a policy to the output, makes it available to the given object, and returns its "namespace/name".
 func (c *Conversion) qualified(p *Policy, user *Object) string {
 	var dependents []*Object
 	if c.Verdicts[user] != nil {
@@ -157,7 +163,7 @@ func (c *Conversion) qualified(p *Policy, user *Object) string {
 // foreignSources returns the middlewares, plugins and policies that some policies were made from.
 func foreignSources(policies []*Policy) []claim.Key { return readableObjects(fieldsOf(policies)) }
 
-// readableObjects returns the foreign objects that have these fields, as far as the daemon can read them.
+// readableObjects returns the foreign objects that contain the fields, except for kinds that the daemon cannot read.
 func readableObjects(fields []Field) (objects []claim.Key) {
 	for _, f := range fields {
 		if f.object != nil && foreign.Readable(keyOf(f.object)) {
@@ -167,7 +173,7 @@ func readableObjects(fields []Field) (objects []claim.Key) {
 	return objects
 }
 
-// withFingerprint adds the fingerprint of today's access rules.
+// withFingerprint describes a replaced object or annotation with a hash of its current rules, so that the daemon notices later edits.
 func (c *Conversion) withFingerprint(user *Object, needed claim.Replaced) config.Replaced {
 	if needed.Annotation != "" {
 		return config.Replaced{Annotation: needed.Annotation, Fingerprint: needed.Fingerprint}

@@ -10,7 +10,10 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// redirectMode says which requests over HTTP headgate redirects to HTTPS, for all Ingresses.
+// This file decides whether headgate can serve an Ingress of the old gateway unchanged ("in place"). It routes sample requests both
+// ways, and compares the results.
+//
+// redirectMode says which HTTP requests headgate redirects to HTTPS. It applies to all Ingresses.
 type redirectMode string
 
 const (
@@ -45,11 +48,11 @@ func pathsOf(ingress *Object) (paths []ingressPath) {
 type comparison struct {
 	// conflict is the first difference that forbids serving the Ingress in place, or "".
 	conflict string
-	// notes are differences that admit no client that was refused before.
+	// notes lists the harmless differences, which admit no client that was rejected before.
 	notes map[string]bool
 }
 
-// choice is a converted rule that gets a request. The zero value means 404.
+// matchedRule is the converted rule that gets a request. The zero value means 404.
 type choice struct {
 	route *Route
 	rule  *Rule
@@ -95,6 +98,7 @@ type sample struct {
 	redirected bool
 }
 
+// compareSchemes compares a sample with the old gateway's rules for HTTP (plain) and for HTTPS (secure).
 func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure choice) {
 	servedPlain := plain.rule != nil && !redirectsToHTTPS(plain.rule)
 	switch {
@@ -142,7 +146,8 @@ func (p *classPlan) compareBackends(result *comparison, s sample, before choice)
 	}
 }
 
-// samplePaths returns request paths at and around the borders of a host's paths, and of all converted rules that may get its requests.
+// samplePaths returns request paths at and around the boundaries of a host's paths, and of all converted rules that may get its
+// requests. "~" stands for arbitrary text. For /admin, the samples are /admin, /admin/, /admin/~, /admin~ and /~/admin.
 func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 	var borders []string
 	for _, path := range paths {
@@ -275,7 +280,7 @@ func (r *Route) checksOf(rule *Rule) string {
 
 func (r *Route) policiesOf(rule *Rule) []*Policy { return slices.Concat(r.Policies, rule.Policies) }
 
-// checksOfIngress is checksOf for the rules of an Ingress that lead to a backend.
+// checksOfIngress returns the result of checksOf for the first rule of an Ingress that is not an HTTPS redirect.
 func (p *classPlan) checksOfIngress(o *Object) string {
 	for _, r := range p.routesOf(o) {
 		for _, rule := range r.Rules {

@@ -16,10 +16,10 @@ import (
 	"headgate/migrate/report"
 )
 
-// FromAnnotation names the origin of each object that a conversion writes. Such objects are not read again.
+// FromAnnotation names the original of each object that a migration writes. A later migration ignores objects that have it.
 const FromAnnotation = foreign.FromAnnotation
 
-// Object is an object of the input. Its Field is the whole manifest.
+// Object is a Kubernetes object in the input of a migration. Its embedded Field is the whole manifest.
 type Object struct {
 	Field
 	APIVersion, Group, Kind, Namespace, Name string
@@ -27,16 +27,17 @@ type Object struct {
 	Origin  string
 	Labels  map[string]string
 	Created time.Time
-	// Doubt says why the cluster may have other content. It is for kinds that mostly configure applications, and counts once a product reads the object.
+	// Doubt explains why the cluster's version of the object may differ from this one. It is used for general kinds, such as ConfigMap,
+	// and is reported only if a converter reads the object.
 	Doubt string
 
-	// used has the fields that are converted, and entered those above them.
+	// used holds the paths of the converted fields, and entered the paths of their parents.
 	used, entered map[string]bool
 	findings      []*finding
 	accepted      report.Accepted
 }
 
-// String gives kind, namespace and name.
+// String returns "Kind namespace/name".
 func (o *Object) String() string {
 	return o.Kind + " " + strings.TrimPrefix(o.Namespace+"/"+o.Name, "/")
 }
@@ -44,12 +45,12 @@ func (o *Object) String() string {
 // Annotation returns one annotation.
 func (o *Object) Annotation(name string) Field { return o.Get("metadata.annotations").Key(name) }
 
-// Annotations returns the full names of those that have a prefix, sorted.
+// Annotations returns the names of the annotations that start with a prefix, sorted.
 func (o *Object) Annotations(prefix string) []string {
 	return slices.DeleteFunc(o.Get("metadata.annotations").Keys(), func(name string) bool { return !strings.HasPrefix(name, prefix) })
 }
 
-// NewObject reads a manifest. One without a namespace gets the given one.
+// NewObject wraps a manifest. namespace is used if the manifest has none.
 func NewObject(origin string, manifest Map, namespace string) *Object {
 	o := &Object{Origin: origin, Labels: map[string]string{}, used: map[string]bool{}, entered: map[string]bool{}}
 	o.Field = Field{object: o, value: manifest}
@@ -68,7 +69,7 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 // Touched reports whether any field was read, or has a finding.
 func (o *Object) Touched() bool { return o.entered[""] }
 
-// Copy returns the manifest with its namespace, for the caller to change.
+// Copy returns a deep copy of the manifest, with its namespace filled in.
 func (o *Object) Copy() Map {
 	manifest := Plain(o.value)
 	if meta, is := manifest["metadata"].(Map); is && o.Namespace != "" {
@@ -77,7 +78,7 @@ func (o *Object) Copy() Map {
 	return manifest
 }
 
-// Plain turns a value into what JSON makes of it.
+// ToMap converts a struct or map to generic JSON values, which also makes a deep copy.
 func Plain(value any) Map {
 	out := Map{}
 	_ = json.Unmarshal([]byte(report.Compact(value)), &out) // callers pass structs and mappings
@@ -88,13 +89,13 @@ type id struct{ group, kind, namespace, name string }
 
 // Input holds the objects for one conversion.
 type Input struct {
-	// Live is set if a cluster was read, so that what is missing does not exist.
+	// Live is set if the input comes from a cluster instead of files. A missing object then really does not exist.
 	Live bool
-	// FetchSecret returns a Secret of the cluster, or nil. It may be nil itself.
+	// FetchSecret reads a Secret from the cluster, and returns nil if there is none. The field may be nil.
 	FetchSecret func(snapshot.Key) Map
 	// Findings are about the input itself.
 	Findings []report.Finding
-	// Unreadable has the texts of policies whose targets could not be read, by their origin. They close the routes that they mention.
+	// Unreadable holds the text of each policy whose targets could not be parsed, by origin. Any route that the text mentions fails closed.
 	Unreadable map[string]string
 	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
 	Versions map[string]string
@@ -103,12 +104,12 @@ type Input struct {
 	objects map[id]*Object
 	sorted  map[string][]*Object // by kind; filled on demand
 	secrets map[snapshot.Key]*Object
-	// lent are the lines of Secrets that a product has seen, and disclosed those that the output may show.
+	// secretLines holds the lines of Secrets that a converter has read. They are redacted in the output, unless they are in disclosed.
 	lent, disclosed map[string]bool
 	accepted        report.Accepted
 }
 
-// NewInput keeps the objects of Kinds(products), and Secrets.
+// NewInput returns an empty Input that accepts Secrets and the kinds that the products need.
 func NewInput(products []Product) *Input {
 	return &Input{
 		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[id]*Object{}, sorted: map[string][]*Object{},
@@ -121,7 +122,7 @@ func (in *Input) Reads(kind string) bool {
 	return slices.ContainsFunc(in.kinds, func(k Kind) bool { return k.Kind == kind })
 }
 
-// Add keeps an object. Of two with the same name, the first one counts.
+// Add stores an object. If two have the same kind and name, the first one is used.
 func (in *Input) Add(o *Object) {
 	if o.Annotation(FromAnnotation).Exists() || o.Name == "" {
 		return
@@ -152,7 +153,7 @@ func (in *Input) Add(o *Object) {
 	}
 }
 
-// twin reports a second version of an object. That one may be the one that restricts access.
+// reportDuplicate reports a second, different version of an object. If the ignored version might restrict access, routes fail closed.
 func (o *Object) twin(other *Object, of Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
 	at := Field{object: o, path: "metadata.name"}
@@ -176,7 +177,7 @@ func (o *Object) twin(other *Object, of Kind) {
 	}
 }
 
-// Objects returns those of a kind in all groups, sorted.
+// Objects returns the objects of a kind, from all API groups, sorted.
 func (in *Input) Objects(kind string) []*Object {
 	if _, known := in.sorted[kind]; !known {
 		var all []*Object
@@ -197,7 +198,7 @@ func compareObjects(a, b *Object) int {
 
 func (in *Input) all() []*Object { return slices.SortedFunc(maps.Values(in.objects), compareObjects) }
 
-// Secret returns nil if the input lacks it.
+// Secret returns a Secret, or nil. With a cluster, it fetches each Secret on first use.
 func (in *Input) Secret(key snapshot.Key) *Object {
 	if _, asked := in.secrets[key]; !asked && in.FetchSecret != nil {
 		if in.secrets[key] = nil; key.Name != "" {
@@ -209,7 +210,7 @@ func (in *Input) Secret(key snapshot.Key) *Object {
 	return in.secrets[key]
 }
 
-// SecretData also reports whether the input has the Secret, with real values.
+// SecretData returns the decoded entries of a Secret. It returns false if the Secret is missing, or holds placeholders instead of base64.
 func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
 	o := in.Secret(key)
 	data := map[string]string{}
@@ -229,7 +230,8 @@ func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
 	return data, true
 }
 
-// Hider replaces the values of Secrets that products have seen, unless other objects have them, too. Short ones would match by chance.
+// Redactor returns a replacer that hides the Secret values that converters have read. It skips values that also appear in ordinary
+// objects, and short values, which would match by chance.
 func (in *Input) Hider() *strings.Replacer {
 	const shortest = 8
 	var public strings.Builder
@@ -239,7 +241,8 @@ func (in *Input) Hider() *strings.Replacer {
 		}
 	}
 	var pairs []string
-	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.lent))) { // a line goes before its own beginning
+	// Reverse order replaces a longer line before its own prefix.
+	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.lent))) {
 		if len(line) >= shortest && !in.disclosed[line] && !strings.Contains(public.String(), line) {
 			pairs = append(pairs, line, "HIDDEN")
 		}

@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Installation is one running copy of a product. A cluster may have several, such as a public and an internal Traefik. It holds what
-// applies to all routes of that copy, including the routes that somebody adds after the migration.
+// Installation is one deployment of the gateway product that is being replaced. A cluster may have several, such as a public and an
+// internal Traefik. It holds the settings that apply to all its routes, including routes that are added after the migration.
 type Installation struct {
 	// Product is the name of the product, such as "Traefik". Name is that of the installation's workload, release or Gateway.
 	Product, Name string
@@ -17,18 +17,18 @@ type Installation struct {
 	From     Field
 	Scope    Scope
 	Exposure Exposure
-	// Checks are its gateway-wide checks.
+	// Checks lists its gateway-wide access control.
 	Checks []*Check
 	// Issuers are the Issuers and ClusterIssuers of cert-manager whose HTTP-01 challenges it serves.
 	Issuers []*Object
-	// Gateways replace it.
+	// Gateways are the Gateways in the output that replace it.
 	Gateways []*Gateway
 	// Closed is set if a setting that may restrict all of its routes is not converted.
 	Closed bool
-	// PrivateDefault says why an Ingress without annotations would be more exposed in headgate, or is "".
-	// Its class is then not served in place.
+	// PrivateDefault explains why headgate would expose an Ingress without annotations more widely than before, or is "". If it is set,
+	// the Ingresses are converted to routes, instead of being served unchanged ("in place").
 	PrivateDefault string
-	// Defaults are settings for all its routes that could gain a check later, such as the default TLSOption of Traefik.
+	// Defaults are settings for all its routes to which access control could be added later, such as Traefik's default TLSOption.
 	Defaults []Field
 	// RisksInPlace are other ways in which serving its class in place could publish an Ingress that is added later.
 	RisksInPlace []string
@@ -103,8 +103,8 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	return nil
 }
 
-// SeparateGateway returns the value of Listener.Gateway for an object. label is the product's own choice, which depends on the class.
-// If several installations share that class, each one after the first gets a Gateway of its own, because it may be a private one.
+// SeparateGateway returns the label of the generated Gateway that should serve an object. label is the converter's choice for the
+// class. If several installations share that class, each one after the first gets its own Gateway, because it may be private.
 func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	in := c.InstallationOf(o, class)
 	if in == nil {
@@ -133,7 +133,7 @@ func (c *Conversion) LeaveUnwatched(o *Object) {
 		"so it is not converted; if another installation serves it, add that one to the input", c.product.Name)
 	for _, r := range c.routes {
 		if r.Source == o {
-			r.Rules = nil // attach drops such routes
+			r.Rules = nil // Routes without rules are dropped later.
 		}
 	}
 }
@@ -159,7 +159,8 @@ func (c *Conversion) completeInstallations() {
 	for _, in := range c.installations {
 		in.Gateways = slices.DeleteFunc(in.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
 		for proxy, exposure := range c.exposures {
-			// Kong and Contour run their proxies apart from their controllers, and nothing says which belong together.
+			// Kong and Contour run proxies and controllers as separate workloads, and the input does not show which belong together. So a proxy
+			// that is not an installation itself counts for all of them.
 			ofAnother := slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
 			if in.From.object == proxy || !ofAnother {
 				in.Exposure = max(in.Exposure, exposure)

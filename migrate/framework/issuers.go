@@ -22,7 +22,7 @@ func isForCertManager(annotation string) bool {
 // planCertificates adds the steps that keep cert-manager renewing certificates once the old gateway is gone.
 func (c *Conversion) planCertificates() {
 	for _, o := range c.sources {
-		// The Ingresses of an adopted class are not deleted, and headgate serves the solvers of that class.
+		// If headgate serves the class unchanged, its Ingresses are not deleted, and its ACME solvers keep working.
 		if o.Kind == "Ingress" && !c.Adoption.servesClass(ClassOf(o)) && slices.ContainsFunc(o.Annotations(""), isForCertManager) {
 			c.detachCertificates(o)
 			c.planMissingIssuer(o)
@@ -37,8 +37,8 @@ func (c *Conversion) planCertificates() {
 	}
 }
 
-// detachCertificates keeps the Certificates that cert-manager has created for an Ingress. Each is named after its Secret, and is owned
-// by the Ingress.
+// detachCertificates adds a step that preserves the Certificates that cert-manager has created for an Ingress. Each is named after its
+// Secret, and is owned by the Ingress, so it would be deleted with it.
 func (c *Conversion) detachCertificates(ingress *Object) {
 	const withoutOwner = `{"metadata":{"ownerReferences":null}}`
 	for _, tls := range ingress.Get("spec.tls").Items() {
@@ -50,7 +50,7 @@ func (c *Conversion) detachCertificates(ingress *Object) {
 	}
 }
 
-// planMissingIssuer names an issuer that an Ingress uses, and whose solvers cannot be checked.
+// planMissingIssuer adds a manual step if an Ingress uses an issuer that is not in the input, so that its solvers cannot be checked.
 func (c *Conversion) planMissingIssuer(ingress *Object) {
 	for _, pair := range [][2]string{{"ClusterIssuer", "cluster-issuer"}, {"Issuer", "issuer"}} {
 		kind := pair[0]
@@ -63,7 +63,7 @@ func (c *Conversion) planMissingIssuer(ingress *Object) {
 	}
 }
 
-// planIngressSolver handles a solver that creates an Ingress for each challenge. at is its place in the issuer, as a JSON pointer.
+// planIngressSolver handles a solver that creates an Ingress for each challenge. pointer is the solver's JSON pointer in the issuer.
 func (c *Conversion) planIngressSolver(issuer *Object, solver Field, at string) {
 	class := cmp.Or(solver.Key("ingressClassName").text(), solver.Key("class").text())
 	if owns, _ := c.ownsClass("IngressClass", class); !solver.Exists() || class != "" && !owns || len(c.Ingresses())+len(c.routes) == 0 {
@@ -75,7 +75,8 @@ func (c *Conversion) planIngressSolver(issuer *Object, solver Field, at string) 
 	if c.Adoption.servesClass(class) {
 		return
 	}
-	// Unlike ingressClassName, the field class needs no IngressClass. The field name makes cert-manager edit one of the old Ingresses.
+	// Use the field "class", which unlike "ingressClassName" needs no IngressClass. Drop "name", which makes cert-manager edit an old
+	// Ingress.
 	replacement := Plain(solver.value)
 	delete(replacement, "ingressClassName")
 	delete(replacement, "name")
@@ -86,7 +87,7 @@ func (c *Conversion) planIngressSolver(issuer *Object, solver Field, at string) 
 // planGatewaySolver handles a solver that attaches an HTTPRoute to a Gateway for each challenge.
 func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, at string) {
 	for i, ref := range solver.Key("parentRefs").Items() {
-		// A reference without a namespace means that of each Certificate.
+		// In a ClusterIssuer, a reference without a namespace means the namespace of each Certificate, so it can match any Gateway.
 		namespace := cmp.Or(ref.Key("namespace").text(), issuer.Namespace)
 		for _, in := range c.installations {
 			for _, g := range in.Gateways {

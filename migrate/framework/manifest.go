@@ -14,18 +14,18 @@ import (
 
 const (
 	gatewayAPI = snapshot.GatewayGroup + "/v1"
-	// suffix ends the name of an object whose kind and name the input has.
+	// copySuffix is appended to the name of an output object if the input has an object of the same kind and name.
 	suffix             = "-headgate"
 	policiesAnnotation = snapshot.ServicePrefix + "policies"
 )
 
-// Manifest is an object of the output.
+// Manifest is a Kubernetes object that the migration writes.
 type Manifest struct {
 	APIVersion, Kind, Namespace, Name string
 	Labels, Annotations               map[string]string
-	// Body has all fields beside those above.
+	// Body holds all other top-level fields, such as spec.
 	Body Map
-	// From is the object that it was made from, or nil. Routes are the objects whose verdicts depend on it.
+	// From is the input object that it was made from, or nil. Routes lists the input routes whose verdicts in the report depend on it.
 	From   *Object
 	Routes []*Object
 	// OwnAddress says why a Gateway cannot be served on the addresses of the edge hosts, or is "".
@@ -45,7 +45,7 @@ func newManifest(from *Object, apiVersion string, at id, body Map) *Manifest {
 	return m
 }
 
-// Map returns the whole manifest, as JSON has it.
+// Map returns the whole manifest as generic JSON values.
 func (m *Manifest) Map() Map {
 	meta := Map{"name": m.Name, "annotations": m.Annotations}
 	if m.Namespace != "" {
@@ -59,8 +59,8 @@ func (m *Manifest) Map() Map {
 	return Plain(whole)
 }
 
-// Add writes any other object, and returns its name. body has the fields beside metadata; labels may be given as the field "labels".
-// The same object is written once.
+// Add adds an arbitrary object to the output, and returns its final name. body holds the top-level fields except metadata; labels may
+// be passed under the key "labels". Adding an identical object again has no effect.
 func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string, body Map) string {
 	at := id{kind: kind, namespace: namespace, name: name}
 	if group, _, grouped := strings.Cut(apiVersion, "/"); grouped {
@@ -78,12 +78,12 @@ func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string,
 
 var notInNames = regexp.MustCompile(`[^a-z0-9.-]+`)
 
-// name reserves a name that neither the input nor the output has. Asking again with the same content gives the same name; nil is
-// the same as no other.
+// reserveName returns a valid name that neither the input nor the output uses. A second call with the same content returns the same
+// name, unless content is nil.
 func (r *run) name(wanted id, content any) (name string, isNew bool) {
-	longest := 230 // of 253
+	longest := 230 // The limit is 253; leave room for suffixes.
 	if wanted.name = notInNames.ReplaceAllString(strings.ToLower(wanted.name), "-"); wanted.kind == "Service" {
-		longest = 50 // of the 63 characters that a DNS label may have
+		longest = 50 // A Service's name is a DNS label of at most 63 characters.
 		wanted.name = strings.ReplaceAll(wanted.name, ".", "-")
 	}
 	wanted.name = cmp.Or(strings.Trim(wanted.name[:min(len(wanted.name), longest)], ".-"), "converted")
@@ -104,7 +104,8 @@ func (r *run) name(wanted id, content any) (name string, isNew bool) {
 	}
 }
 
-// bookkeeping is what tools write on the objects that they own. They would delete a copy that has it.
+// isOwnershipMarker reports whether a label or annotation marks an object as managed by a tool such as Helm or Argo CD. The tool would
+// delete a copy that has it.
 func bookkeeping(name string) bool {
 	return hasPart(name, strings.Fields(`kubectl.kubernetes.io/ helm.sh/ argocd.argoproj.io/ toolkit.fluxcd.io/ cattle.io/ kapp.k14s.io/
 		app.kubernetes.io/managed-by app.kubernetes.io/instance kubernetes.io/ingress.class`))
@@ -130,7 +131,8 @@ func (c *Conversion) inherit(m *Manifest, source *Object) {
 	}
 }
 
-// productOf returns the product of snapshot.Products that an annotation is for, or nil. Of several it prefers one that it restricts.
+// productOf returns the gateway product that an annotation belongs to, or nil. If several match, it prefers a product in which the
+// annotation restricts access.
 func productOf(annotation string) (found *snapshot.Product) {
 	for _, p := range snapshot.Products() {
 		if p.Has(p.Annotations, annotation) || p.Has(p.Snippets, annotation) {
@@ -143,7 +145,7 @@ func productOf(annotation string) (found *snapshot.Product) {
 	return found
 }
 
-// holdDNS makes external-dns pass over a route: it reads only those that name no controller, or itself.
+// hideFromExternalDNS makes external-dns ignore a route until --take-over. external-dns skips objects that name another controller.
 func (c *Conversion) holdDNS(m *Manifest) {
 	if !c.options.TakeOver {
 		m.Annotations["external-dns.alpha.kubernetes.io/controller"] = "none"
@@ -151,7 +153,7 @@ func (c *Conversion) holdDNS(m *Manifest) {
 	}
 }
 
-// use writes a policy once, shares it with a namespace, and returns how that namespace names it.
+// usePolicy adds a policy to the output on first use, and shares it with a namespace. It returns the reference to use in that namespace.
 func (c *Conversion) use(p *Policy, namespace string, routes []*Object) string {
 	if p.manifest == nil {
 		at := id{policyGroup, snapshot.KindEdgePolicy, p.Namespace, p.Name}
@@ -180,14 +182,15 @@ func (c *Conversion) namePolicies(m *Manifest, policies []*Policy, routes []*Obj
 	}
 }
 
-// list adds an entry to an annotation that is a list.
+// appendToAnnotation adds an entry to a comma-separated annotation, unless it is already there.
 func (m *Manifest) list(annotation, entry string) {
 	if !slices.Contains(strings.Split(m.Annotations[annotation], ", "), entry) {
 		m.Annotations[annotation] = strings.TrimPrefix(m.Annotations[annotation]+", "+entry, ", ")
 	}
 }
 
-// nameReplaced lists the foreign policies and annotated Services that m was made from, so that the daemon does not close it for them.
+// annotateReplaced lists the old gateway's policies and annotated Services that were converted into m. The daemon would otherwise
+// block m for access control that it cannot enforce.
 func (c *Conversion) nameReplaced(m *Manifest, from []Field, policies []*Policy) {
 	for _, f := range append(slices.Clone(from), fieldsOf(policies)...) {
 		o := f.object
@@ -201,6 +204,7 @@ func (c *Conversion) nameReplaced(m *Manifest, from []Field, policies []*Policy)
 	}
 }
 
+// hasAccessControl reports whether a Service has an annotation with which another product restricts access.
 func restrictsService(o *Object) bool {
 	return slices.ContainsFunc(snapshot.Products(), func(p snapshot.Product) bool {
 		return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return p.Has(p.OfServices, name) })

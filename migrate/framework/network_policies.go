@@ -5,8 +5,9 @@ import (
 	"headgate/migrate/report"
 )
 
-// NetworkPolicyKinds lists the kinds that every migration reads in order to judge network policies: the policies themselves, and
-// StatefulSets for the labels of their pods. Services, Deployments and DaemonSets are needed, too, but a migration reads them anyway.
+// NetworkPolicyKinds lists the kinds that a migration reads to check whether network policies would block the edge hosts, which are
+// outside the cluster. These are the policies themselves, and StatefulSets for the labels of their pods. Services, Deployments and
+// DaemonSets are needed too, but a migration reads them anyway.
 func NetworkPolicyKinds() []Kind {
 	kinds := []Kind{{
 		Group: "apps", Kind: "StatefulSet", Resource: "statefulsets", OnlyForNetworkPolicies: true,
@@ -21,7 +22,7 @@ func NetworkPolicyKinds() []Kind {
 	return kinds
 }
 
-// NetworkPolicies returns the network policies of the input, with the Services and workloads that are needed to judge them.
+// NetworkPolicies returns the network policies of the input, with the Services and workloads that are needed to evaluate them.
 // members are the edge hosts, as in gossip.members.
 func (in *Input) NetworkPolicies(members []string) *netpol.Policies {
 	policies := netpol.New()
@@ -34,7 +35,7 @@ func (in *Input) NetworkPolicies(members []string) *netpol.Policies {
 	return policies
 }
 
-// reviewNetworkPolicies adds the policies that would lock the edge hosts out of a route's backends to the route's verdict.
+// reviewNetworkPolicies adds a finding to a route for each network policy that would block the edge hosts from its backends.
 func (c *Conversion) reviewNetworkPolicies(r *Route) {
 	for _, rule := range r.Rules {
 		for _, b := range rule.BackendRefs {

@@ -9,10 +9,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// The largest weight of a backend, and the largest limits of an EdgePolicy.
+// These are the largest backend weight in Gateway API, and the largest request limits in an EdgePolicy: maxRate per second or minute,
+// and maxQuota for longer periods.
 const maxWeight, maxRate, maxQuota = 1_000_000, 1_000_000, 1_000_000_000
 
-// Weight reads the key weight of an entry of a list. If one in the list is too large for Gateway API, all shrink by the same factor.
+// Weight reads the "weight" of one entry in a list of backends. If any weight is too large for Gateway API, all are scaled down equally.
 func Weight(entry Field, list []Field) *int32 {
 	own := entry.Key("weight")
 	largest := maxWeight
@@ -25,7 +26,7 @@ func Weight(entry Field, list []Field) *int32 {
 	return new(int32(min(maxWeight, math.Ceil(float64(max(0, own.Int()))*maxWeight/float64(largest)))))
 }
 
-// validLimits returns limits that an EdgePolicy accepts, and that admit no more than the given ones.
+// validLimits clamps rate limits to the range that an EdgePolicy accepts. Of limits that differ only in "requests", it keeps the lowest.
 func validLimits(from Field, limits []Map) (valid []Map) {
 	lowest := map[string]Map{}
 	for _, limit := range limits {
@@ -53,7 +54,7 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 	return valid
 }
 
-// checkNetworks closes a policy with a malformed network, and turns it into a valid one that admits nobody.
+// checkNetworks validates the IP ranges of a policy. If one is malformed, it reports that, and changes the policy to deny all clients.
 func checkNetworks(from Field, spec Map) {
 	written := Field{value: Plain(spec)}
 	entries := append(written.Get("clients.allow").Items(), written.Get("clients.deny").Items()...)

@@ -11,14 +11,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// schemeOf is "" for TCP and UDP, which the kernel forwards.
+// schemeOf returns the scheme with which nginx accepts a protocol, or "" for TCP and UDP, which the kernel forwards.
 func schemeOf(protocol gatewayv1.ProtocolType) model.Scheme {
 	return map[gatewayv1.ProtocolType]model.Scheme{
 		gatewayv1.HTTPProtocolType: model.HTTP, gatewayv1.HTTPSProtocolType: model.HTTPS, gatewayv1.TLSProtocolType: model.HTTPS,
 	}[protocol]
 }
 
-// reservedBy names the setting that keeps a port for the edge hosts, or is "".
+// reservedBy returns the setting of headgate.yaml that reserves a port for the edge hosts, such as that for SSH, or "".
 func (r *run) reservedBy(port int) string {
 	at := slices.IndexFunc(r.options.HostPorts, func(p compose.HostPort) bool { return int(p.Port) == port })
 	if at < 0 {
@@ -27,7 +27,7 @@ func (r *run) reservedBy(port int) string {
 	return r.options.HostPorts[at].Setting
 }
 
-// refusal says why a listener can be opened on no address, or is "".
+// whyPortRefused explains why headgate cannot open a listener on any address, or returns "".
 func (r *run) refusal(port int, protocol gatewayv1.ProtocolType) string {
 	if r.reservedBy(port) == "" || schemeOf(protocol) == "" {
 		return ""
@@ -36,7 +36,8 @@ func (r *run) refusal(port int, protocol gatewayv1.ProtocolType) string {
 		protocol, port, r.reservedBy(port))
 }
 
-// dropRefusedListeners takes the routes off the listeners that headgate would refuse. That opens nothing: the whole port is not served.
+// dropRefusedListeners removes the listeners that headgate would refuse, and detaches their routes. That cannot expose anything,
+// because the whole port is then not served.
 func (c *Conversion) dropRefusedListeners() {
 	for _, r := range c.routes {
 		lose := func(port int, protocol gatewayv1.ProtocolType) bool {
@@ -48,6 +49,7 @@ func (c *Conversion) dropRefusedListeners() {
 		}
 		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return lose(l.Port, l.Protocol) })
 		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
+			// Find the parent's listeners that can serve this kind of route, and drop the parent if all of them are refused.
 			own := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
 				return !Attaches(ref, l) || r.HTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
 			})
@@ -68,7 +70,7 @@ func (c *Conversion) dropRefusedListeners() {
 	})
 }
 
-// withoutRefused takes the listeners of a Gateway or ListenerSet of the input.
+// withoutRefused returns the usable listeners of a Gateway or ListenerSet, and adds a note for each of the others.
 func (r *run) withoutRefused(source *Object, listeners []gatewayv1.Listener) (kept []gatewayv1.Listener) {
 	for i, l := range listeners {
 		if why := r.refusal(int(l.Port), l.Protocol); why != "" {
@@ -85,7 +87,8 @@ func Attaches(ref gatewayv1.ParentReference, l gatewayv1.Listener) bool {
 	return *cmp.Or(ref.SectionName, &l.Name) == l.Name && *cmp.Or(ref.Port, &l.Port) == l.Port
 }
 
-// whyOwnAddress names a listener of a Gateway or ListenerSet that cannot be opened on the addresses of the edge hosts, or is "".
+// whyOwnAddress explains why a Gateway or ListenerSet needs its own address, or returns "". It does if the edge hosts use one of its
+// ports for something else.
 func (r *run) whyOwnAddress(m *Manifest) string {
 	for _, f := range (Field{value: m.Body["spec"]}).Key("listeners").Items() {
 		port := f.Key("port").Int()

@@ -11,10 +11,12 @@ import (
 	"headgate/migrate/report"
 )
 
-// continuePrefixes gives each Rule.StringPrefix a pattern for the paths that continue its last segment. Where no pattern can serve them
-// as before, the route is different, and a rule that restricts access answers them with 404, so that they reach no open one.
+// expandStringPrefixes handles products that compare prefixes as strings, so that /admin also matches /admin.php. Gateway API matches
+// only whole segments, so each such rule gets an additional regex, such as /admin[^/].*. If a regex cannot reproduce the old
+// behaviour, the route is reported as different. A rule that restricts access then responds to those paths with 404, so that they
+// cannot reach an unprotected rule.
 func (c *Conversion) continuePrefixes() {
-	added := map[*Rule]*Rule{} // later, because the patterns are no rivals of each other
+	added := map[*Rule]*Rule{} // Applied afterwards, so that the new regexes do not count as competing with each other.
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			if rule.StringPrefix == "" || strings.HasSuffix(rule.StringPrefix, "/") {
@@ -48,16 +50,16 @@ func (c *Conversion) continuePrefixes() {
 	}
 }
 
-// PrefixDiffers words the finding on a prefix that matches only whole segments after the conversion.
+// PrefixDiffers returns the message for a prefix that matches only whole segments after the conversion.
 func PrefixDiffers(prefix, outcome, obstacle string) string {
 	return fmt.Sprintf("paths such as %sx, which continue the last segment of the prefix, %s, because %s; if clients use one, give it a rule", prefix, outcome, obstacle)
 }
 
-// WholeSegments is the obstacle for a prefix that is replaced.
+// WholeSegments is the reason why a rule that rewrites its prefix cannot get the additional regex.
 const WholeSegments = "Gateway API replaces only whole segments"
 
-// continuation returns the pattern, and why it cannot be a further match of the rule. A pattern goes before all prefixes and shorter
-// patterns, so it must leave their paths alone.
+// continuationRegex returns the regex for the paths that extend the prefix's last segment, and the reason why the rule cannot use it,
+// if any. A regex wins over all prefixes and all shorter regexes, so it must not match their paths.
 func (c *Conversion) continuation(r *Route, rule *Rule) (pattern, obstacle string) {
 	own := rule.StringPrefix
 	var longer, patterns []string
@@ -78,6 +80,7 @@ func (c *Conversion) continuation(r *Route, rule *Rule) (pattern, obstacle strin
 	})
 	pattern = regexp.QuoteMeta(own)
 	if slices.Sort(longer); len(longer) > 0 {
+		// A negative lookahead leaves longer prefixes, such as /administrator, to their own rules.
 		pattern += "(?!" + strings.Join(slices.Compact(longer), "|") + ")"
 	}
 	pattern += "[^/].*"
@@ -92,7 +95,7 @@ func (c *Conversion) continuation(r *Route, rule *Rule) (pattern, obstacle strin
 	return pattern, obstacle
 }
 
-// eachRival visits the matches with a path of all routes that have a Gateway and a host name in common with r.
+// eachCompetingMatch visits the path matches of all routes that share a Gateway and a hostname with r.
 func (c *Conversion) eachRival(r *Route, visit func(*Route, *Rule, gatewayv1.HTTPRouteMatch)) {
 	for _, other := range c.routes {
 		if !slices.ContainsFunc(other.Gateways, func(g *Gateway) bool { return slices.Contains(r.Gateways, g) }) ||
@@ -112,10 +115,10 @@ func (c *Conversion) eachRival(r *Route, visit func(*Route, *Rule, gatewayv1.HTT
 	}
 }
 
-// LiteralPrefix returns a text with which all paths of a pattern begin.
+// LiteralPrefix returns the text that every match of a regex starts with.
 func LiteralPrefix(pattern string) string {
 	re, err := regexp.Compile(pattern)
-	if err != nil { // only PCRE knows it
+	if err != nil { // The pattern may use PCRE syntax that Go does not support.
 		return ""
 	}
 	lead, _ := re.LiteralPrefix()

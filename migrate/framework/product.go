@@ -1,4 +1,4 @@
-// Package framework is the framework of the converters behind `headgate migrate`. It turns the objects of another gateway, such as
+// Package framework has the shared code of the converters behind `headgate migrate`. It turns the objects of another gateway, such as
 // Traefik, into Gateway API objects and EdgePolicies. It only computes: cmd/headgate reads the input and writes the files.
 //
 // Each converter is a [Product], which reads the input through [Field] and describes routes and policies. The framework then enforces
@@ -19,34 +19,35 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Map is a part of a manifest.
+// Map is a JSON object within a manifest.
 type Map = map[string]any
 
 // Product describes a gateway that users move from.
 type Product struct {
-	// Name is for people, and Command is the subcommand of `headgate migrate`.
+	// Name is the display name, and Command is the subcommand of `headgate migrate`.
 	Name, Command string
 	// Kinds are its custom resources.
 	Kinds []Kind
 	// Controllers are the prefixes of the controller names in its IngressClasses and GatewayClasses.
 	Controllers []string
-	// Classes are parts of the names that its classes have. They count if the input lacks the class.
+	// Classes are words that typically appear in the names of its classes. They are used if the input lacks the class object.
 	Classes []string
-	// Images are parts of the names of its images, and Charts the names of its Helm charts.
+	// Images are substrings of its container image names. Charts are the names of its Helm charts.
 	Images, Charts []string
 	// Wrappers are charts that include one of Charts, each with the key that holds its values.
 	Wrappers map[string]string
-	// GuardingValues are the prefixes of the charts' values through which a restriction may come.
+	// GuardingValues are the prefixes of the chart values that can restrict access.
 	GuardingValues []string
-	// ReadsSourceRanges is set if Convert reads those of its load balancers itself.
+	// ReadsSourceRanges is set if Convert handles loadBalancerSourceRanges itself.
 	ReadsSourceRanges bool
-	// Annotations are the prefixes of its annotations. Tunes names those that restrict no access; "*" at the end matches any rest.
+	// Annotations are the prefixes of its annotations. Tunes lists the annotations that are mere tuning and never restrict access; a
+	// trailing "*" is a wildcard.
 	Annotations, Tunes []string
-	// ChartObjects, if set, returns the manifests that its chart makes of the values. Files lack them.
+	// ChartObjects, if set, returns the objects that its chart would generate from the values, which are missing when the input is files.
 	ChartObjects func(values Field) []Map
 	// Convert reads the objects, and adds or changes routes.
 	Convert func(*Conversion)
-	// Table is what the documentation says of the conversion.
+	// Table documents how each feature is converted.
 	Table []Row
 }
 
@@ -58,9 +59,9 @@ type Kind struct {
 	Group, Kind, Resource string
 	// Cluster is set if its objects have no namespace.
 	Cluster bool
-	// Routes is set if its objects get a verdict.
+	// Routes is set if its objects define routes, and so get a verdict in the report.
 	Routes bool
-	// Tunes are the fields that restrict no access, with all below them. Their paths have no indexes.
+	// Tunes lists the fields that never restrict access, including their children. The paths omit list indexes.
 	Tunes []string
 
 	// FieldSelector and LabelSelector limit which objects are listed in a cluster.
@@ -68,7 +69,7 @@ type Kind struct {
 	// IfUnreadable tells the user what is lost if a cluster forbids reading the kind, such as "certificates are not checked".
 	// If it is "", the kind is required, and the command fails instead.
 	IfUnreadable string
-	// OnlyForNetworkPolicies is set if the kind is read only to judge network policies. The generated files do not depend on such a
+	// OnlyForNetworkPolicies is set if the kind is read only to evaluate network policies. The generated files do not depend on such a
 	// kind, so a migration also continues if the cluster fails to list it.
 	OnlyForNetworkPolicies bool
 }

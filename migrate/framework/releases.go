@@ -8,11 +8,11 @@ import (
 
 // Release is a Helm release of a product, as Flux, Argo CD or k3s describes it.
 type Release struct {
-	// Name and Namespace are those that Helm uses. Version is that of the chart, and may be "" or a range.
+	// Name and Namespace identify the release in Helm. Version is the chart's version, and may be "" or a range.
 	Name, Namespace, Version string
-	// Values belongs to the object that describes the release.
+	// Values holds the chart values that are written in the release object.
 	Values Field
-	// Unread are the fields that change the release in ways that Values lacks, such as a valuesFrom that was not found.
+	// Unread lists other fields that affect the release but are not reflected in Values, such as an unresolved valuesFrom.
 	Unread []Field
 }
 
@@ -21,7 +21,7 @@ func (in *Input) Kinds() []Kind { return slices.Clone(in.kinds) }
 
 // Releases returns the Helm releases of a product.
 func (in *Input) Releases(p Product) (all []Release) {
-	p.Annotations = nil // without them, Values reports nothing
+	p.Annotations = nil // This keeps Values from adding findings to the report.
 	c := &Conversion{run: &run{in: in}, product: p}
 	for _, values := range c.Values() {
 		o := values.object

@@ -13,31 +13,31 @@ import (
 	"headgate/migrate/report"
 )
 
-// Route becomes one or more routes of Gateway API.
+// Route is a converter's description of a route. The framework writes it as one or more Gateway API routes.
 //
-// A finding at a field reaches each Rule, Route and Gateway whose From, or whose policy's, contains the field. It also reaches all
-// routes whose Source has the field, unless that lies in the From of one of their rules.
+// Routes, rules and Gateways list in From the input fields that they were made from. A finding at an input field affects each of them
+// whose From, or whose policies' fields, contain that field. Any other finding in the Source object affects the whole route.
 type Route struct {
-	// Source gets the verdict, and gives the namespace, the labels and the annotations.
+	// Source is the input object. It provides the namespace, labels and annotations, and gets the verdict in the report.
 	Source *Object
-	// Kind is HTTPRoute if it is "". Routes for streams use only the backends of their first rule.
+	// Kind defaults to HTTPRoute. A TCPRoute, UDPRoute or TLSRoute uses only the backends of its first rule.
 	Kind string
-	// Name is that of Source if it is "". The frame makes it unique.
+	// Name defaults to the name of Source. The framework makes it unique.
 	Name      string
 	Hostnames []string
-	// On says which listeners the frame makes for the route.
+	// On lists the listeners that the framework must generate for the route.
 	On          []Listener
 	Rules       []*Rule
 	Policies    []*Policy
 	From        []Field
 	Annotations map[string]string
-	// Installation is the one that serves the route today. It may be nil for a copy of a route of the input.
+	// Installation is the deployment of the old gateway that serves the route. It may be nil for a copied Gateway API route.
 	Installation *Installation
-	// Parents and Gateways are set in a copy of a route of the input, and have the same order.
+	// Parents and Gateways are parallel lists. Initially they are set only for a copied Gateway API route.
 	Parents  []gatewayv1.ParentReference
 	Gateways []*Gateway
 
-	// named are the backends of the original, which get no new grants.
+	// originalBackends are the Services that the original route references. They need no new ReferenceGrants.
 	named []snapshot.Key
 }
 
@@ -51,15 +51,14 @@ type Rule struct {
 	gatewayv1.HTTPRouteRule
 	Policies []*Policy
 	From     []Field
-	// StringPrefix is set if the product compares the path of the matches as a string, so that /admin also matches /admin.php.
-	// It is that path as the product has it.
+	// StringPrefix holds the original path if the product compares prefixes as strings, so that /admin also matches /admin.php.
 	StringPrefix string
-	// Extensions are the ExtensionRef filters of a copied rule. Each closes the rule unless its Field is used.
+	// Extensions are the ExtensionRef filters of a copied rule. The rule fails closed unless the converter marks each Field as used.
 	Extensions []Extension
 
 	// methods are the matches of a copied rule of a GRPCRoute.
 	methods any
-	closed  bool
+	closed  bool // the rule must reject all requests
 }
 
 // Extension is a reference to an object of the route's namespace.
@@ -72,21 +71,21 @@ type Extension struct {
 type Listener struct {
 	Port     int
 	Protocol gatewayv1.ProtocolType
-	// Secret has the certificate. Without it, that of another route for the host counts, or else the Gateway's default.
+	// Secret holds the certificate. If it is empty, another route's certificate for the host is used, or else the Gateway's default.
 	Secret snapshot.Key
 	// With ACME, headgate orders the certificate.
 	Passthrough, ACME bool
-	// Gateway is the argument of Conversion.Gateway.
+	// Gateway is the label of the generated Gateway; "" is the main one.
 	Gateway string
 }
 
 // IsHTTPS reports whether it speaks HTTP over TLS.
 func (l Listener) IsHTTPS() bool { return l.Protocol == gatewayv1.HTTPSProtocolType }
 
-// HTTP is port 80.
+// HTTP returns a listener for HTTP on port 80.
 func HTTP() Listener { return Listener{Port: 80, Protocol: gatewayv1.HTTPProtocolType} }
 
-// HTTPS is port 443. secret may be "".
+// HTTPS returns a listener for HTTPS on port 443. secret may be "".
 func HTTPS(namespace, secret string) Listener {
 	l := Listener{Port: 443, Protocol: gatewayv1.HTTPSProtocolType}
 	if secret != "" {
@@ -95,7 +94,7 @@ func HTTPS(namespace, secret string) Listener {
 	return l
 }
 
-// Policy is an EdgePolicy. It is written if something uses it.
+// Policy is an EdgePolicy. It appears in the output only if something uses it.
 type Policy struct {
 	Namespace, Name string
 	Spec            Map
@@ -109,7 +108,7 @@ type Policy struct {
 // From returns the first field that the policy was made from.
 func (p *Policy) From() Field { return p.from[0] }
 
-// Policy makes an EdgePolicy in the namespace of from. The same name and spec give the same one.
+// Policy creates an EdgePolicy in the namespace of from. A second call with the same name and spec returns the same Policy.
 func (c *Conversion) Policy(from Field, name string, spec Map) *Policy {
 	return c.PolicyIn(from.object.Namespace, from, name, spec)
 }
@@ -132,7 +131,7 @@ func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Ma
 	return c.policies[at]
 }
 
-// AddRoute returns its argument, which may still be changed.
+// AddRoute adds a route and returns it. The caller may still change it.
 func (c *Conversion) AddRoute(r *Route) *Route {
 	c.routes = append(c.routes, r)
 	return r
@@ -141,7 +140,8 @@ func (c *Conversion) AddRoute(r *Route) *Route {
 // Routes returns the copies of the input's routes, and those that were added.
 func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }
 
-// RedirectToHTTPS takes a finished route off its HTTP listeners, and adds one there that redirects its matches. It returns the latter.
+// RedirectToHTTPS removes a finished route from its HTTP listeners. It adds and returns a second route that redirects the same matches
+// on those listeners to HTTPS.
 func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 	to := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool {
@@ -159,7 +159,7 @@ func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 	return to
 }
 
-// HTTP reports whether the route is for requests, and not for streams.
+// IsHTTP reports whether the route is an HTTPRoute or GRPCRoute.
 func (r *Route) HTTP() bool { return r.Kind == "" || r.Kind == "HTTPRoute" || r.Kind == "GRPCRoute" }
 
 func pathMatch(kind gatewayv1.PathMatchType, value string) gatewayv1.HTTPRouteMatch {
@@ -174,7 +174,7 @@ func Prefix(path string) gatewayv1.HTTPRouteMatch {
 // Exact matches one path.
 func Exact(path string) gatewayv1.HTTPRouteMatch { return pathMatch(gatewayv1.PathMatchExact, path) }
 
-// Regex must match the whole path.
+// Regex returns a match for a regular expression, which must match the whole path.
 func Regex(pattern string) gatewayv1.HTTPRouteMatch {
 	return pathMatch(gatewayv1.PathMatchRegularExpression, pattern)
 }
@@ -199,7 +199,7 @@ func Duration(d time.Duration) *gatewayv1.Duration {
 	return new(gatewayv1.Duration(cmp.Or(text, "0s")))
 }
 
-// filter returns the rule's filter of a type, and adds empty if there is none.
+// ensureFilter returns the rule's filter with the same type as empty. If there is none, it adds empty.
 func (r *Rule) filter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRouteFilter {
 	if at := slices.IndexFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.Type == empty.Type }); at >= 0 {
 		return r.Filters[at]
@@ -208,19 +208,19 @@ func (r *Rule) filter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRouteFilter
 	return empty
 }
 
-// RequestHeaders returns the rule's RequestHeaderModifier, which it adds if need be.
+// RequestHeaders returns the rule's RequestHeaderModifier, and adds one if needed.
 func (r *Rule) RequestHeaders() *gatewayv1.HTTPHeaderFilter {
 	f := r.filter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
 	return cmp.Or(f.RequestHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 
-// ResponseHeaders does the same for the ResponseHeaderModifier.
+// ResponseHeaders returns the rule's ResponseHeaderModifier, and adds one if needed.
 func (r *Rule) ResponseHeaders() *gatewayv1.HTTPHeaderFilter {
 	f := r.filter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterResponseHeaderModifier, ResponseHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
 	return cmp.Or(f.ResponseHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 
-// Rewrite does the same for the URLRewrite.
+// Rewrite returns the rule's URLRewrite, and adds one if needed.
 func (r *Rule) Rewrite() *gatewayv1.HTTPURLRewriteFilter {
 	f := r.filter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterURLRewrite, URLRewrite: &gatewayv1.HTTPURLRewriteFilter{}})
 	return cmp.Or(f.URLRewrite, &gatewayv1.HTTPURLRewriteFilter{})
@@ -231,9 +231,10 @@ func (r *Rule) Has(kind gatewayv1.HTTPRouteFilterType) bool {
 	return slices.ContainsFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.Type == kind })
 }
 
+// grpcPath matches /package.Service/Method. Group 1 is the service and group 2 the method; both are optional.
 var grpcPath = regexp.MustCompile(`^/(?:([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*)(?:/([A-Za-z_]\w*)?)?)?$`)
 
-// GRPCRules gives nil if a rule cannot be written for gRPC.
+// GRPCRules converts HTTPRoute rules to GRPCRoute rules. It returns nil if a rule has no equivalent.
 func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 	var all []gatewayv1.GRPCRouteRule
 	for _, r := range rules {
