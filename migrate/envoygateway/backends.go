@@ -14,6 +14,10 @@ import (
 	"headgate/migrate/report"
 )
 
+// This file converts Envoy Gateway's Backends and HTTPRouteFilters. Reading a framework.Field, or calling Use, marks it as converted;
+// Peek does not. Note and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
+//
+// convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies.
 func (c conversion) filters(r *framework.Route, rule *framework.Rule) {
 	for _, e := range rule.Extensions {
 		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
@@ -30,7 +34,7 @@ func (c conversion) filters(r *framework.Route, rule *framework.Rule) {
 	}
 }
 
-// variable finds the command operators that Envoy replaces in the values of headers.
+// variable matches the variables that Envoy expands in header values, such as %REQ(Host)%.
 var variable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 
 func listVariables(r *framework.Route, rule *framework.Rule) {
@@ -41,7 +45,7 @@ func listVariables(r *framework.Route, rule *framework.Rule) {
 
 func (c conversion) body(f framework.Field) string { return c.text(f, "response.body") }
 
-// text reads one that is inline, or under a key of a ConfigMap.
+// text returns a value that is either inline or in a ConfigMap. In a ConfigMap, it reads the given key, or the only key.
 func (c conversion) text(f framework.Field, key string) string {
 	f.Key("type").Use()
 	ref := f.Key("valueRef")
@@ -59,7 +63,8 @@ func (c conversion) text(f framework.Field, key string) string {
 	return ""
 }
 
-// backend replaces a reference to a Backend that the route may name. The frame closes any other.
+// backend replaces a reference to a Backend by a reference to a generated Service, if the route may use that Backend. The framework
+// makes any remaining Backend references fail closed.
 func (c conversion) backend(r *framework.Route, rule *framework.Rule, ref *gatewayv1.BackendObjectReference) {
 	namespace := r.NamespaceOf(*ref)
 	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
@@ -70,7 +75,8 @@ func (c conversion) backend(r *framework.Route, rule *framework.Rule, ref *gatew
 	}
 }
 
-// serviceFor makes a Service from a Backend with one endpoint.
+// serviceFor generates a Service for a Backend with one endpoint: an ExternalName for a hostname, or a Service with an EndpointSlice
+// for an IP.
 func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (ref gatewayv1.BackendObjectReference, ok bool) {
 	o := c.Find("Backend", namespace, name)
 	if o == nil || len(o.Get("spec.endpoints").Items()) != 1 {
@@ -118,7 +124,8 @@ func appProtocol(spec framework.Field) string {
 	return ""
 }
 
-// verify gives the new Service the BackendTLSPolicy that names the Backend, or else one made from its tls.
+// verify generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts the Backend's
+// spec.tls.
 func (c conversion) verify(backend *framework.Object, service snapshot.Key, port int, host string) {
 	for _, p := range c.Objects("BackendTLSPolicy") {
 		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
@@ -148,7 +155,7 @@ func (c conversion) verify(backend *framework.Object, service snapshot.Key, port
 	}
 }
 
-// listBackendTLS lists backendTLS of an EnvoyProxy, as a difference for the rules that may speak TLS to a backend or to a filter's server.
+// listBackendTLS reports that backendTLS of an EnvoyProxy is not converted. It is a warning only for rules that may use TLS to a backend.
 func (c conversion) listBackendTLS(r *framework.Route, rule *framework.Rule) {
 	for _, g := range r.Gateways {
 		for _, from := range g.From {
@@ -161,7 +168,7 @@ func (c conversion) listBackendTLS(r *framework.Route, rule *framework.Rule) {
 	}
 }
 
-// maySpeakTLS reports whether a rule has a Backend, or a name that a BackendTLSPolicy has among its targets.
+// maySpeakTLS reports whether a rule uses a Backend, or mentions any target of a BackendTLSPolicy.
 func (c conversion) maySpeakTLS(rule *framework.Rule) bool {
 	written := report.Compact(rule.HTTPRouteRule)
 	return slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) ||

@@ -9,7 +9,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// tokens returns the policy for oidc and jwt, or nil.
+// This file converts the oidc, jwt and authorization sections of Envoy Gateway's SecurityPolicy into blocks of an EdgePolicy. Reading
+// a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close also makes
+// the affected routes fail closed.
+//
+// tokenPolicy returns the EdgePolicy spec for oidc and jwt, or nil if neither is set.
 func (c conversion) tokens(spec framework.Field, r *framework.Route) framework.Map {
 	var methods []framework.Map
 	login := spec.Key("oidc")
@@ -81,7 +85,8 @@ func (c conversion) oidc(f framework.Field) framework.Map {
 	return framework.Map{"oidc": login}
 }
 
-// acceptIDToken covers a provider that only reads the ID token of the login, whose claims the method oidc has anyway.
+// acceptIDToken handles a JWT provider next to oidc. If the provider only reads the login's ID token, it needs no conversion, because
+// headgate's login provides these claims anyway. Any other provider fails closed.
 func acceptIDToken(p, login framework.Field) {
 	cookies := p.Get("extractFrom.cookies").Texts()
 	audiences := p.Key("audiences").Texts()
@@ -92,7 +97,7 @@ func acceptIDToken(p, login framework.Field) {
 	}
 }
 
-// keySetValue lets the reports show a JSON Web Key Set only if it certainly holds nothing but public keys.
+// keySetValue wraps a JSON Web Key Set for a generated Secret. Reports may show it only if it certainly contains nothing but public keys.
 func keySetValue(text string) framework.Value {
 	var set map[string][]map[string]any
 	if err := json.Unmarshal([]byte(text), &set); err != nil {
@@ -109,7 +114,8 @@ func keySetValue(text string) framework.Value {
 	return framework.Value{Text: text}
 }
 
-// jwt returns a method for each place of the token. Envoy demands neither an expiry nor a subject.
+// jwt converts a JWT provider into one authentication method for each header or cookie that may hold the token. The claims exp and sub
+// are optional, as in Envoy.
 func (c conversion) jwt(p framework.Field) (methods []framework.Map) {
 	audiences := p.Key("audiences").Texts()
 	optional := []string{"exp", "sub"}
@@ -161,7 +167,8 @@ func (c conversion) jwt(p framework.Field) (methods []framework.Map) {
 	return methods
 }
 
-// authorization adds the blocks clients and allow to a policy. Denials come first there, which never admits more than the order of rules.
+// authorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. Envoy applies the first
+// matching rule, but headgate applies all deny rules first. That can only be stricter.
 func (c conversion) authorization(f framework.Field, r *framework.Route, out framework.Map) {
 	var deny, networks []string
 	var allow []framework.Map
@@ -199,7 +206,7 @@ func (c conversion) authorization(f framework.Field, r *framework.Route, out fra
 	}
 }
 
-// admission returns an entry of the block allow.
+// admission converts a rule with the action Allow into an entry of the `allow` block.
 func admission(rule framework.Field, networks []string) framework.Map {
 	methods := rule.Get("operation.methods").Texts()
 	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
@@ -214,7 +221,8 @@ func admission(rule framework.Field, networks []string) framework.Map {
 	return entry
 }
 
-// claims tells the providers of a policy apart by issuer and audiences.
+// claims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies the
+// provider by its issuer and, if needed, its audiences.
 func claims(f framework.Field) map[string][]string {
 	all := map[string][]string{}
 	providers := f.Object().Get("spec.jwt.providers").Items()

@@ -2,6 +2,8 @@ package envoygateway
 
 import "testing"
 
+// A migration report may print a JSON Web Key Set (Value.Text) only if it has nothing but public keys. Shared secrets ("k"), private
+// keys ("d") and unparsable input must be in Value.Hidden.
 func TestOnlyPublicKeysAreShownInReports(t *testing.T) {
 	for keys, shown := range map[string]bool{
 		`{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}]}`:       true,

@@ -11,6 +11,8 @@ import (
 	"headgate/migrate/report"
 )
 
+// This file converts Envoy Gateway's ClientTrafficPolicy, mostly into settings of headgate.yaml (c.Set). Reading a framework.Field, or
+// calling Use, marks it as converted; Peek does not. Note and Differs add a line to the migration report.
 const (
 	trustedCIDRs, trustedHops = "clientIPDetection.xForwardedFor.trustedCIDRs", "clientIPDetection.xForwardedFor.numTrustedHops"
 
@@ -44,7 +46,7 @@ func (c conversion) clientTraffic(spec framework.Field, t framework.Target) {
 	}
 }
 
-// usualRequests reads the settings that ask for requests as headgate passes them on.
+// usualRequests accepts the request settings whose values match headgate's normal behaviour.
 func usualRequests(spec framework.Field, g *framework.Gateway) {
 	for path := range strings.FieldsSeq("http1.enableTrailers http1.preserveHeaderCase headers.enableEnvoyHeaders headers.disableRateLimitHeaders") {
 		asUsual(spec.Get(path), false)
@@ -66,12 +68,12 @@ func usualRequests(spec framework.Field, g *framework.Gateway) {
 	}
 }
 
-// isRealIP finds the header with the client's address that headgate sends anyway.
+// isRealIP reports whether a header sets X-Real-IP to the client IP, which headgate does anyway.
 func isRealIP(name string, value any) bool {
 	return strings.EqualFold(name, "X-Real-IP") && value == "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
 }
 
-// dropRealIP removes that header from a rule's filter, and the filter if it does nothing else.
+// dropRealIP removes that redundant header from a rule's filters, and removes a filter that becomes empty.
 func dropRealIP(rule *framework.Rule) {
 	rule.Filters = slices.DeleteFunc(rule.Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
 		f := filter.RequestHeaderModifier
@@ -89,16 +91,16 @@ func (c conversion) clientTimeouts(http framework.Field) {
 	if f := http.Key("requestHeadersReceivedTimeout"); f.Duration() > 0 {
 		c.setTimeout(f, longestTimeout, "http.headerTimeout")
 	}
-	if f := http.Key("requestReceivedTimeout"); f.Duration() > 0 { // headgate has no limit either
+	if f := http.Key("requestReceivedTimeout"); f.Duration() > 0 { // 0 means no limit, which is also headgate's default
 		f.Note("headgate limits each pause in a request to this time, and not the whole request")
 		c.setTimeout(f, time.Hour, "clientBodyTimeout")
 	}
 }
 
-// longestTimeout is what headgate.yaml accepts for most.
+// longestTimeout is the maximum for most timeouts in headgate.yaml.
 const longestTimeout = 576 * time.Hour
 
-// setTimeout asks for keys of headgate.yaml, in whole seconds. To Envoy, 0 means no limit.
+// setTimeout sets keys of headgate.yaml to a timeout, rounded up to whole seconds. Envoy's 0 (no limit) becomes the maximum.
 func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ...string) {
 	if f.Text() == "" {
 		return
@@ -112,8 +114,9 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 	}
 }
 
-// trustedProxies returns the networks for headgate.yaml, which has one list for all Gateways. Envoy's one trusted hop is any sender.
-// The private networks stand in for it, unless that would cost another Gateway or product its rules on addresses.
+// trustedProxies chooses the value of trustedProxies in headgate.yaml, which applies to all Gateways. It prefers an explicit
+// trustedCIDRs. With numTrustedHops: 1, Envoy trusts any sender, which is approximated by the private networks. That approximation is
+// not used if it could undermine the IP rules of another Gateway or product.
 func (c conversion) trustedProxies() []string {
 	var behindOne []*framework.Gateway
 	for _, o := range c.Objects("ClientTrafficPolicy") {
@@ -136,7 +139,7 @@ func (c conversion) trustedProxies() []string {
 	return strings.Fields(privateNetworks)
 }
 
-// trust converts the way in which Envoy finds the address of a client.
+// trust converts the settings with which Envoy determines the client IP.
 func (c conversion) trust(spec framework.Field) {
 	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
 		networks := c.trusted
@@ -160,7 +163,7 @@ func (c conversion) trust(spec framework.Field) {
 	}
 }
 
-// otherDetections returns the ways to find a client's address that name no trusted networks.
+// otherDetections returns the enabled settings that determine the client IP without listing trusted networks.
 func otherDetections(spec framework.Field) (all []framework.Field) {
 	for _, path := range []string{trustedHops, "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
 		if f := spec.Get(path); f.Peek() == false || f.Peek() == 0.0 {
@@ -172,7 +175,7 @@ func otherDetections(spec framework.Field) (all []framework.Field) {
 	return all
 }
 
-// misjudges reports whether headgate may find other addresses for the clients of a Gateway than Envoy did.
+// misjudges reports whether headgate may determine different client IPs on a Gateway than Envoy does.
 func (c conversion) misjudges(g *framework.Gateway) bool {
 	agrees := c.trusted == nil
 	for _, f := range g.From {
@@ -188,7 +191,7 @@ func (c conversion) misjudges(g *framework.Gateway) bool {
 	return !agrees
 }
 
-// lateHeaders changes the headers of a rule's answers after its own filter has.
+// lateHeaders converts lateResponseHeaders, which override the rule's own response header filter.
 func lateHeaders(f framework.Field, rule *framework.Rule) {
 	for _, name := range f.Key("remove").Texts() {
 		framework.SetHeader(rule.ResponseHeaders(), name, "")

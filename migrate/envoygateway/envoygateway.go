@@ -1,5 +1,8 @@
-// Package envoygateway converts the policies, filters and backends of Envoy Gateway. Its Gateways and routes are already Gateway API
-// objects, so migrate/framework only copies them.
+// Package envoygateway converts the policies, filters and backends of Envoy Gateway for `headgate migrate`. Its Gateways and routes
+// are already Gateway API objects, so migrate/framework only copies them.
+//
+// The input is read through framework.Field. Reading a field, or calling Use, marks it as converted. Note and Differs add a line to
+// the migration report. Close makes the affected routes fail closed, and so does an unread field that may restrict access.
 package envoygateway
 
 import (
@@ -11,8 +14,9 @@ import (
 	"headgate/migrate/report"
 )
 
-// Product describes Envoy Gateway.
+// Product tells the migration framework how to recognize and convert Envoy Gateway. Table is published in the manual.
 func Product() framework.Product {
+	// tuningFields lists the fields that cannot restrict access, so routes are still served if they are not converted.
 	kind := func(name, resource, tunes string) framework.Kind {
 		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tunes)}
 	}
@@ -21,10 +25,13 @@ func Product() framework.Product {
 		Kinds: []framework.Kind{
 			kind("EnvoyProxy", "envoyproxies", "spec.backendTLS spec.ipFamily spec.extraArgs"),
 			kind("BackendTrafficPolicy", "backendtrafficpolicies", "spec"),
-			kind("ClientTrafficPolicy", "clienttrafficpolicies", `spec.timeout spec.connection spec.http1 spec.healthCheck spec.tls.ciphers spec.tls.ecdhCurves spec.tls.session
-				spec.headers.enableEnvoyHeaders spec.headers.disableRateLimitHeaders spec.headers.requestID spec.headers.preserveXRequestID spec.headers.lateResponseHeaders.addIfAbsent`),
+			kind("ClientTrafficPolicy", "clienttrafficpolicies", `spec.timeout spec.connection spec.http1
+			    spec.healthCheck spec.tls.ciphers spec.tls.ecdhCurves spec.tls.session
+				spec.headers.enableEnvoyHeaders spec.headers.disableRateLimitHeaders spec.headers.requestID
+				    spec.headers.preserveXRequestID spec.headers.lateResponseHeaders.addIfAbsent`),
 			kind("SecurityPolicy", "securitypolicies", `spec.cors spec.oidc.forwardIDToken spec.oidc.cookieNames spec.oidc.denyRedirect
-				spec.oidc.defaultTokenTTL spec.oidc.defaultRefreshTokenTTL spec.oidc.refreshToken spec.oidc.disableTokenEncryption spec.extAuth.timeout`),
+				spec.oidc.defaultTokenTTL spec.oidc.defaultRefreshTokenTTL spec.oidc.refreshToken
+				    spec.oidc.disableTokenEncryption spec.extAuth.timeout`),
 			kind("HTTPRouteFilter", "httproutefilters", ""), kind("Backend", "backends", "spec.appProtocols"),
 			kind("EnvoyExtensionPolicy", "envoyextensionpolicies", ""), kind("EnvoyPatchPolicy", "envoypatchpolicies", ""),
 		},
@@ -59,9 +66,9 @@ type conversion struct {
 	*framework.Conversion
 	// trusted is the value of trustedProxies in headgate.yaml.
 	trusted []string
-	// applied has the policies that are in force for a rule.
+	// applied is the set of policies that apply to at least one rule.
 	applied map[*framework.Object]bool
-	// installations has one for each Gateway, because each has its own proxies.
+	// installations has an entry for each Gateway, because Envoy Gateway runs separate proxies for each.
 	installations map[*framework.Gateway]*framework.Installation
 }
 
@@ -112,12 +119,13 @@ func convert(all *framework.Conversion) {
 	}
 }
 
-// attachment is a policy that reaches a rule. The lower its distance, the more exactly it names the rule.
+// attachment is a policy that covers a rule. A lower distance means a more specific target.
 type attachment struct {
 	spec     framework.Field
 	distance int
 }
 
+// The distances, from most to least specific.
 const (
 	onRule = iota
 	onRoute
@@ -127,7 +135,8 @@ const (
 	onNothing
 )
 
-// attach returns the policies of a kind that reach each rule: the nearest first, and then the oldest.
+// attach returns, for each rule, the policies of a kind that cover it: the most specific first, and then the oldest. It also records
+// that the targets depend on these policies, and converts ClientTrafficPolicies.
 func (c conversion) attach(kind string) map[*framework.Rule][]attachment {
 	all := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
@@ -159,7 +168,7 @@ func (c conversion) attach(kind string) map[*framework.Rule][]attachment {
 	return all
 }
 
-// reach returns the rules of a route that lie within a target of a policy.
+// reach returns the rules of a route that a policy's target covers, and the distance of that target.
 func reach(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	const wider = "it holds for all of %s, and not only for the section %s"
 	if r == t.Route {
@@ -188,10 +197,11 @@ func reach(policy *framework.Object, t framework.Target, r *framework.Route) (ru
 	return nil, 0
 }
 
-// layers are the specs of the policies that are in force for a rule, the nearest first.
+// layers holds the specs of the policies that apply to a rule, the most specific first.
 type layers []framework.Field
 
-// inForce leaves out what Envoy Gateway does: the nearest policy replaces all others, unless it merges with that of its Gateway.
+// inForce selects the policies that apply, as Envoy Gateway does. The most specific policy replaces all others, unless its mergeType
+// merges it with the Gateway's policy.
 func inForce(all []attachment) (specs layers) {
 	for i, a := range all {
 		if i > 0 && a.distance < onListener {
@@ -204,12 +214,12 @@ func inForce(all []attachment) (specs layers) {
 	return specs
 }
 
-// get returns a field of the nearest policy that has it.
+// get returns a field from the most specific policy that sets it.
 func (l layers) get(path string) framework.Field {
 	return l[max(0, slices.IndexFunc(l, func(spec framework.Field) bool { return spec.Get(path).Exists() }))].Get(path)
 }
 
-// granted returns the namespace of a reference. If Envoy Gateway refuses the reference, it closes and reports false.
+// granted returns the namespace of a reference. If the reference lacks a ReferenceGrant, it fails closed and ok is false.
 func (c conversion) granted(ref framework.Field, kind string) (namespace string, ok bool) {
 	from := ref.Object()
 	name := ref.Key("name").Text()
@@ -222,7 +232,7 @@ func (c conversion) granted(ref framework.Field, kind string) (namespace string,
 	return namespace, ok
 }
 
-// secretKey copies nothing from a Secret that the policy may not read.
+// secretKey returns a reference to one key of a Secret, or nil if the policy may not read that Secret.
 func (c conversion) secretKey(ref framework.Field, key string) []framework.Value {
 	if namespace, ok := c.granted(ref, "Secret"); ok {
 		return []framework.Value{{Namespace: namespace, Secret: ref.Key("name").Text(), Key: key}}
@@ -239,14 +249,14 @@ func withoutEmpty(m framework.Map) framework.Map {
 	return m
 }
 
-// asUsual marks a field as converted if its value asks for what headgate does anyway.
+// asUsual marks a field as converted if it has one of the given values, which match headgate's normal behaviour.
 func asUsual(f framework.Field, values ...any) {
 	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
 		f.Use()
 	}
 }
 
-// leaveOut notes the fields that only tune Envoy's connections.
+// leaveOut reports that the space-separated fields are skipped, because they only tune Envoy's connections.
 func leaveOut(spec framework.Field, paths string) {
 	for path := range strings.FieldsSeq(paths) {
 		if f := spec.Get(path); f.Exists() {

@@ -11,6 +11,11 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts the settings of Envoy Gateway that apply to a whole Gateway: client certificates and the EnvoyProxy resource.
+// Field.Use marks an input field as converted. Note and Differs add a line to the migration report, and Close also makes the affected
+// routes fail closed.
+//
+// convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
 func (c conversion) clientValidation(f framework.Field, t framework.Target) {
 	spec := &t.Gateway.Spec
 	validation := &gatewayv1.FrontendTLSValidation{}
@@ -24,7 +29,7 @@ func (c conversion) clientValidation(f framework.Field, t framework.Target) {
 		case !ok:
 			return
 		case namespace == t.Gateway.Namespace:
-		case kind == "Secret": // a grant for Gateways would also give them its private key
+		case kind == "Secret": // copy only ca.crt, because a ReferenceGrant would also expose the private key
 			name = c.Secret(ref, t.Gateway.Namespace, name, map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")})
 		default:
 			ref.Close("copy this %s into the namespace of the Gateway", kind)
@@ -52,7 +57,7 @@ func (c conversion) clientValidation(f framework.Field, t framework.Target) {
 	}
 }
 
-// leaveOutOperation accepts the fields of an EnvoyProxy that only say how Envoy is run. The frame reports all others.
+// leaveOutOperation accepts the fields of an EnvoyProxy that only configure how Envoy is deployed. The framework reports all other fields.
 func leaveOutOperation(spec framework.Field) {
 	for name := range strings.FieldsSeq(`provider logging telemetry concurrency shutdown routingType mergeBackends mergeType
 		lua luaValidation dynamicModules geoIP`) {
@@ -70,7 +75,8 @@ func leaveOutOperation(spec framework.Field) {
 	}
 }
 
-// proxiesOf returns the specs of the EnvoyProxy of a Gateway, and of that of its class. The frame closes for one that is missing.
+// proxiesOf returns the specs of the Gateway's own EnvoyProxy and of its GatewayClass's, in this order. If a referenced EnvoyProxy is
+// missing from the input, the framework makes the Gateway fail closed.
 func (c conversion) proxiesOf(g *framework.Gateway) (specs layers) {
 	add := func(ref framework.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
@@ -84,7 +90,7 @@ func (c conversion) proxiesOf(g *framework.Gateway) (specs layers) {
 	return specs
 }
 
-// proxy converts the Service that the EnvoyProxy of a Gateway, or else that of its class, describes.
+// proxy converts the envoyService settings of a Gateway's EnvoyProxy: its exposure, source ranges, addresses and DNS annotations.
 func (c conversion) proxy(g *framework.Gateway) {
 	specs := c.proxiesOf(g)
 	if len(specs) == 0 {
@@ -96,7 +102,7 @@ func (c conversion) proxy(g *framework.Gateway) {
 	const service = "provider.kubernetes.envoyService."
 	if framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" || specs.get(service+"loadBalancerClass").Text() == "tailscale" {
 		c.installations[g].Exposure = framework.Private
-		// Other Gateways may override the same EnvoyProxy, so the finding belongs to this one.
+		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
 		g.Source.Get("spec.listeners").Close("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
 			"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the input, and convert again")
 	}
@@ -120,7 +126,8 @@ func (c conversion) proxy(g *framework.Gateway) {
 	}
 }
 
-// annotate keeps the annotations of external-dns, and returns the values of those that choose an address.
+// annotate copies the external-dns annotations of Envoy's Service to the Gateway. It returns the addresses that other annotations
+// request, separated by commas.
 func annotate(g *framework.Gateway, annotations framework.Field) (addresses string) {
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
@@ -140,7 +147,8 @@ func annotate(g *framework.Gateway, annotations framework.Field) (addresses stri
 	return addresses
 }
 
-// sourceRanges are about the connection, while clients is about the address that a trusted proxy names.
+// sourceRanges converts loadBalancerSourceRanges into a `clients` policy. With trusted proxies, the two are not equivalent: the ranges
+// check the connection's source, but the policy checks the forwarded client IP.
 func (c conversion) sourceRanges(f framework.Field, g *framework.Gateway) {
 	if c.trusted != nil {
 		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
@@ -150,7 +158,7 @@ func (c conversion) sourceRanges(f framework.Field, g *framework.Gateway) {
 	g.Policies = append(g.Policies, policy)
 	for _, r := range c.Routes() {
 		if !r.HTTP() && slices.Contains(r.Gateways, g) {
-			r.Policies = append(r.Policies, policy) // the frame closes it
+			r.Policies = append(r.Policies, policy) // Only HTTP routes support policies, so the framework makes this route fail closed.
 		}
 	}
 }

@@ -9,8 +9,9 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// preserveOrder converts preserveRouteOrder of an EnvoyProxy. With it, the first rule that matches gets a request. In Gateway API the
-// most specific match gets it, which may belong to a rule without the checks of the first.
+// preserveOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In Gateway
+// API, the most specific match wins, and its rule may lack the access checks of the first. Where the order cannot be reproduced,
+// Field.Close reports that and makes the rule fail closed.
 func (c conversion) preserveOrder() {
 	ordered := func(g *framework.Gateway) bool {
 		specs := c.proxiesOf(g)
@@ -35,7 +36,7 @@ func (c conversion) preserveOrder() {
 	}
 }
 
-// claimsOf lists the matches of a route in the order in which they are written.
+// claimsOf lists the matches of a route in their written order. A Claim is a match together with the rule that it belongs to.
 func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 	for _, own := range r.Rules {
 		matches := own.Matches
@@ -103,7 +104,8 @@ func competes(a, b *framework.Route) bool {
 	})
 }
 
-// reportCompetitor handles two routes whose order the input does not show.
+// reportCompetitor reports two overlapping routes, whose order cannot be seen in the input. r fails closed if it lacks a check of the
+// other route.
 func reportCompetitor(r, other *framework.Route) {
 	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
 		"put the rules of both into one route, and convert again"

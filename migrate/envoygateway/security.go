@@ -12,8 +12,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// secure applies the policies that are in force for a rule. Where that depends on the listener or on their age, which files do not
-// show, the checks of all add up.
+// This file converts Envoy Gateway's SecurityPolicies. Field.Use marks an input field as converted. Note and Differs add a line to the
+// migration report, and Close also makes the affected routes fail closed.
+//
+// applySecurityPolicies converts the policies that cover a rule; `all` has the most specific first. Sometimes the winner depends on
+// the listener or on the policies' age, which manifest files do not show. To be safe, the checks of all candidates then apply.
 func (c conversion) secure(all []attachment, r *framework.Route, rule *framework.Rule) {
 	specs := inForce(all)
 	for i, a := range slices.Backward(all) {
@@ -39,7 +42,8 @@ func (c conversion) secure(all []attachment, r *framework.Route, rule *framework
 	}
 }
 
-// guardGateways makes gateway-wide checks of the SecurityPolicies that target a Gateway or one of its listeners.
+// guardGateways records the SecurityPolicies that target a Gateway or a listener as gateway-wide checks, which routes that are added
+// later need too.
 func (c conversion) guardGateways() {
 	for _, o := range c.Objects("SecurityPolicy") {
 		for _, t := range c.Targets(o) {
@@ -51,7 +55,7 @@ func (c conversion) guardGateways() {
 			for _, block := range c.checks(spec, laterRoute) {
 				in.Guard(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
-			if server := spec.Key("extAuth"); server.Exists() { // only a rule can have the filter ExternalAuth
+			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
 				if !c.applied[o] {
 					server.Use()
 				}
@@ -61,7 +65,8 @@ func (c conversion) guardGateways() {
 	}
 }
 
-// checks returns a policy for each method of authentication, because a client must pass all of them.
+// checks converts a SecurityPolicy into EdgePolicy specs. Each authentication method gets its own policy, because a client must pass
+// all of them, and methods within one policy are alternatives.
 func (c conversion) checks(spec framework.Field, r *framework.Route) (policies []framework.Map) {
 	if f := spec.Key("basicAuth"); f.Exists() {
 		secret := c.secret(f, "-users", map[string][]framework.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
@@ -84,7 +89,8 @@ func (c conversion) checks(spec framework.Field, r *framework.Route) (policies [
 	return slices.DeleteFunc(policies, func(p framework.Map) bool { return len(p) == 0 })
 }
 
-// secret makes no Secret if a reference was refused, which has closed.
+// secret generates a Secret and returns its name. If a source Secret may not be read, the policy already fails closed, and a
+// placeholder is returned.
 func (c conversion) secret(f framework.Field, ending string, keys map[string][]framework.Value) string {
 	for _, values := range keys {
 		if values == nil {
@@ -94,6 +100,7 @@ func (c conversion) secret(f framework.Field, ending string, keys map[string][]f
 	return c.Secret(f, f.Object().Namespace, f.Object().Name+ending, keys)
 }
 
+// identify returns a policy spec with authentication methods. If header is set, the backend gets the user name in that header.
 func identify(methods []framework.Map, header framework.Field) framework.Map {
 	if len(methods) == 0 {
 		return nil
@@ -216,11 +223,11 @@ func (c conversion) external(f framework.Field, r *framework.Route, rule *framew
 	}
 }
 
-// authTimeout is that of the filter ExternalAuth.
+// authTimeout is the fixed timeout of headgate's ExternalAuth filter.
 const authTimeout = 10 * time.Second
 
-// recompute reads recomputeRoute below f. Envoy then matches the request again, which changes nothing unless a route of the same
-// Gateway matches one of the new headers.
+// recompute checks the setting recomputeRoute of f, with which Envoy routes a request again after authentication has set headers.
+// headgate routes only once, so the setting fails closed if a route of the same Gateway matches on one of these headers.
 func (c conversion) recompute(f framework.Field, r *framework.Route, headers []string) {
 	field := f.Key("recomputeRoute")
 	if !field.Bool() {
@@ -249,8 +256,8 @@ func matchedHeaders(route *framework.Object) (names []string) {
 	return names
 }
 
-// keepRefused closes the rules that name a server without a grant. The filter ExternalAuth needs one for all routes of its namespace,
-// and that would admit these references, too.
+// keepRefused prevents a side effect of the ReferenceGrant that is generated for an authentication server. That grant covers all
+// routes of a namespace, so it would also enable existing references to the server that had no grant. These references fail closed.
 func (c conversion) keepRefused(from, namespace string, server gatewayv1.ObjectName) {
 	for _, r := range c.Routes() {
 		if r.Source.Namespace != from || c.Granted(r.Source, "Service", namespace, string(server)) {

@@ -16,6 +16,10 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts Envoy Gateway's BackendTrafficPolicies. Reading a framework.Field, or calling Use, marks it as converted. Note
+// and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
+//
+// convertBackendTraffic applies the policies in specs, the most specific first, to one rule.
 func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
 		c.applied[spec.Object()] = true
@@ -60,7 +64,7 @@ func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *frame
 	}
 	nearest := specs[0].Object()
 	if all := append(limits(specs.get("rateLimit.local"), ""), limits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
-		// Each route counts for itself, and so needs a policy of its own.
+		// Each route has separate counters, so it needs its own policy.
 		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": all}))
 	}
 	if f := specs.get("responseOverride"); f.Exists() {
@@ -73,10 +77,11 @@ func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *frame
 	}
 }
 
-// ofCompressor finds a JSONPath that ends at the settings of a compressor.
+// ofCompressor matches a JSONPath to the settings of Envoy's compressor filter.
 var ofCompressor = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
 
-// compressorPatches reads the patches of an EnvoyPatchPolicy that only tune compression. The frame closes for any other.
+// compressorPatches accepts the patches of an EnvoyPatchPolicy that only tune compression. Any other patch stays unread, and so fails
+// closed.
 func compressorPatches(spec framework.Field) {
 	asUsual(spec.Key("type"), "JSONPatch")
 	spec.Key("priority").Use()
@@ -117,7 +122,7 @@ func timing(specs layers, rule *framework.Rule) {
 	}
 }
 
-// retry spells out the defaults of Envoy Gateway. The rule's own retry goes first.
+// retry converts a retry policy, with Envoy Gateway's defaults made explicit. A rule's own retry setting takes precedence.
 func retry(f framework.Field, rule *framework.Rule) {
 	codes := retriedStatuses(f.Key("retryOn"))
 	attempts := 2
@@ -131,7 +136,7 @@ func retry(f framework.Field, rule *framework.Rule) {
 	}
 	switch {
 	case rule.Retry != nil || len(rule.BackendRefs) == 0:
-	case attempts == 0 || len(codes) == 0 && timeout == 0: // retry would make the rule buffer all bodies
+	case attempts == 0 || len(codes) == 0 && timeout == 0: // avoid a needless retry setting, which would buffer all request bodies
 		f.Note("headgate retries failed connections by default, and no statuses")
 	default:
 		if rule.SetRetry(f.Key("numRetries"), attempts, codes); backoff > 0 {
@@ -160,7 +165,7 @@ func retriedStatuses(on framework.Field) (codes []int) {
 	return slices.Compact(slices.Sorted(slices.Values(codes)))
 }
 
-// annotator gives the Services of a rule an annotation of headgate.
+// annotator sets a headgate.io annotation on all Services of a rule.
 type annotator func(from framework.Field, name, value string)
 
 func balance(f framework.Field, r *framework.Route, rule *framework.Rule, annotate annotator) {
@@ -182,7 +187,7 @@ func balance(f framework.Field, r *framework.Route, rule *framework.Rule, annota
 	}
 }
 
-// healthCheck spells out the defaults of Envoy Gateway.
+// healthCheck converts an active health check into Service annotations, with Envoy Gateway's defaults made explicit.
 func healthCheck(f framework.Field, annotate annotator) {
 	if kind := f.Key("type").Peek(); kind != "HTTP" && kind != "TCP" {
 		return
@@ -205,6 +210,7 @@ func healthCheck(f framework.Field, annotate annotator) {
 	}
 }
 
+// limits converts rate limit rules into entries of a `limits` block. The scope "group" counts across all gateway hosts.
 func limits(f framework.Field, scope string) (all []framework.Map) {
 	for _, rule := range f.Key("rules").Items() {
 		f.Object().Get("spec.rateLimit.type").Use()
@@ -230,7 +236,7 @@ func eachAddress(selector framework.Field) bool {
 	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
 }
 
-// pages returns the keys of the ConfigMap for the block pages. The first override of a status counts.
+// pages converts responseOverride into error pages, by file names such as "404.html" or "5xx.json". The first override for a status wins.
 func (c conversion) pages(f framework.Field) map[string]string {
 	pages := map[string]string{}
 	for _, item := range f.Items() {

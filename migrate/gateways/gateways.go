@@ -16,30 +16,30 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The limits of the CRDs for one object.
+// The limits of the CRDs: listeners per Gateway or ListenerSet, and targets per ReferenceGrant.
 const (
 	maxListeners = 64
 	maxGranted   = 16
 )
 
-// Layout collects listeners. Add all of them before the first call of Attach.
+// Layout builds one Gateway. Add all listeners with Listen, then attach the routes with Attach, and finally call Write.
 type Layout struct {
 	// Key names the Gateway.
 	Key snapshot.Key
-	// listeners are those of the Gateway, followed by those of its ListenerSets.
+	// listeners holds all listeners. The first maxListeners go into the Gateway, and the rest into ListenerSets.
 	listeners []gatewayv1.Listener
 	users     [][]string // for each listener, the namespaces of its routes
 }
 
-// Label turns a host name into a part of a name.
+// Label makes a hostname usable in the name of a listener or object. For example, "*.a.test" becomes "wildcard.a.test".
 func Label(host string) string { return cmp.Or(strings.Replace(host, "*", "wildcard", 1), "any-host") }
 
-// Passthrough is the TLS of a listener that leaves the handshake to its backends.
+// Passthrough returns the TLS settings of a listener that leaves the handshake to its backends.
 func Passthrough() *gatewayv1.ListenerTLSConfig {
 	return &gatewayv1.ListenerTLSConfig{Mode: new(gatewayv1.TLSModePassthrough)}
 }
 
-// Terminate is the TLS of a listener with a certificate.
+// Terminate returns the TLS settings of a listener that terminates TLS with the certificate in a Secret.
 func Terminate(secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
 	return &gatewayv1.ListenerTLSConfig{CertificateRefs: []gatewayv1.SecretObjectReference{
 		{Namespace: new(gatewayv1.Namespace(secret.Namespace)), Name: gatewayv1.ObjectName(secret.Name)},
@@ -97,7 +97,8 @@ func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) in
 	return best
 }
 
-// Attach admits namespaces to the listener that a host selects on a port, and refers to it. Without one it returns nil.
+// Attach allows routes from the namespaces on the listener that serves a host and port. It returns a parent reference to that
+// listener, or nil if there is none.
 func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, namespaces ...string) *gatewayv1.ParentReference {
 	i := y.find(port, protocol, host)
 	if i < 0 {
@@ -134,7 +135,8 @@ func (y *Layout) allowed(namespaces []string) *gatewayv1.AllowedRoutes {
 	}}
 }
 
-// Write hands add the Gateway, which is spec with the listeners, and then its ListenerSets and the grants for its certificates.
+// Write calls add for each generated object: the Gateway (spec plus the listeners), its ListenerSets, and the ReferenceGrants for its
+// certificates.
 func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
 	secrets := map[string][]string{}
 	for i, l := range y.listeners {
@@ -166,7 +168,8 @@ func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, nam
 	}
 }
 
-// Grants let the objects of some kinds in a namespace refer to the named objects of a kind of the core group.
+// Grants returns ReferenceGrants that let objects of fromKinds in fromNamespace refer to the named objects of toKind, a kind of the
+// core API group.
 func Grants(fromKinds []string, fromNamespace, toKind string, toNames []string) (all []gatewayv1.ReferenceGrantSpec) {
 	for names := range slices.Chunk(toNames, maxGranted) {
 		var spec gatewayv1.ReferenceGrantSpec

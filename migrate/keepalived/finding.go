@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Place is a line of a file. The zero value means the whole file.
+// Place is a line of a keepalived configuration file. The zero value means the whole file.
 type Place struct {
 	File string
 	Line int // from 1
@@ -21,14 +21,14 @@ func (p Place) String() string { return p.File + ":" + strconv.Itoa(p.Line) }
 // Kind says how much a finding matters.
 type Kind int
 
-// In order: a feature is missing; a feature works differently; no action is needed.
+// The kinds of findings, most severe first.
 const (
-	LeftOut Kind = iota
-	Differs
-	Note
+	LeftOut Kind = iota // a feature is not converted
+	Differs             // a feature behaves differently
+	Note                // no action is needed
 )
 
-// String is the word in front of a finding.
+// String returns the label that is printed before a finding's message.
 func (k Kind) String() string {
 	switch k {
 	case LeftOut:
@@ -40,14 +40,15 @@ func (k Kind) String() string {
 	}
 }
 
-// Finding describes a part of the file that is not translated, or that behaves differently. It holds no secret.
+// Finding describes a part of keepalived.conf that the import does not convert, or that behaves differently in headgate. It never
+// contains a secret.
 type Finding struct {
 	Kind    Kind
-	Places  []Place // sorted; empty: about the whole file
-	Message string  // what, and what to do instead
+	Places  []Place // sorted; empty if the finding concerns the whole file
+	Message string  // the problem and the remedy
 }
 
-// String is one line.
+// String formats the finding as one line, such as "keepalived.conf:3,9: left out: …".
 func (f Finding) String() string {
 	text := f.Kind.String() + ": " + f.Message
 	if len(f.Places) == 0 {
@@ -76,7 +77,7 @@ const (
 	maxShown    = 64  // characters of a name
 )
 
-// findings reports equal findings of several lines once.
+// findings collects Findings. It merges equal findings from several lines into one.
 type findings struct {
 	list  []Finding
 	index map[string]int // by kind and message
