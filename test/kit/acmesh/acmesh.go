@@ -14,8 +14,9 @@ import (
 // programVariable holds the path of acme.sh. Set it to test another version.
 const programVariable = "HEADGATE_TEST_ACMESH"
 
-// Download unpacks Debian 13's package into the test cache, unless it is there already. Debian 12 has no such package, and nothing is
-// installed on this machine. Call Download in TestMain, before the tests lose the network. A failure only fails the callers of Program.
+// Download unpacks Debian 13's acme.sh package into the test cache, unless it is already there. Debian 12 has no such package.
+// Nothing is installed system-wide. Call Download in TestMain, before the tests move into an isolated network.
+// If the download fails, only the tests that call Program fail.
 func Download() {
 	if os.Getenv(programVariable) != "" || os.Geteuid() != 0 {
 		return

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// PowerDNS mocks the part of PowerDNS's HTTP API that dns_pdns uses, for the zone example.com on the server "localhost".
+// PowerDNS mocks the part of PowerDNS's HTTP API that acme.sh's dns_pdns plugin uses. It serves the zone example.com.
 type PowerDNS struct {
 	// Token is the API key that requests must have.
 	Token string

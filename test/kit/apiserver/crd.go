@@ -33,9 +33,10 @@ spec:
 `, kind.Resource, kind.Group, scope, kind.BareName(), kind.Version, status)
 }
 
-// Install defines the custom ones among the kinds, and waits until discovery lists them.
+// Install creates the CRDs of the custom kinds, and waits until discovery lists them. It ignores built-in kinds.
 func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 	t.Helper()
+	// A kind is recognized only together with the companion resource that Beside names, so install that resource too.
 	for _, kind := range kinds {
 		if kind.Beside != "" {
 			kind.Name, kind.Resource = "Beside"+kind.BareName(), kind.Beside

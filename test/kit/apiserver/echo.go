@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// EchoImage is an image that every cluster with pods knows, with any tag: an HTTP server on the pod's containerPorts that
-// answers each request with an Echo. The test binary itself plays it; see Main.
+// EchoImage is an image name that every test cluster can run, with any tag. Its pods serve HTTP on their containerPorts,
+// and respond to each request with an Echo. The pod's process is the test binary itself; see Main.
 const EchoImage = "headgate.test/echo"
 
-// Echo is what a pod of EchoImage answers.
+// Echo is the JSON response of an EchoImage pod. It describes the pod and the request.
 type Echo struct {
 	Namespace string      `json:"namespace"`
 	Pod       string      `json:"pod"`

@@ -46,7 +46,7 @@ func GatewayCRDs(t testing.TB, channel Channel, resources ...string) string {
 		if len(files) == 0 {
 			t.Fatalf("no file %s", pattern)
 		}
-		// That admission policy would forbid a change of the channel.
+		// Skip the "safe upgrades" admission policy, which would forbid tests to switch the channel.
 		for _, file := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_vap_safeupgrades.yaml") }) {
 			text, err := os.ReadFile(file)
 			product.Must(t, err)

@@ -1,19 +1,19 @@
-// Package apiserver gives a test a real Kubernetes API server: it builds and starts bin/testcluster as a child process,
-// hands out clients and credentials, and stops, kills and resumes the server to play an outage.
+// Package apiserver gives a test a real Kubernetes API server. It builds bin/testcluster, starts it as a child process, and provides
+// clients and credentials. A test can stop, kill and resume the server to simulate an outage.
 //
 // A test package uses it like this:
 //
-//	func TestMain(m *testing.M) { harness.Main(m) }
+//	func TestMain(m *testing.M) { apiserver.Main(m) }
 //
 //	func TestX(t *testing.T) {
-//		cluster := harness.Start(t, harness.WithPods())
+//		cluster := apiserver.Start(t, apiserver.WithPods())
 //		cluster.Apply(t, manifests)
 //		…
 //	}
 //
-// Main moves the package's tests into a network namespace of their own in which all of 10.244.0.0/16 is local. Backends
-// belong there: the API server refuses EndpointSlices with loopback addresses. Pods get addresses in 10.244.128.0/17,
-// so hand-written slices use the lower half.
+// Main moves the tests into their own network namespace, in which all of 10.244.0.0/16 is local. Backends must listen on those addresses,
+// because the API server rejects EndpointSlices with loopback addresses. Pods get addresses in 10.244.128.0/17,
+// so hand-written EndpointSlices should use the lower half.
 package apiserver
 
 import (
@@ -46,11 +46,11 @@ const (
 	exitTimeout  = 2 * time.Minute
 )
 
-// Cluster is one running API server. Its methods fail the test they are given; they are for one goroutine at a time.
+// Cluster is one running API server. Its methods fail the given test on any error, and are not safe for concurrent use.
 type Cluster struct {
 	// Client has full rights and no client-side rate limit.
 	Client kubernetes.Interface
-	// KubeconfigPath is a file with full rights; URL and file stay valid over Stop, Kill, Resume and Restart.
+	// KubeconfigPath is an administrator's kubeconfig. The file and URL stay valid across Stop, Kill, Resume and Restart.
 	KubeconfigPath string
 	// URL is where the API server listens, on 127.0.0.1.
 	URL string
@@ -64,7 +64,7 @@ type Cluster struct {
 	pods     *process
 }
 
-// Option changes what Start starts.
+// Option configures the cluster that Start creates.
 type Option func(*options)
 
 type options struct {
@@ -73,14 +73,14 @@ type options struct {
 	podFlags []string
 }
 
-// WithPods runs pods as local processes, in a child of their own so that they outlive the API server. Images
-// EchoImage:<tag> are always known.
+// WithPods runs pods as local processes. A separate child process manages them, so they survive an outage of the API server.
+// EchoImage is always available.
 func WithPods() Option { return func(o *options) { o.pods = true } }
 
 // WithDualStack lets Services have IPv6 addresses, too.
 func WithDualStack() Option { return func(o *options) { o.flags = append(o.flags, "--dual-stack") } }
 
-// WithImage runs pods of images that match pattern (path.Match over the whole name) as the executable binary.
+// WithImage runs binary for each pod whose full image name matches pattern, in the syntax of path.Match.
 func WithImage(pattern, binary string) Option {
 	return func(o *options) {
 		o.pods = true
@@ -88,8 +88,8 @@ func WithImage(pattern, binary string) Option {
 	}
 }
 
-// WithIsolatedPods gives each pod a network namespace and its Secret and ConfigMap volumes, and serves logs. The namespace of
-// the test is the node: it must have nodeIP, and no longer the local route of Main. Programs must be linked statically.
+// WithIsolatedPods gives each pod a network namespace, its Secret and ConfigMap volumes, and logs. The test's network namespace acts as
+// the node, so the test must add nodeIP to it and remove Main's local route for 10.244.0.0/16. Pod binaries must be statically linked.
 func WithIsolatedPods(nodeIP string) Option {
 	return func(o *options) {
 		o.pods = true
@@ -107,7 +107,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	binary := product.Program(t, "testcluster")
 	dir, err := os.MkdirTemp("", "testcluster-") //nolint:usetesting // the API server's unix paths must stay short, and a subtest's name is long
 	product.Must(t, err)
-	_, port, _ := net.SplitHostPort(product.FreeAddress(t)) // reserved while the server is stopped, too
+	_, port, _ := net.SplitHostPort(product.FreeAddress(t)) // the port stays reserved while the server is stopped
 	c := &Cluster{binary: binary, dir: dir, flags: append(o.flags, "--port", port)}
 	t.Cleanup(func() { c.close(t) })
 	c.Resume(t)
@@ -190,7 +190,7 @@ func (c *Cluster) startPods(t testing.TB) {
 	c.pods = p
 }
 
-// close ends all processes, shows their last words if the test failed, and proves that the folder is gone.
+// close stops all processes and removes the cluster's folder. If the test has failed, it first prints the end of their logs.
 func (c *Cluster) close(t testing.TB) {
 	if t.Failed() {
 		for _, name := range []string{"testcluster.log", "pods.log"} {
@@ -210,11 +210,11 @@ func (c *Cluster) close(t testing.TB) {
 	}
 }
 
-// process is a child whose life hangs on a pipe: should this test die in any way, the child's stdin closes.
+// process is a child process that exits when its stdin closes. So it never outlives the test, even if the test is killed.
 type process struct {
 	cmd   *exec.Cmd
 	stdin io.Closer
-	done  chan error // the one result of Wait
+	done  chan error // receives the result of cmd.Wait
 }
 
 // startProcess returns once the child has printed a line that begins with READY, with that line's fields.
@@ -227,7 +227,7 @@ func startProcess(binary, logPath string, args ...string) (*process, []string, e
 	cmd := exec.CommandContext(context.Background(), binary, args...)
 	cmd.Env = append(os.Environ(), "GOGC=400") // a third less CPU time for 80 MB more
 	cmd.Stderr = log
-	// Its own group: Ctrl-C is for the test, whose end then ends the child.
+	// In its own process group, the child does not receive Ctrl-C. It exits when the test does.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -265,7 +265,7 @@ func awaitReady(stdout *os.File) ([]string, error) {
 	return nil, fmt.Errorf("wait for READY, got %q: %w", line, err)
 }
 
-// end sends sig, or closes stdin if sig is 0, and waits. Only a child asked nicely that did not end well is an error.
+// stop sends sig, or closes stdin if sig is 0, and waits for the child. A non-zero exit is an error, except after SIGKILL.
 func (p *process) end(sig syscall.Signal) error {
 	if sig == 0 {
 		_ = p.stdin.Close()
@@ -286,7 +286,7 @@ func (p *process) end(sig syscall.Signal) error {
 	}
 }
 
-// tail returns the last lines of a log, without the server's informational chatter.
+// tail returns the last 30 lines of a log, without info-level lines (prefix "I") and known noise.
 func tail(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -60,6 +60,7 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
 `
 
+// The test API server must support watches, status updates and validation, and must keep its data across outages.
 func TestObjects(t *testing.T) {
 	cluster := apiserver.Start(t)
 	client, ctx := cluster.Client, t.Context()
@@ -138,13 +139,14 @@ subjects:
 - {kind: ServiceAccount, name: reader, namespace: edge}
 `
 
+// A ServiceAccount's kubeconfig must grant only its RBAC permissions, and the controller must fill in token Secrets.
 func TestServiceAccount(t *testing.T) {
 	cluster := apiserver.Start(t)
 	cluster.Apply(t, reader)
 	config, err := clientcmd.BuildConfigFromFlags("", cluster.ServiceAccountKubeconfig(t, "edge", "reader"))
 	product.Must(t, err)
 	client := kubernetes.NewForConfigOrDie(config)
-	product.Within(t, 5*time.Second, func() error { // the authorizer learns of roles by a watch of its own
+	product.Within(t, 5*time.Second, func() error { // new roles take a moment to reach the authorizer
 		_, err := client.CoreV1().Services("").List(t.Context(), metav1.ListOptions{})
 		return err
 	})
@@ -189,6 +191,7 @@ spec:
   ports: [{name: http, port: 80, targetPort: http}]
 `
 
+// Pods must survive an API server outage, follow scaling and rollouts, and stay Pending if their image is unknown.
 func TestPods(t *testing.T) {
 	cluster := apiserver.Start(t, apiserver.WithPods())
 	apply := func(replicas int, image string) { cluster.Apply(t, fmt.Sprintf(deployment, replicas, image)) }
@@ -236,7 +239,7 @@ func TestPods(t *testing.T) {
 // firstPodIP is where a fresh cluster puts its first pod.
 const firstPodIP = "10.244.128.1"
 
-// waitImages waits until the Service has exactly n ready endpoints and each answers as a pod of image.
+// awaitEndpoints waits until the Service has exactly n ready endpoints, and each of them reports the given image.
 func waitImages(t *testing.T, cluster *apiserver.Cluster, n int, image string) {
 	t.Helper()
 	product.Within(t, 30*time.Second, func() error {

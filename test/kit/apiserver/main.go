@@ -10,9 +10,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Main is for TestMain. It is [product.Isolate] with bin/testcluster among the programs. Without root it skips the package.
-// It does not return.
+// Main is the TestMain of packages that start an API server. It builds bin/testcluster and the given programs, runs the tests in
+// an isolated network namespace ([product.Isolate]), and exits. Without root, it skips the package.
 func Main(m *testing.M, programs ...string) {
+	// The cluster starts this same test binary as the process of each EchoImage pod. Serve HTTP then, instead of running tests.
 	if image := os.Getenv("POD_IMAGE"); strings.HasPrefix(image, EchoImage+":") {
 		if err := echo(); err != nil {
 			fmt.Fprintln(os.Stderr, err)

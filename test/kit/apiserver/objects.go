@@ -25,7 +25,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-const requestTimeout = time.Minute // the machine may be busy
+const requestTimeout = time.Minute // generous, for heavily loaded test hosts
 
 // Apply applies every document of manifests (server-side, taking over fields that others own), in order. Objects of a
 // namespaced kind without a namespace go to "default". After a Namespace it waits until pods can be created there.
@@ -40,7 +40,7 @@ func (c *Cluster) Apply(t testing.TB, manifests string) {
 	})
 }
 
-// Delete deletes every object named in manifests, without waiting for finalizers. One that is not there is no error.
+// Delete deletes every object in manifests, without waiting for finalizers. It ignores objects that do not exist.
 func (c *Cluster) Delete(t testing.TB, manifests string) {
 	t.Helper()
 	c.each(t, manifests, func(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
@@ -51,8 +51,7 @@ func (c *Cluster) Delete(t testing.TB, manifests string) {
 	})
 }
 
-// Namespace creates a namespace of a unique name that begins with prefix and is deleted, without waiting, when the
-// test ends.
+// Namespace creates a namespace with a unique name that starts with prefix. When the test ends, it is deleted in the background.
 func (c *Cluster) Namespace(t testing.TB, prefix string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
@@ -116,10 +115,11 @@ func (c *Cluster) each(t testing.TB, manifests string, f objectFunc) {
 	}
 }
 
+// callWithClient calls f with a client for the object's kind and namespace.
 func (c *Cluster) one(ctx context.Context, client dynamic.Interface, o *unstructured.Unstructured, f objectFunc) error {
 	kind := o.GroupVersionKind()
 	var mapping *meta.RESTMapping
-	// A kind defined by a CRD of the same manifests appears a moment after it.
+	// Retry, because a kind becomes available only shortly after its CRD was applied.
 	if err := product.Poll(requestTimeout, func() (err error) {
 		if mapping, err = c.mapper.RESTMapping(kind.GroupKind(), kind.Version); err != nil {
 			c.mapper.Reset()

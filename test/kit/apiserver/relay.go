@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Relay makes the API server answer on a listener, such as one of another network namespace, until the test ends.
+// Relay forwards all connections from a listener to the API server until the test ends.
+// Use it to reach the API server from another network namespace.
 func (c *Cluster) Relay(t testing.TB, listener net.Listener) {
 	t.Cleanup(func() { _ = listener.Close() })
 	api, ctx := strings.TrimPrefix(c.URL, "https://"), t.Context()

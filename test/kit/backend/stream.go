@@ -5,8 +5,8 @@ import (
 	"net/http"
 )
 
-// SilentStream returns a handler that behaves like a watch or a followed log. It sends the response headers and first at once, without
-// a Content-Length. Then it is silent until end is closed, and finishes the response with last.
+// SilentStream returns a handler that behaves like a watch or a followed log. It sends the response headers and firstChunk at once,
+// without a Content-Length. Then it stays silent until the channel end is closed, and finishes the response with lastChunk.
 func SilentStream(first, last string, end <-chan struct{}) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/x-ndjson")

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// apiAddress is where edge hosts find the API server: on a node that also runs pods, as with k3s.
+// apiAddress is where the gateway (edge) hosts reach the API server. As with k3s, that is a node that also runs pods.
 func (l *Lab) apiAddress() string { return netip.AddrPortFrom(l.Nodes[0].IPv4, 6443).String() }
 
 // loopbackAPI is where the API server really listens, in the namespace of the test.

@@ -5,7 +5,8 @@ import (
 	"net/netip"
 )
 
-// startCalico follows felix/rules of Calico 3.32, with one pool that has natOutgoing, and without policies.
+// startCalico emulates Calico 3.32 on a node. It creates Calico's objects, its VXLAN device and its iptables rules (see felix/rules in
+// Calico's source), for one IP pool with natOutgoing and no network policies.
 func (n *Node) startCalico() {
 	l := n.lab
 	version, deleted := "crd.projectcalico.org/v1", `"false"`
@@ -42,16 +43,18 @@ COMMIT
 COMMIT`, nodeAddresses, l.PodNetwork())
 }
 
+// tunnelAsCalico routes the prefix through the VXLAN tunnel to another node.
 func (n *Node) tunnelAsCalico(other *Node, to netip.Prefix) {
 	n.Shell(`bridge fdb replace %[1]s dev vxlan.calico dst %[2]s self permanent
 ip neigh replace %[3]s lladdr %[1]s dev vxlan.calico nud permanent
 ip route replace %[4]s via %[3]s dev vxlan.calico onlink`, other.tunnelMAC(), other.IPv4, other.InnerAddress(), to)
 }
 
+// connectToCalico attaches a pod as Calico does, with the link-local gateway 169.254.1.1.
 func (n *Node) connectToCalico(p *Pod) {
 	n.connectRouted(p, "cali"+p.Name, netip.MustParseAddr("169.254.1.1"))
 	for _, other := range n.lab.Nodes {
-		if other != n && !n.Blocks[0].Contains(p.IPv4) { // a borrowed address
+		if other != n && !n.Blocks[0].Contains(p.IPv4) { // an address from another node's block needs its own route
 			n.lab.plugin.learn(other, n, netip.PrefixFrom(p.IPv4, 32))
 		}
 	}

@@ -5,13 +5,14 @@ import (
 	"net/netip"
 )
 
-// ciliumMAC is the address of each device between a node and a datapath. None of them uses ARP.
+// ciliumMAC is the MAC address of all devices between a node and its datapath namespace. Sharing it lets them work without ARP.
 const ciliumMAC = "02:00:00:00:00:02"
 
-// startCilium follows pkg/datapath and bpf/bpf_lxc.c of Cilium, with its defaults: VXLAN, kube-proxy, and masquerading by iptables.
+// startCilium emulates Cilium on a node, with its defaults: VXLAN, kube-proxy, and masquerading by iptables.
+// See pkg/datapath and bpf/bpf_lxc.c in Cilium's source.
 //
-// A namespace of its own, the datapath, plays the BPF programs, so that the node's routes and netfilter see what they really do: all
-// pods lie behind cilium_host, what pods send to other addresses comes in by an lxc device, and what goes through the tunnel is not seen.
+// An extra network namespace, the "datapath", does the work of Cilium's BPF programs. The node's routes and netfilter then see the same
+// as with real Cilium: all pods are behind cilium_host, their outgoing packets arrive on an lxc device, and tunnel traffic is invisible.
 func (n *Node) startCilium() {
 	l := n.lab
 	l.API.Apply(l.t, fmt.Sprintf(`
@@ -27,7 +28,7 @@ spec:
 	n.wire("cilium_host", n.datapath, "cilium_net")
 	n.wire("lxc0", n.datapath, "stack")
 	n.Namespace.Sysctl(l.t, "net/ipv4/conf/lxc0/rp_filter", "0")
-	// The device's socket stays in the namespace in which it was made.
+	// Create the VXLAN device on the node and then move it, because its UDP socket stays in the namespace where it was created.
 	n.Shell("ip link add cilium_vxlan address %s type vxlan external dstport 8472", n.tunnelMAC())
 	n.Namespace.Move(l.t, "cilium_vxlan", n.datapath.Namespace)
 	n.Shell(`for device in cilium_host lxc0; do ip link set $device address %[1]s arp off; done
@@ -51,7 +52,7 @@ COMMIT
 COMMIT`, n.Blocks[0], n.InnerAddress())
 }
 
-// tunnelAsCilium sends with the identity "world" as VNI.
+// tunnelAsCilium routes the prefix through the VXLAN tunnel to another node. The VNI 2 is Cilium's security identity "world".
 func (n *Node) tunnelAsCilium(other *Node, to netip.Prefix) {
 	n.Shell("ip route replace %s via %s dev cilium_host src %[2]s mtu 1450", to, n.InnerAddress())
 	n.datapath.Shell(`ip neigh replace %[1]s lladdr %[2]s dev cilium_vxlan nud permanent

@@ -11,7 +11,7 @@ import (
 // CNI is the network plugin of a cluster.
 type CNI string
 
-// Flannel is real. The others are emulated, for IPv4, as their default installations set a node up.
+// The lab runs the real flannel. It emulates the other CNIs, for IPv4 only, by configuring nodes as their default installations do.
 const (
 	FlannelHostGW CNI = "host-gw"
 	FlannelVXLAN  CNI = "vxlan"
@@ -23,13 +23,13 @@ const (
 	KubeRouter CNI = "kube-router"
 )
 
-// plugin is what a CNI does.
+// plugin describes how the lab sets up nodes and pods for one CNI. A "block" is the range of pod addresses of one node.
 type plugin struct {
-	kind    string // the snapshot.Kind that it records blocks in, if any
-	block   string // the format of a node's block, by its number; "" means the podCIDRs
+	kind    string // the custom resource kind in which the CNI records its blocks, if any
+	block   string // a format that turns a node's number into its block; "" means the Node's podCIDRs
 	start   func(*Node)
 	connect func(*Node, *Pod)
-	// learn gives n the way to addresses on another node. It is nil where a real daemon does that.
+	// addRoute gives n a route to addresses on another node. It is nil if the CNI's real daemon adds the routes.
 	learn func(n, other *Node, to netip.Prefix)
 }
 
@@ -51,7 +51,7 @@ func (c CNI) plugin() plugin {
 // PodNetworkIPv6 holds the IPv6 addresses of all pods.
 const PodNetworkIPv6 = "fd00:244::/48"
 
-// nodeAddresses holds the first five nodes and no edge host. It stands for the IP sets in which CNIs list the nodes.
+// nodeAddresses covers the first five nodes and no gateway host. It replaces the IP sets in which real CNIs list the nodes.
 const nodeAddresses = "10.50.0.8/29"
 
 // PodNetwork holds the IPv4 addresses of all pods.
@@ -59,7 +59,7 @@ func (l *Lab) PodNetwork() string {
 	return netip.PrefixFrom(l.blocks(0)[0].Addr(), 16).String()
 }
 
-// podCIDRs is what the controller manager writes into a Node, whether or not the CNI uses it.
+// podCIDRs returns the ranges that the controller manager would write into a Node, whether or not the CNI uses them.
 func (l *Lab) podCIDRs(number int) []netip.Prefix {
 	cidrs := []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/24", number))}
 	if l.config.DualStack {
@@ -68,7 +68,7 @@ func (l *Lab) podCIDRs(number int) []netip.Prefix {
 	return cidrs
 }
 
-// blocks is what the CNI uses.
+// blocks returns the ranges from which the CNI really assigns a node's pod addresses.
 func (l *Lab) blocks(number int) []netip.Prefix {
 	if l.plugin.block == "" {
 		return l.podCIDRs(number)
@@ -76,7 +76,7 @@ func (l *Lab) blocks(number int) []netip.Prefix {
 	return []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf(l.plugin.block, number))}
 }
 
-// InnerAddress is the node's own IPv4 address in its block: that of its bridge, of Calico's tunnel or of cilium_host.
+// InnerAddress returns the node's own address in its block. It is assigned to the bridge, to Calico's tunnel or to cilium_host.
 func (n *Node) InnerAddress() netip.Addr { return n.Blocks[0].Addr().Next() }
 
 func (n *Node) tunnelMAC() string { return fmt.Sprintf("66:00:00:00:00:%02x", n.IPv4.As4()[3]) }
@@ -114,7 +114,7 @@ func (h *Host) connectRouted(p *Pod, device string, gateway netip.Addr) {
 	p.Shell("ip link set eth0 mtu 1450; ip addr add %s/32 dev eth0; ip route add %s dev eth0 scope link; ip route add default via %[2]s", p.IPv4, gateway)
 }
 
-// wire joins a device of h to one of another host.
+// addVeth connects two hosts with a veth pair.
 func (h *Host) wire(device string, other *Host, otherDevice string) {
 	netns.Veth(h.lab.t, netns.End{Namespace: h.Namespace, Interface: device}, netns.End{Namespace: other.Namespace, Interface: otherDevice})
 }

@@ -103,7 +103,7 @@ func (e *Edge) StartDaemon() {
 	})
 }
 
-// Reload adds top-level keys to the configuration, and has the daemon read it.
+// Reload appends top-level keys to the configuration, and makes the daemon reload it.
 func (e *Edge) Reload(settings string) {
 	text, err := os.ReadFile(e.config)
 	e.lab.must(err)
@@ -122,7 +122,8 @@ func (e *Edge) Query(path string, response any) error {
 	return admin.Call(e.lab.t.Context(), e.Path("run"), admin.Request{Path: path}, response)
 }
 
-// AwaitReport waits until check accepts what `headgate reach` shows. It asks the daemon itself: the command would take a third of a core.
+// AwaitReport waits until check accepts the report of `headgate reach`, which says how the host reaches each pod.
+// It queries the daemon directly, because polling with the command would take a third of a CPU core.
 func (e *Edge) AwaitReport(check func(reach.Report) error) {
 	e.lab.t.Helper()
 	e.lab.Await(func() error {
@@ -134,8 +135,8 @@ func (e *Edge) AwaitReport(check func(reach.Report) error) {
 	})
 }
 
-// AwaitPeers waits until the peers of a Service that take requests are exactly these, each as node and way:
-// "n1 route, n2 nodeport".
+// AwaitPeers waits until a Service has exactly these non-draining endpoints. Each is written as its node and how it is reached,
+// such as "n1 route, n2 nodeport". If an endpoint is not up, its state follows.
 func (e *Edge) AwaitPeers(service, want string) {
 	e.lab.t.Helper()
 	e.AwaitReport(func(report reach.Report) error {
@@ -172,7 +173,7 @@ func (e *Edge) AwaitRoutes(want ...string) {
 	})
 }
 
-// BlockRoutes lists a route to each block through its node, as AwaitRoutes takes them.
+// BlockRoutes lists a route to each node's pod network, in the format of AwaitRoutes.
 func (l *Lab) BlockRoutes() []string {
 	var routes []string
 	for _, n := range l.Nodes {

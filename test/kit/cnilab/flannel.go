@@ -2,6 +2,7 @@ package cnilab
 
 import "fmt"
 
+// startFlannel creates the node's pod bridge, and runs the real flannel daemon on it.
 func (n *Node) startFlannel() {
 	l := n.lab
 	n.addBridge()
@@ -14,10 +15,11 @@ func (n *Node) startFlannel() {
 	n.daemons = append(n.daemons, n.start("flannel", "env", "NODE_NAME="+n.Name, l.binary("testflannel"), l.API.KubeconfigPath, config))
 }
 
+// stopFlannel removes flannel's devices from a node whose daemons have been stopped.
 func (n *Node) stopFlannel() {
 	n.Shell("ip link del cni0")
 	if n.lab.config.CNI == FlannelVXLAN {
-		n.Shell("ip link del flannel.1") // as a reboot does: it comes back with another MAC address
+		n.Shell("ip link del flannel.1") // as in a reboot, so the device returns with a new MAC address
 	}
 	n.Blocks = nil
 }

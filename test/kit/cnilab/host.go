@@ -10,7 +10,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Network is an Ethernet with the addresses 10.N.0.0/24 and fd00:N::/64. The router has the first of each.
+// Network is an Ethernet segment with the subnets 10.N.0.0/24 and fd00:N::/64. The router has the first address of each subnet.
 type Network struct {
 	lab    *Lab
 	lan    *netns.LAN
@@ -44,7 +44,7 @@ func (n *Network) connect(h *Host, number int) *Host {
 	return h
 }
 
-// Host is a machine of the lab whose interface is eth0.
+// Host is a simulated machine: a network namespace with the interface eth0.
 type Host struct {
 	*labhost.Host
 	IPv4, IPv6 netip.Addr
@@ -78,13 +78,13 @@ func (h *Host) LinkUp() {
 	}
 }
 
-// Cut drops all frames from and to the host. To the others it has lost power.
+// Cut drops all frames from and to the host, so that it looks to other hosts as if it had lost power.
 func (h *Host) Cut() { h.network.lan.Cut(h.lab.t, h.Namespace, "eth0") }
 
 // Heal undoes Cut.
 func (h *Host) Heal() { h.network.lan.Heal(h.lab.t, h.Namespace, "eth0") }
 
-// Unplug takes the carrier away.
+// Unplug removes the carrier from eth0, like pulling the cable.
 func (h *Host) Unplug() { h.network.lan.Unplug(h.lab.t, h.Namespace, "eth0") }
 
 // Plug undoes Unplug.
@@ -131,6 +131,7 @@ func (h *Host) Listen(address string) (listener net.Listener) {
 // MonitorRoutes starts a process whose log lists every change of the host's IPv4 routes from now on.
 func (h *Host) MonitorRoutes() *Process {
 	monitor := h.start("ip monitor", "ip", "-4", "monitor", "route")
+	// Add and delete a dummy route until the monitor reports it, which proves that the monitor is running.
 	h.lab.Await(func() error {
 		if monitor.Log() != "" {
 			return nil

@@ -1,6 +1,7 @@
 package cnilab
 
-// startKubeRouter follows pkg/controllers of kube-router 2.11, beside kube-proxy. Its tunnel is only for nodes of other networks.
+// startKubeRouter emulates kube-router 2.11 running next to kube-proxy (see pkg/controllers in its source).
+// There is no tunnel, because kube-router tunnels only to nodes in other subnets.
 func (n *Node) startKubeRouter() {
 	n.addBridge()
 	n.addRules(`
@@ -17,7 +18,7 @@ COMMIT
 COMMIT`, nodeAddresses, n.lab.PodNetwork(), n.Blocks[0])
 }
 
-// DenyIngress enforces a NetworkPolicy without rules for the node's pods, as kube-router does. k3s runs the same code beside flannel.
+// DenyIngress emulates a deny-all NetworkPolicy for the node's pods, as kube-router enforces it. k3s uses the same code with flannel.
 func (n *Node) DenyIngress() {
 	n.Shell(`iptables -N policy
 iptables -A policy -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
@@ -25,5 +26,5 @@ iptables -A policy -j REJECT
 iptables -I FORWARD -d %s -j policy`, n.Blocks[0])
 }
 
-// AllowIngress adds an ipBlock for a host to that policy.
+// AllowIngress exempts one host from DenyIngress, as an ipBlock rule would.
 func (n *Node) AllowIngress(from *Host) { n.Shell("iptables -I policy -s %s -j ACCEPT", from.IPv4) }

@@ -1,12 +1,12 @@
-// Package cnilab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/system/cni and the benchmarks.
-// The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab plays the
+// Package cnilab builds a Kubernetes cluster and its gateway (edge) hosts out of network namespaces, for test/system/cni and the benchmarks.
+// The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab acts as the
 // kubelet, and emulates Calico, Cilium and kube-router by their objects, devices, routes and iptables rules. It needs root.
 //
 //	client 10.70.0.2 ── router ─┬─ 10.50.0.0/24  nodes .11 …, edge hosts .101 …; the API server is on the first node
 //	                            └─ 10.60.0.0/24  remote edge hosts .101 …
 //
 // AddCluster puts a second cluster on 10.50.0.0/24, with the nodes .21 ….
-// The router drops what is for other networks, pods included. The edge hosts have the sysctl settings of the packages.
+// The router drops packets for all other networks, including pod networks. Edge hosts have the sysctl settings of headgate's packages.
 package cnilab
 
 import (
@@ -23,12 +23,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// WaitTimeout bounds every wait. It is long because the machine may be busy.
+// WaitTimeout limits every wait. It is generous, for heavily loaded test hosts.
 const WaitTimeout = 2 * time.Minute
 
 // Config describes a cluster.
 type Config struct {
-	Headgate string // the binary
+	Headgate string // the path of the headgate binary
 	CNI      CNI
 	// Name is in the responses of the pods, so that a client can tell two clusters apart.
 	Name string
@@ -36,15 +36,14 @@ type Config struct {
 	DualStack bool
 	// IPTables runs kube-proxy and flannel in iptables mode instead of nftables mode. Calico needs it.
 	IPTables bool
-	// VXLANPort is that of flannel; 0 means its default.
+	// VXLANPort is flannel's VXLAN port; 0 means its default.
 	VXLANPort int
-	// Clients and Rate, in requests a second, size each Traffic; 0 means InFlight and 100.
+	// Clients and Rate are the concurrency and the requests per second of generated Traffic. They default to InFlight and 100.
 	Clients int
 	Rate    float64
 }
 
-// Lab is a running cluster. Its methods, and those of its parts, fail the test that it was made for, and belong to
-// that test's goroutine.
+// Lab is a running cluster. The methods of a Lab and of its hosts fail the test on any error, so call them on the test's goroutine.
 type Lab struct {
 	API            *apiserver.Cluster
 	Local, Remote  *Network
@@ -55,9 +54,9 @@ type Lab struct {
 	config Config
 	plugin plugin
 	dir    string
-	pods   int // how many were made
+	pods   int // the number of pods created so far
 	edges  int
-	// firstNode is the last part of the addresses of the first node.
+	// firstNode is the last octet of the first node's address.
 	firstNode int
 	apiPort   *trackingListener // where edge hosts connect to the API server
 }
@@ -72,7 +71,7 @@ func New(t testing.TB, c Config) *Lab {
 	l.dir, err = os.MkdirTemp("", "cni-") //nolint:usetesting // its paths are too long for sockets
 	l.must(err)
 	t.Cleanup(func() { _ = os.RemoveAll(l.dir) })
-	l.must(os.Chmod(l.dir, 0o755)) // nginx's workers are of another user
+	l.must(os.Chmod(l.dir, 0o755)) // nginx's workers run as another user
 
 	l.Router = l.newHost("router")
 	l.Router.forward()
@@ -137,7 +136,7 @@ func (l *Lab) Expose(name, annotations, spec string) {
 	l.ExposeApp(name, "web", annotations, spec)
 }
 
-// ExposeApp is Expose for the pods whose label app has another value than "web".
+// ExposeApp is like Expose, but selects the pods with the given app label instead of "web".
 func (l *Lab) ExposeApp(name, app, annotations, spec string) {
 	l.t.Helper()
 	if l.config.DualStack {
@@ -159,7 +158,7 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[1]s, port: {number: 80}}}}]}`, name, annotations, spec, app))
 }
 
-// Await waits until check returns nil. A check may start a process, so there is a pause between two.
+// Await polls until check returns nil. It polls slowly, because a check may start a process.
 func (l *Lab) Await(check func() error) {
 	l.t.Helper()
 	deadline := time.After(WaitTimeout)
@@ -174,7 +173,7 @@ func (l *Lab) Await(check func() error) {
 	}
 }
 
-// binaries has the paths of those that are up to date, by name. Finding that out takes a second of CPU.
+// binaries caches the paths of built programs by name, because checking whether a program is up to date takes a second of CPU.
 var binaries sync.Map //nolint:gochecknoglobals // all labs of a process share it
 
 func (l *Lab) binary(name string) string {

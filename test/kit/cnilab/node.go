@@ -13,23 +13,23 @@ import (
 	"headgate/test/kit/product"
 )
 
-const nodePort = 30080 // of the Service "web"
+const nodePort = 30080 // the NodePort of the Service "web"
 
 // Node is a host that runs kube-proxy and the CNI.
 type Node struct {
 	*Host
-	// Blocks are the networks that the CNI takes the addresses of its pods from, IPv4 first; none while it is not in the cluster.
+	// Blocks are the ranges of the node's pod addresses, IPv4 first. The list is empty while the node is not in the cluster.
 	Blocks []netip.Prefix
 	Pods   []*Pod
 
 	daemons  []*Process
-	datapath *Host // with Cilium
+	datapath *Host // only with Cilium: the namespace that emulates its BPF programs
 }
 
-// AddNode makes a host and lets it join with the pod networks of a number.
+// AddNode creates a host and joins it to the cluster. block selects its pod network; for example, 2 gives 10.244.2.0/24 with flannel.
 func (l *Lab) AddNode(block int) *Node {
 	n := &Node{Host: l.Local.add(fmt.Sprint("n", len(l.Nodes)+1), l.firstNode+len(l.Nodes))}
-	n.lab = l // the network belongs to the first cluster
+	n.lab = l // the shared network created the host for the first cluster, but l may be the second
 	l.Nodes = append(l.Nodes, n)
 	n.forward()
 	l.API.Relay(l.t, n.Listen(l.loopbackAPI()))
@@ -37,7 +37,7 @@ func (l *Lab) AddNode(block int) *Node {
 	return n
 }
 
-// Join registers the node with the pod networks of a number, and starts its daemons.
+// Join registers the node with the pod network that block selects, and starts its daemons.
 func (n *Node) Join(block int) {
 	l := n.lab
 	object := &corev1.Node{
@@ -95,7 +95,7 @@ func (n *Node) startKubeProxy() {
 	if l.config.DualStack {
 		networks = append(networks, PodNetworkIPv6)
 	}
-	// The size of the conntrack table belongs to the whole machine: the zeros leave it alone.
+	// The conntrack table is shared by all network namespaces. The zeros stop kube-proxy from changing its settings.
 	config := l.write(n.Name+"-kube-proxy.yaml", fmt.Sprintf(`
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
@@ -118,7 +118,7 @@ func (l *Lab) Pods() []*Pod {
 	return all
 }
 
-// AwaitNodePorts waits until the NodePort of "web" has led to every pod, on every address of every node.
+// AwaitNodePorts waits until requests to the NodePort of "web" have reached every pod, through every address of every node.
 func (l *Lab) AwaitNodePorts() {
 	l.t.Helper()
 	for _, n := range l.Nodes {
