@@ -10,20 +10,21 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// from is the header by which a trusted proxy names a client.
+// from returns the header with which a trusted proxy passes on the client IP.
 func from(address string) string { return "X-Forwarded-For: " + address }
 
-// trusting believes the addresses that the tests name.
+// trusting is configuration that trusts the test client as a proxy, so that a test can choose the client IP with X-Forwarded-For.
 const trusting = "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n"
 
-// Row A16: lists of client addresses open and close paths as in ingress-nginx.
+// IP allow-lists and deny-lists work as in ingress-nginx, and an invalid list fails closed with 503.
+// An expected response is a status, optionally followed by the backend that responded, as in "200 echo".
 func TestSourceRanges(t *testing.T) {
 	t.Parallel()
 	g := start(t, trusting)
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	cases := map[string]struct {
-		pairs []string
-		want  map[string]string // client address → answer
+		pairs []string          // annotation names and values
+		want  map[string]string // the expected response for each client IP
 	}{
 		"A16 deny goes before allow": {
 			[]string{deny, "18.1.0.0/16, 56.0.0.0/8", white, "18.0.0.0/8"},
@@ -47,7 +48,7 @@ func TestSourceRanges(t *testing.T) {
 	for n, name := range seed.Keys(t, cases) {
 		g.scene(name, func(*testing.T) {
 			c := cases[name]
-			// An Ingress of its own: no good version of another case stands in.
+			// Each case uses a new Ingress name, so that an invalid case cannot fall back to the previous case's version.
 			g.apply(join(g.service("echo"), ingress(fmt.Sprintf("guarded-%d", n), "guarded.test", "/", "Prefix", "echo", annotations(c.pairs...))))
 			for address, want := range c.want {
 				g.wants("http://guarded.test/x", want, from(address))
@@ -56,8 +57,8 @@ func TestSourceRanges(t *testing.T) {
 	}
 }
 
-// TestSourceRangesKeepClosed: what a newer version of an Ingress closes is not opened by the last good one, which stands in for
-// it while it is broken; and a list that was there is not lost. A list that cannot be read lets nobody in.
+// While an Ingress is invalid, its last good version is served. That must not bypass any IP list: the lists of both versions apply.
+// If a list itself is invalid, all clients get 503.
 func TestSourceRangesKeepClosed(t *testing.T) {
 	t.Parallel()
 	g := start(t, trusting)
@@ -65,6 +66,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 		t.Helper()
 		g.apply(join(g.service("echo"), ingress("guarded", "guarded.test", path, "ImplementationSpecific", "echo", annotations(pairs...))))
 	}
+	// The arguments are the expected responses for a client inside and outside 10.0.0.0/9.
 	answers := func(inside, outside string) {
 		t.Helper()
 		g.wants("http://guarded.test/", inside, from("10.0.0.1"))
@@ -73,13 +75,13 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	apply("/")
 	answers("200 echo", "200 echo")
-	apply("/", allow, "10.0.0.0/9", "load-balance", "much") // broken elsewhere: the open version, for those on the list
+	apply("/", allow, "10.0.0.0/9", "load-balance", "much") // load-balance is invalid, but the new list applies to the old version
 	answers("200 echo", "403")
 	apply("/", allow, "10.0.0.0/9")
 	answers("200 echo", "403")
-	apply("/", "load-balance", "much") // the list was taken out of a version that is not served
+	apply("/", "load-balance", "much") // an invalid version cannot remove the list
 	answers("200 echo", "403")
-	apply("/(", allow, "10.0.0.0/8", deny, "10.0.0.0/16", "use-regex", "true") // no regular expression
+	apply("/(", allow, "10.0.0.0/8", deny, "10.0.0.0/16", "use-regex", "true") // the path is an invalid regex
 	answers("403", "403")
 	for _, name := range []string{allow, white, deny} {
 		apply("/", allow, "10.0.0.0/9")
@@ -94,15 +96,15 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 		if len(told) != 1 || told[0].field != "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" || told[0].reason != "InvalidAnnotation" ||
 			!strings.Contains(told[0].message, `"10.128.0/16" is neither a network nor an address; write such as 10.0.0.0/8`) ||
 			!strings.HasSuffix(told[0].message, "until then its paths return 503") {
-			t.Errorf("of %s is told %+v", name, told)
+			t.Errorf("unexpected problems for %s: %+v", name, told)
 		}
 	}
 	apply("/")
 	answers("200 echo", "200 echo")
 }
 
-// TestSourceRangesOfConnections: without trusted proxies the address is that of the connection, whatever the client says, for
-// each protocol and for paths of every kind.
+// Without trusted proxies, only the connection's address counts, and forwarding headers are ignored.
+// That applies to HTTP, HTTPS, gRPC and WebSockets, and to default backends and rewrites.
 func TestSourceRangesOfConnections(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -134,7 +136,7 @@ func TestSourceRangesOfConnections(t *testing.T) {
 	}
 }
 
-// TestSourceRangesOfPaths: regular expressions and prefixes, more and less special ones, and HTTP/2.
+// A restricted /admin beside an open / cannot be reached through another spelling of the path, or over HTTP/2.
 func TestSourceRangesOfPaths(t *testing.T) {
 	t.Parallel()
 	g := start(t, trusting)
@@ -157,23 +159,24 @@ func TestSourceRangesOfPaths(t *testing.T) {
 	}
 }
 
-// overHTTP2 asks as a client behind a trusted proxy, and gives the status.
+// overHTTP2 sends an HTTP/2 request with the client IP in X-Forwarded-For, and returns the status.
 func (g *gateway) overHTTP2(url, client string) int {
 	g.t.Helper()
 	http2 := httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2}
 	return http2.Get(g.t.Context(), url, "X-Forwarded-For: "+client).Must(g.t).Status
 }
 
-// TestExplainSourceRanges: explain judges the client that it is asked about, with and without trusted proxies, and says why.
+// `headgate explain` applies the IP list to the given client, with and without trusted proxies, and names the address that it rejects.
 func TestExplainSourceRanges(t *testing.T) {
 	t.Parallel()
 	for name, extra := range map[string]string{"nobody is trusted": "", "trusted proxies": trusting} {
 		t.Run(name, func(t *testing.T) {
 			g := start(t, extra)
 			g.apply(join(g.service("echo"), ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
+			// If want is "!address", that address must be rejected. Any other value means that the request is allowed.
 			for _, c := range []struct{ client, header, want string }{
 				{"10.0.0.1", "", "10.0.0.1"}, {"11.0.0.1", "", "!11.0.0.1"}, {"2001:db8::1", "", ""}, {"2001:db9::1", "", "!2001:db9::1"}, {"", "", "!192.0.2.1"},
-				{"11.0.0.1", from("10.0.0.1"), "!11.0.0.1"}, // a stranger names nobody
+				{"11.0.0.1", from("10.0.0.1"), "!11.0.0.1"}, // the header of an untrusted client is ignored
 				{"127.0.0.9", from("10.0.0.1"), map[string]string{"": "!127.0.0.9", trusting: ""}[extra]},
 				{"127.0.0.9", from("10.0.0.1, 11.0.0.1"), map[string]string{"": "!127.0.0.9", trusting: "!11.0.0.1"}[extra]},
 			} {

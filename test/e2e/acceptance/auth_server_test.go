@@ -17,8 +17,11 @@ func (g *gateway) startAuthServer(name string, start func(http.Handler) *httptes
 	return g.startBackend(name, start, respondWithVerdict)
 }
 
-// respondWithVerdict is an authentication server that the client's headers control. "Verdict" is the status (401 without it) or "hang".
-// Each "Reply" is a response header, and each "Large" names one with 16 KiB. "Raw" is a whole response, with "|" for the line ends.
+// respondWithVerdict is a fake authentication server. A test controls its response through these request headers:
+//   - Verdict: the status code (401 by default), or "hang" to never respond.
+//   - Reply: a header to add to the response, as in "Reply: X-User: ann".
+//   - Large: the name of a response header that gets a value of 16 KiB.
+//   - Raw: the entire raw response, with "|" in place of CRLF.
 func respondWithVerdict(w http.ResponseWriter, r *http.Request) {
 	if raw := r.Header.Get("Raw"); raw != "" {
 		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
@@ -43,12 +46,12 @@ func respondWithVerdict(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprint(w, "not for the client")
 }
 
-// protected is an Ingress for NAME.test with annotations, in front of Service echo.
+// protected returns an Ingress that routes <name>.test to the Service echo. pairs holds annotation names and values.
 func protected(name string, pairs ...string) string {
 	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
 }
 
-// runAuthCases runs each case against the same gateway and server.
+// runAuthCases runs each case as a subtest, against one shared gateway and authentication server.
 func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, backendServer)) {
 	t.Helper()
 	g := start(t, extra)
@@ -58,7 +61,7 @@ func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, ba
 	}
 }
 
-// applyAuth serves manifests beside the Services echo and auth.
+// applyAuth applies the manifests together with the Services echo and auth.
 func (g *gateway) applyAuth(manifests ...string) {
 	g.t.Helper()
 	g.apply(join(append(manifests, g.service("echo"), g.service("auth"))...))

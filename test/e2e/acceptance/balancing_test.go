@@ -20,8 +20,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestBalancing runs the cases about the way to a backend against one gateway, each replacing the configuration of
-// the one before.
+// TestBalancing covers how requests reach a backend: affinity, hashing, body limits, retries and TLS. The cases share one gateway,
+// and each replaces the manifests of the previous case. An expected response such as "200 pod1" is a status and the responding pod.
 func TestBalancing(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -41,7 +41,7 @@ func TestBalancing(t *testing.T) {
 	})
 }
 
-// pods is a Service NAME:80 with a slice of its own for each of its pods.
+// pods returns the manifests of a Service with port 80, and of one EndpointSlice for each named echo pod.
 func (g *gateway) pods(name string, more string, pods ...string) string {
 	all := []string{fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s%s}\nspec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80}]}\n", name, more)}
 	for _, pod := range pods {
@@ -50,7 +50,7 @@ func (g *gateway) pods(name string, more string, pods ...string) string {
 	return join(all...)
 }
 
-// cookieOf gives the one cookie that an answer sets, or nil.
+// cookieOf returns the only cookie that a response sets, or nil.
 func cookieOf(t *testing.T, a httpclient.Response) *http.Cookie {
 	t.Helper()
 	cookies := a.Cookies()
@@ -69,7 +69,8 @@ func (g *gateway) withCookie(url string, c *http.Cookie) httpclient.Response {
 	return g.ask(httpclient.Request{URL: url, Header: []string{"Cookie: " + c.Name + "=" + c.Value}})
 }
 
-// binds asks with the cookie of a first answer again and again: it must lead to the same pod and set no other.
+// binds starts a session, and checks that ten more requests with its cookie reach the same pod and get no new cookie.
+// It returns the cookie and the pod's name.
 func (g *gateway) binds(t *testing.T, url string) (*http.Cookie, string) {
 	t.Helper()
 	first := g.ask(httpclient.Request{URL: url})
@@ -197,6 +198,7 @@ func hashBy(t *testing.T, g *gateway) {
 	}
 }
 
+// With service-upstream, requests go to the Service's cluster IP instead of its pods. An echo server named "cluster" plays that role.
 func serviceUpstream(_ *testing.T, g *gateway) {
 	service := g.expand(`
 apiVersion: v1
@@ -216,7 +218,7 @@ spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 	g.wants("http://h.test/", "200 pod1")
 }
 
-// TestServiceUpstreamSetting is the other half of row S11: the setting asks Services, an annotation "false" goes before it.
+// The global setting sends all requests to cluster IPs, and the annotation service-upstream: "false" overrides it.
 func TestServiceUpstreamSetting(t *testing.T) {
 	t.Parallel()
 	g := start(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
@@ -266,7 +268,7 @@ func bodySize(t *testing.T, g *gateway) {
 	}
 }
 
-// bodyBuffer looks at where the proxy keeps the body of a request: in memory, or on the disk of the state directory.
+// bodyBuffer checks that a request body is written to disk only if it exceeds client-body-buffer-size.
 func bodyBuffer(t *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("usual", "usual.test", "/", "Prefix", "echo"),
@@ -287,8 +289,8 @@ func bodyBuffer(t *testing.T, g *gateway) {
 	}
 }
 
-// bodiesOnDisk gives a function that reports whether a body went to a file since. Such a file loses its name at once: the time of its folder
-// reports on it.
+// bodiesOnDisk returns a function that reports whether nginx has written a body to disk since this call.
+// nginx unlinks such files at once, so the function checks the modification time of their folder.
 func (g *gateway) bodiesOnDisk() func() bool {
 	g.t.Helper()
 	folder, long := filepath.Join(g.Dir, "state", "bodies", "client_body"), time.Unix(0, 0)
@@ -299,7 +301,7 @@ func (g *gateway) bodiesOnDisk() func() bool {
 	}
 }
 
-// peerHost is row W15.
+// peerHost checks that upstream-vhost sets the Host header for the backend, and that unsupported variables are rejected.
 func peerHost(t *testing.T, g *gateway) {
 	rule := func(name, vhost string, more ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", "echo", annotations(append([]string{"upstream-vhost", vhost}, more...)...))
@@ -319,9 +321,9 @@ func peerHost(t *testing.T, g *gateway) {
 	}
 	g.wants("http://bad.test/", "503")
 	if told := g.problemsOf("bad"); len(told) != 1 || told[0].reason != "InvalidAnnotation" || !strings.Contains(told[0].message, "$service_name") {
-		t.Errorf("a variable that is none is told as %+v", told)
+		t.Errorf("unexpected problems for an unsupported variable: %+v", told)
 	}
-	// The host is data: another one needs no reload.
+	// The first use of the annotation may cause one nginx reload. Changing its value must cause none.
 	after := g.reloads()
 	if after > before+1 {
 		t.Errorf("%v reloads for one profile", after-before)
@@ -338,14 +340,14 @@ func peerHost(t *testing.T, g *gateway) {
 // uploadTimeout is far beyond what the largest body needs.
 const uploadTimeout = 20 * time.Second
 
-// upload posts so many bytes and gives the status. Unlike net/http's client, which takes the end of the connection for the
-// answer when it is still sending, it reads while it writes: who is refused need not be read to the end.
+// upload posts a body of the given size and returns the status. It uses a raw connection and reads while it writes,
+// because nginx may respond with 413 and close before the body is sent, which net/http would report as an error.
 func (g *gateway) upload(host string, bytes int) int {
 	g.t.Helper()
 	return g.send(host, fmt.Sprintf("Content-Length: %d", bytes), strings.Repeat("x", bytes))
 }
 
-// send posts a body as header describes it; see upload.
+// send posts a raw body with one extra header, such as Content-Length, and returns the status.
 func (g *gateway) send(host, header, body string) int {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", g.HTTP)
@@ -372,7 +374,7 @@ func (g *gateway) send(host, header, body string) int {
 	return res.StatusCode
 }
 
-// startMute is a pod that reads the head of a request and closes the connection without an answer.
+// startMute starts a backend that reads the request headers and closes the connection without a response. It returns the address.
 func startMute(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -393,8 +395,9 @@ func startMute(t *testing.T) string {
 	return listener.Addr().String()
 }
 
+// nextUpstream checks which requests are retried when one of two pods fails.
 func nextUpstream(t *testing.T, g *gateway) {
-	// Without ejection and with retries for all, so that each request may meet the bad pod.
+	// Disable ejection and the retry budget, so that any request can hit the bad pod and be retried.
 	const always = `, annotations: {headgate.io/eject: "off", headgate.io/retry-budget: "off"}`
 	with := func(bad string, more ...string) {
 		host, port, _ := net.SplitHostPort(bad)
@@ -456,7 +459,8 @@ func serviceAlgorithm(t *testing.T, g *gateway) {
 	}
 }
 
-// startTLS is a pod that speaks TLS with a certificate for one name, and the authority of that as a Secret's ca.crt.
+// startTLS starts an HTTPS echo pod with a self-signed certificate for host. It returns the address, and the certificate in base64 for
+// ca.crt.
 func (g *gateway) startTLS(name, host string) (address, ca string) {
 	g.t.Helper()
 	server := httptest.NewUnstartedServer(newEcho(name))
@@ -470,7 +474,7 @@ func (g *gateway) startTLS(name, host string) (address, ca string) {
 	pair, err := tls.X509KeyPair(decode("tls.crt"), decode("tls.key"))
 	product.Must(g.t, err)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
-	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // handshakes that the gateway ends
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // silence the expected handshake errors
 	server.StartTLS()
 	g.t.Cleanup(server.Close)
 	return server.Listener.Addr().String(), base64.StdEncoding.EncodeToString(decode("tls.crt"))
@@ -494,8 +498,8 @@ func verifiedBackend(t *testing.T, g *gateway) {
 	serves("200 pod1", secret(ca), verify...)
 	serves("502", secret(foreign), verify...)
 	serves("502", secret(ca), append(verify, "proxy-ssl-name", "another.name")...)
-	serves("200 pod1", secret(foreign), "proxy-ssl-verify", "on") // without the Secret the others do nothing
-	// A Secret that breaks keeps its last good version.
+	serves("200 pod1", secret(foreign), "proxy-ssl-verify", "on") // proxy-ssl-verify has no effect without proxy-ssl-secret
+	// If the Secret becomes invalid or is deleted, its last good version stays in use.
 	serves("200 pod1", secret(ca), verify...)
 	serves("200 pod1", secret("bm9uc2Vuc2U="), verify...)
 	serves("200 pod1", "", verify...)

@@ -16,7 +16,7 @@ func (g *gateway) awaitProblem(ingress, reason, text string) {
 	})
 }
 
-// explainSays checks the output of `headgate explain`.
+// explainSays checks that the output of `headgate explain` for a URL contains want.
 func (g *gateway) explainSays(url, want string) {
 	g.t.Helper()
 	out, err := g.Command("explain", "-o", "json", url).CombinedOutput()
@@ -25,11 +25,12 @@ func (g *gateway) explainSays(url, want string) {
 	}
 }
 
+// canaryIngress returns a canary Ingress named <host>-<service> for <host>.test. pairs holds annotation names and values.
 func canaryIngress(host, service string, pairs ...string) string {
 	return ingress(host+"-"+service, host+".test", "/", "Prefix", service, created("2020-01-01T00:00:00Z"), annotations(append(pairs, "canary", "true")...))
 }
 
-// wantsShares compares the shares of backends, in percent. The tolerance is more than six standard deviations.
+// wantsShares sends many requests, and checks the percentage that each backend receives. The tolerance is over six standard deviations.
 func (g *gateway) wantsShares(host string, want map[string]int, header ...string) {
 	g.t.Helper()
 	requests, tolerance := 1000, 10
@@ -47,6 +48,8 @@ func (g *gateway) wantsShares(host string, want map[string]int, header ...string
 	}
 }
 
+// A canary Ingress takes a part of a main Ingress's requests, selected by header, cookie or weight, as in ingress-nginx.
+// The main Ingresses lead to the Service "main", and the canaries to "new" and "next".
 func TestCanaries(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -61,6 +64,7 @@ func TestCanaries(t *testing.T) {
 			main("b"), canaryIngress("b", "new", "canary-by-header", "X", "canary-by-header-value", "DoCanary", "canary-by-header-pattern", "."),
 			main("c"), canaryIngress("c", "new", "canary-by-header", "X", "canary-by-header-pattern", "^be(?!e)"), canaryIngress("c", "next", "canary-weight", "100"),
 			main("d"), canaryIngress("d", "new", "canary-by-header", "X", "canary-by-cookie", "c", "canary-weight", "100")))
+		// Each case is {host, expected backend, request headers...}.
 		for _, c := range [][]string{
 			{"a", "new", "X-Try: always"}, {"a", "main", "X-Try: never"}, {"a", "main", "X-Try: other"}, {"a", "main"},
 			{"a", "new", "X-Try: other", "Cookie: x=1; Try=always"}, {"a", "main", "X-Try: never", "Cookie: Try=always"},
@@ -73,7 +77,7 @@ func TestCanaries(t *testing.T) {
 		g.explainSays("http://d.test/", "gets this request by chance")
 	})
 	g.scene("I06 only a canary may repeat a path", func(*testing.T) {
-		// No webhook can reject the copy: it gets a problem instead.
+		// There is no admission webhook to reject the duplicate Ingress, so it gets a problem instead.
 		g.apply(join(services, main("a"), canaryIngress("a", "new", "canary-by-header", "X"),
 			ingress("copy", "a.test", "/", "Prefix", "next", created("2099-01-01T00:00:00Z"))))
 		g.awaitProblem("copy", "PathConflict", "belongs to Ingress default/a")

@@ -17,7 +17,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// issue makes a certificate that can sign others, with the chain of its issuer. Without an issuer it is a root.
+// issue creates a certificate that can also sign others, and appends its issuer's chain. With a nil issuer, it creates a root CA.
 func issue(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
 	c := product.Issue(t, issuer, name)
 	if issuer != nil {
@@ -28,7 +28,7 @@ func issue(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate 
 
 func pemText(kind string, der []byte) string { return string(product.PEM(kind, der)) }
 
-// authoritySecret is a Secret with ca.crt, and with ca.crl if a certificate is revoked.
+// authoritySecret returns the manifest of a Secret with the CA in ca.crt. If revoked is not nil, ca.crl revokes that certificate.
 func authoritySecret(t *testing.T, name string, ca, revoked *tls.Certificate) string {
 	t.Helper()
 	crl := ""
@@ -43,16 +43,16 @@ func authoritySecret(t *testing.T, name string, ca, revoked *tls.Certificate) st
 	return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {ca.crt: %q, ca.crl: %q}", name, pemText("CERTIFICATE", ca.Leaf.Raw), crl)
 }
 
-// anySession offers the last session to every server name.
+// anySession is a TLS session cache that offers the latest session to any server name, to test resumption across hosts.
 type anySession struct{ last *tls.ClientSessionState }
 
 func (s *anySession) Get(string) (*tls.ClientSessionState, bool)  { return s.last, s.last != nil }
 func (s *anySession) Put(_ string, state *tls.ClientSessionState) { s.last = state }
 
-// tlsClient is how a client makes its handshake.
+// tlsClient holds the TLS options of a test request.
 type tlsClient struct {
 	certificate *tls.Certificate
-	sni         string // "" is the host of the URL; an address sends none
+	sni         string // the default is the URL's host; with an IP address, no SNI is sent
 	version     uint16
 	ciphers     []uint16
 	sessions    tls.ClientSessionCache
@@ -62,10 +62,12 @@ type tlsClient struct {
 
 type tlsAnswer struct {
 	httpclient.Response
-	asked bool // for a certificate
+	asked bool // whether the server requested a client certificate
 }
 
-// overTLS requests https://target on a new connection, with forged certificate headers. Status 0 is a failed connection.
+// overTLS requests https://target on a new connection, and checks that the status is one of want. Status 0 means that the connection
+// failed.
+// Every request carries forged Ssl-Client-* headers, which the gateway must not pass on.
 func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer) {
 	g.t.Helper()
 	client := g.HTTPClient()

@@ -13,18 +13,23 @@ import (
 	"headgate/test/kit/product"
 )
 
+// tlsIngress returns an Ingress with TLS that routes host to the Service echo. pairs holds annotation names and values.
 func tlsIngress(host string, pairs ...string) string {
 	return ingress(strings.ReplaceAll(host, "*", "any"), host, "/", "Prefix", "echo", tlsSection("", host), created("2020-01-01T00:00:00Z"), annotations(pairs...))
 }
 
+// verifyingIngress is like tlsIngress, but requires client certificates from the CA in the Secret default/ca.
 func verifyingIngress(host string, pairs ...string) string {
 	return tlsIngress(host, append(pairs, "auth-tls-secret", "default/ca")...)
 }
 
+// This test covers mutual TLS through the auth-tls-* annotations. Each host has another configuration.
+// The client "good" has a valid certificate, "revoked" has one that is revoked near the end, and "stranger" has one from another CA.
 func TestClientCertificates(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
-	ca, otherCA := issue(t, nil, "ca"), issue(t, nil, "ca") // nginx tells sessions apart by the names of authorities only
+	// Both CAs have the same name on purpose, because nginx separates TLS sessions only by the names of their CAs.
+	ca, otherCA := issue(t, nil, "ca"), issue(t, nil, "ca")
 	good, revoked, stranger := tlsClient{certificate: issue(t, ca, "b")}, tlsClient{certificate: issue(t, ca, "c")}, tlsClient{certificate: issue(t, otherCA, "b")}
 	long := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
 	hosts := join(g.service("echo"), authoritySecret(t, "other", otherCA, nil), tlsIngress("open.test"),
@@ -43,7 +48,8 @@ func TestClientCertificates(t *testing.T) {
 	g.apply(join(hosts, authoritySecret(t, "ca", ca, nil)))
 
 	g.scene("A12 modes", func(*testing.T) {
-		for target, want := range map[string][3]int{ // without a certificate, with a good one, with one of another authority
+		// The expected statuses are for no certificate, a valid certificate, and a certificate from another CA.
+		for target, want := range map[string][3]int{
 			"on.test": {400, 200, 400}, "on.test/neighbour": {400, 200, 400}, "on.test/clear": {400, 200, 400}, "other.test": {400, 400, 200},
 			"any.test": {400, 200, 400}, "alias.test": {400, 200, 400}, "alias.test/neighbour": {400, 200, 400},
 			"optional.test": {200, 200, 400}, "no-ca.test": {200, 200, 200}, "off.test": {200, 200, 200}, "page.test": {302, 200, 302},
@@ -64,6 +70,7 @@ func TestClientCertificates(t *testing.T) {
 		}
 	})
 	g.scene("A13 headers", func(t *testing.T) {
+		// want is "<verification result>|<subject>|<issuer>|<certificate>", as the backend receives them in headers.
 		for _, c := range []struct {
 			client     tlsClient
 			host, want string
@@ -159,7 +166,8 @@ func TestClientCertificates(t *testing.T) {
 	})
 }
 
-// sessionTLS12 begins a session, and returns a function that offers it with a request. Go cannot resume by session ID.
+// sessionTLS12 starts a TLS 1.2 session, and returns a function that tries to resume it for a request.
+// It runs openssl, because Go's client cannot resume by session ID.
 func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(host, sniFlag string) string {
 	g.t.Helper()
 	dir := g.t.TempDir()
@@ -182,6 +190,7 @@ func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(h
 	return resume
 }
 
+// ssl-ciphers applies only to its own host. An invalid list is reported and ignored, and must not disable client verification.
 func TestCiphersOfOneHost(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -192,7 +201,7 @@ func TestCiphersOfOneHost(t *testing.T) {
 		ingress("only", "only.test", "/", "Prefix", "echo", tlsSection("own", "only.test"), annotations("ssl-ciphers", "ECDHE-ECDSA-AES128-SHA")),
 		tlsIngress("server.test", "ssl-ciphers", both), tlsIngress("client.test", "ssl-ciphers", both, "ssl-prefer-server-ciphers", "false"),
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
-	g.overTLS(tlsClient{}, "guarded.test", 400, 404, 503) // while the lists that nginx refuses are looked for
+	g.overTLS(tlsClient{}, "guarded.test", 400, 404, 503) // never 200, even while headgate is still isolating the invalid lists
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
 	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }
 	for host, want := range map[string]uint16{"usual.test": gcm, "wrong.test": gcm, "server.test": cbc, "client.test": gcm} {

@@ -16,12 +16,15 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Rate limits count per client IP and Ingress. A client may send one request plus the burst at once.
+// The burst is the rate times limit-burst-multiplier, which is 5 by default.
 func TestClientLimits(t *testing.T) {
 	t.Parallel()
 	g := start(t, trusting+"limitReqStatusCode: 429\n")
 	g.apply(join(g.service("echo"),
 		protected("a", "limit-rpm", "1", "limit-burst-multiplier", "30", "limit-allowlist", "10.9.0.0/16"), protected("b", "limit-rpm", "1"),
 		protected("login", "limit-rps", "1", "auth-type", "basic", "auth-secret", "users"), usersSecret("users", "auth", passwordFile)))
+	// Send 60 concurrent requests, and check how many are allowed.
 	admitted := func(host, client string, want int64) {
 		t.Helper()
 		var n atomic.Int64
@@ -45,19 +48,21 @@ func TestClientLimits(t *testing.T) {
 	admitted("a.test", "2001:db8::1", 31)
 	admitted("a.test", "10.9.0.1", 60)
 	admitted("b.test", "10.0.0.1", 6)
-	for _, status := range []int{http.StatusTooManyRequests, http.StatusUnauthorized} { // guesses count, and the bucket drains
+	// Failed logins count too, so 429 must appear. Once the limit recovers, the response is 401 again.
+	for _, status := range []int{http.StatusTooManyRequests, http.StatusUnauthorized} {
 		g.await(http.StatusText(status), func() bool { return g.ask(httpclient.Request{URL: "http://login.test"}).Status == status })
 	}
 }
 
-// Row E06.
+// limit-connections caps a client's concurrent requests. The request headers control the backend:
+// "Raw" makes it send a broken response, and "Verdict: hang" makes it never respond.
 func TestLimitConnections(t *testing.T) {
 	t.Parallel()
 	const limit = 8
 	g := start(t, "")
 	backend := g.startAuthServer("echo", httptest.NewServer)
 	g.apply(join(g.service("echo"), protected("h", "limit-connections", strconv.Itoa(limit))))
-	for range 2 * limit { // a failed request gives its place back, too
+	for range 2 * limit { // failed requests must release their slots too
 		g.wants("http://h.test/", "502", "Raw: HTTP/1.1 200 OK|")
 	}
 	var conn net.Conn
@@ -66,7 +71,7 @@ func TestLimitConnections(t *testing.T) {
 		const slow = "GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n"
 		conn = g.keepOpen(slow)
 		g.await("a slow request", func() bool {
-			// A worker gives a place back after it has answered, so the other one may still refuse this request.
+			// A slot is released just after the response is sent, so another worker may still reject this request. If so, send it again.
 			_ = conn.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 			if n, _ := conn.Read(make([]byte, 1)); n > 0 {
 				conn = g.keepOpen(slow)
@@ -95,7 +100,8 @@ func (g *gateway) keepOpen(text string) net.Conn {
 	return conn
 }
 
-// At 1 KiB per second each half of the response would take 17 minutes, however busy the machine is.
+// limit-rate throttles a response after its first MiB. At 1 KiB per second, one MiB takes 17 minutes, so the result does not depend on
+// timing.
 func TestLimitRate(t *testing.T) {
 	t.Parallel()
 	const half = 1 << 20

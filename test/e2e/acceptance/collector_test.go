@@ -13,7 +13,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// collector is the OTLP receiver of the OpenTelemetry Collector (test/programs/testcollector).
+// collector runs the OTLP receiver of the OpenTelemetry Collector (test/programs/testcollector), which prints each span as a line of JSON.
 type collector struct {
 	address string
 	output  product.Log
@@ -27,7 +27,7 @@ type collectedSpan struct {
 
 func startCollector(t *testing.T) *collector {
 	t.Helper()
-	product.LookAt(t, "test/programs/testcollector")
+	product.LookAt(t, "test/programs/testcollector") // makes Go's test cache depend on the program's source
 	c := &collector{address: product.FreeAddress(t)}
 	cmd := exec.Command(product.Program(t, "testcollector"), c.address)
 	cmd.Stdout, cmd.Stderr = &c.output, os.Stderr
@@ -37,7 +37,7 @@ func startCollector(t *testing.T) *collector {
 	}
 	product.Must(t, err)
 	t.Cleanup(func() {
-		_ = input.Close()
+		_ = input.Close() // the program exits when its input ends
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("the collector: %v", err)
 		}
@@ -45,7 +45,7 @@ func startCollector(t *testing.T) *collector {
 	return c
 }
 
-// spans returns those of the requests for a path, in the order of the export.
+// spans returns the spans of the requests for a path and their child spans, in export order.
 func (c *collector) spans(path string) []collectedSpan {
 	var list []collectedSpan
 	var request string
@@ -64,7 +64,8 @@ func (c *collector) spans(path string) []collectedSpan {
 	return list
 }
 
-// await waits for spans with these names and errors, and checks that they follow each other within the first.
+// await waits until the spans for a path match one of the summaries in anyOf. A summary lists the span names, separated by ", ",
+// with " !<error.type>" after a failed span. It then checks that the child spans lie within the first span, in order and without overlap.
 func (c *collector) await(g *gateway, path string, anyOf ...string) []collectedSpan {
 	g.t.Helper()
 	var list []collectedSpan
@@ -90,6 +91,7 @@ func (c *collector) await(g *gateway, path string, anyOf ...string) []collectedS
 	return list
 }
 
+// has checks the span's attributes. Each pair has the form "key=value".
 func (s collectedSpan) has(t *testing.T, pairs ...string) {
 	t.Helper()
 	for _, pair := range pairs {

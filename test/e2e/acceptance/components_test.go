@@ -18,6 +18,8 @@ func failedComponents(s admin.Status) (names []string) {
 	return names
 }
 
+// Three optional components fail at startup: both metrics ports are in use, and the ACME CA file is missing.
+// The daemon must keep running, name the settings in its status, and start the components once the causes are gone.
 func TestComponentsThatCannotStartAreReportedAndRetried(t *testing.T) {
 	t.Parallel()
 	g := product.NewGateway(t, "")

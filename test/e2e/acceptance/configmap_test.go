@@ -22,13 +22,18 @@ import (
 	"headgate/test/kit/product"
 )
 
-// startWithConfigMap begins with an empty ConfigMap, because a new host serves nothing without one.
+// startWithConfigMap starts a gateway that takes settings from an ingress-nginx ConfigMap. The ConfigMap is empty at first,
+// but must exist, because a new gateway serves nothing without it.
+//
+// In this file, "200 echo" is an expected status and backend. Request headers control the backend "auth":
+// "Verdict: 200" sets its status (401 by default), and "Reply: Name: value" adds a response header.
 func startWithConfigMap(t *testing.T, extra string) *gateway {
 	t.Helper()
 	files := map[string]string{"nginx.yaml": entries{}.named("nginx")}
 	return startWithFiles(t, files, "compat: {ingressNginx: {configMap: default/nginx}}\n"+extra)
 }
 
+// entries holds the data of a ConfigMap, or a set of expected headers.
 type entries map[string]string
 
 func (e entries) named(name string) string {
@@ -36,13 +41,14 @@ func (e entries) named(name string) string {
 	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: %s\n", name, data)
 }
 
-// setConfigMap returns once the entries are in force.
+// setConfigMap replaces the ConfigMap, writes any further manifests, and waits until they are in effect.
 func (g *gateway) setConfigMap(data entries, more ...string) {
 	g.t.Helper()
 	g.Write("nginx.yaml", join(append(more, data.named("nginx"))...))
 	g.Settle(g.t)
 }
 
+// keyProblem returns the messages of the problems for one key of the ConfigMap, or for the whole ConfigMap if key is "".
 func (g *gateway) keyProblem(key string) (messages string) {
 	for _, p := range g.problemsOf("nginx") {
 		if p.field == "data["+key+"]" || p.field == key {
@@ -61,7 +67,7 @@ func (g *gateway) mentions(text string, parts ...string) {
 	}
 }
 
-// hasExactly compares all values of the headers; "" stands for none.
+// hasExactly checks the values of the listed headers. Several values are joined by "|", and "" means that the header is absent.
 func (g *gateway) hasExactly(h http.Header, want entries) {
 	g.t.Helper()
 	for name, value := range want {
@@ -91,7 +97,8 @@ func TestConfigMapRestrictions(t *testing.T) {
 		g.mentions(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
 
 		reloads := fmt.Sprint(g.Status(g.t).Reloads)
-		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"}) // only PCRE refuses this
+		// invalid in PCRE, so the previous value stays
+		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"})
 		g.wants(plain, "200 echo", from+"192.0.2.7")
 		g.wants(plain, "403", from+"192.0.2.8")
 		g.wants(plain, "403", "User-Agent: badbot")
@@ -139,7 +146,8 @@ func TestConfigMapRestrictions(t *testing.T) {
 	})
 }
 
-// viaBalancer returns the headers that the backend gets for a request behind a PROXY header.
+// viaBalancer sends a request after the given PROXY protocol header, as a load balancer would. It returns the headers that the backend
+// receives.
 func (g *gateway) viaBalancer(address, preface string, header ...string) http.Header {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -164,6 +172,7 @@ func TestConfigMapClientAddress(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
 	g.applyAuth(protected("plain"))
+	// PROXY protocol headers. v1 still lacks its destination port, and v2 is from 192.168.0.2 to port 8443.
 	const v1 = "PROXY TCP4 192.168.0.1 192.168.0.11 56324 "
 	const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\xa8\x00\x02\xc0\xa8\x00\x0b\xdc\x04\x20\xfb"
 	claims := []string{"X-Forwarded-For: 203.0.113.1", "X-Forwarded-Proto: https", "CF-Connecting-IP: 203.0.113.2"}
@@ -196,7 +205,7 @@ func TestConfigMapHeaders(t *testing.T) {
 		ingress("replies", "replies.test", "/", "Prefix", "auth"))
 	token := "Authorization: " + strings.Repeat("t", 12<<10)
 	g.wants("http://plain.test/", "400", token)
-	const odd = `a"; } \ {`
+	const odd = `a"; } \ {` // would break nginx.conf if it were not escaped
 	g.setConfigMap(entries{
 		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out", "proxy-set-headers": "default/in",
 		"hide-headers": "X-Powered-By,Server", "global-allowed-response-headers": "X-Frame-Options",
@@ -230,7 +239,7 @@ func TestConfigMapCompression(t *testing.T) {
 		"Content-Encoding": "br", "Vary": "Accept-Encoding",
 	})
 	g.hasExactly(g.wants("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").Header, entries{"Content-Encoding": ""})
-	// The client asks for gzip by itself, and unpacks it.
+	// Go's client adds Accept-Encoding: gzip and decompresses the response, so the missing Content-Length shows the compression.
 	g.hasExactly(g.wants("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").Header, entries{
 		"Vary": "Accept-Encoding", "Content-Length": "",
 	})
@@ -315,7 +324,8 @@ func TestConfigMapAccessLog(t *testing.T) {
 	g.setConfigMap(entries{
 		"log-format-escape-json": "true", "skip-access-log-urls": "/shop/health",
 		"log-format-upstream": `{"uri": "$request_uri", "agent": "$http_user_agent", "token": "$http_authorization", "odd": "'; }",
-			"route": "$namespace $ingress_name $service_name $service_port $location_path", "all": "$` + strings.Join(model.FormatVariables(), " $") + `"}`,
+			"route": "$namespace $ingress_name $service_name $service_port $location_path", "all": "$` +
+			strings.Join(model.FormatVariables(), " $") + `"}`,
 	})
 	g.wants("http://a.test/shop/health", "200 echo")
 	g.wants("http://a.test/shop/a?b", "200 echo", `User-Agent: "x"`, "Authorization: secret")
@@ -331,12 +341,13 @@ func TestConfigMapAccessLog(t *testing.T) {
 	g.mentions(lines[0], `{"uri": "/shop/a?b", "agent": "\"x\"", "token": "-", "odd": "'; }", "route": "default a echo 80 /shop"`)
 }
 
-// These keys only tune nginx: it must serve with them, and have them in its file.
+// These keys only tune nginx. Each must appear in nginx.conf, and nginx must still serve requests.
 func TestConfigMapDirectives(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
 	g.applyAuth(protected("plain"))
 	data, directives := entries{}, []string{}
+	// Each row is {ConfigMap key, value, expected directive}.
 	for _, row := range [][3]string{
 		{"client-header-buffer-size", "2k", "client_header_buffer_size 2k"},
 		{"client-header-timeout", "31", "client_header_timeout 31s"},
