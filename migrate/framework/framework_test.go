@@ -14,7 +14,9 @@ import (
 	"headgate/migrate/report"
 )
 
-// product is a made-up gateway. A Site has a host and rules, each with a path, a Service, and perhaps a list of clients or a Secret.
+// fakeProduct returns a converter for a made-up gateway. Its kind Site has hosts and rules. Each rule has a path, and optionally an IP
+// allow-list ("clients"), a Secret, and a "suffix" for its backend's namespace. "colour" is declared as harmless. The converter reads
+// no other field. In these tests, a "closed" rule rejects all requests.
 func product() framework.Product {
 	return framework.Product{
 		Name: "Acme", Command: "acme", Classes: []string{"acme"}, Annotations: []string{"acme.test/"}, Tunes: []string{"acme.test/buffer-*"},
@@ -57,7 +59,7 @@ func gatewayAPI(kind, name, metadata, spec string) string {
 	return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s, %s}, spec: {%s}}", kind, name, metadata, spec)
 }
 
-// outcome is a conversion with its input.
+// outcome holds the result and the input of a conversion.
 type outcome struct {
 	*framework.Result
 	t  *testing.T
@@ -106,7 +108,7 @@ func (o outcome) verdict(name string) string {
 	return "has no verdict"
 }
 
-// closed has an x for each closed rule of a route, and a dash for each open one.
+// closedRules returns one character for each rule of a route: "x" if it is closed, and "-" if it is served.
 func (o outcome) closed(name string) (marks string) {
 	o.t.Helper()
 	var route gatewayv1.HTTPRoute
@@ -123,7 +125,7 @@ func (o outcome) closed(name string) (marks string) {
 	return marks
 }
 
-// expect demands parts of a text. One that begins with "!" must be missing.
+// expectContains checks that the text contains each part. A part that starts with "!" must be absent.
 func expect(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
@@ -178,6 +180,7 @@ func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
 	}
 }
 
+// Copies get unused names. They take over addresses and DNS records only with TakeOver, and never carry Helm's ownership metadata.
 func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 	input := []string{
 		gatewayAPI("Gateway", "main", "annotations: {cert-manager.io/issuer: acme, metallb.io/address-pool: public}",
@@ -209,9 +212,12 @@ func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
 		gatewayAPI("HTTPRoute", "web", "", "parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
 		"{apiVersion: kuadrant.io/v1, kind: AuthPolicy, metadata: {name: login}, spec: {targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: main}, rules: {a: b}}}")
-	expect(t, o.closed("web-headgate")+o.verdict("web"), "xis closed", "AuthPolicy shop/login")
+	expect(t, o.closed("web-headgate"), "x", "!-")
+	expect(t, o.verdict("web"), "is closed", "AuthPolicy shop/login")
 }
 
+// The Site could already reach its backend in another namespace, so it gets a ReferenceGrant. The HTTPRoute had no grant, so its copy
+// must not get one.
 func TestOnlyWhatTheProductReachedIsGranted(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /, suffix: -shared}]"),
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
@@ -249,6 +255,7 @@ func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {
 	}
 }
 
+// The base64 value decodes to "first-line\nsecond-line". "public-name" stays visible, because the Site contains it too.
 func TestValuesOfSecretsAreHidden(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /public-name, secret: keys}]"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: keys}, data: {a: Zmlyc3QtbGluZQpzZWNvbmQtbGluZQ==}, stringData: {b: public-name}}`)

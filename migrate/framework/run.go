@@ -14,60 +14,60 @@ import (
 	"headgate/migrate/report"
 )
 
-// Options are the choices of the person who migrates.
+// Options configure the conversion of another gateway product's objects.
 type Options struct {
-	// Gateway is the one that is made for routes that had none. Without a name it is called after its product.
+	// Gateway names the Gateway to generate for routes that had none, such as Ingresses. Its name defaults to that of the product.
 	Gateway snapshot.Key
-	// OwnNamespace is that of headgate.
+	// OwnNamespace is headgate's namespace.
 	OwnNamespace string
 	// GatewayClass is the class of all Gateways, and Controller its controllerName.
 	GatewayClass, Controller string
 	// IngressClass is the class of the Ingresses that headgate serves.
 	IngressClass string
-	// TakeOver gives the copies the addresses of the originals, and shows them to external-dns.
+	// TakeOver gives the converted objects the addresses of the originals, and lets external-dns publish them.
 	TakeOver bool
-	// InPlace is nil unless objects are to be served as they are, wherever that keeps their meaning.
+	// InPlace, if not nil, serves the existing objects without copying them, wherever that preserves their behaviour.
 	InPlace *InPlace
-	// WithSecrets is set if the person has asked for the values of Secrets.
+	// WithSecrets allows the values of Secrets in the output.
 	WithSecrets bool
-	// Listeners and HostPorts are those of the edge hosts.
+	// Listeners and HostPorts are the ports that the edge hosts already use.
 	Listeners []model.Listener
 	HostPorts []compose.HostPort
 	// Members are the edge hosts, as in gossip.members.
 	Members []string
-	// Accepted are the causes that close no route and make none different.
+	// Accepted lists the findings that the user has accepted with --accept. They no longer affect any route.
 	Accepted report.Accepted
 	// Set writes a key of headgate.yaml, and reports whether the value is valid.
 	Set func(key, origin string, values ...string) bool
 }
 
-// Result is what Convert has made.
+// Result is the output of Convert.
 type Result struct {
-	// Products are those that were found.
+	// Products lists the products that were found in the input.
 	Products  []Product
 	Manifests []*Manifest
-	// Installations are those of all products.
+	// Installations lists the deployments of all those products.
 	Installations []*Installation
-	// Adoption is nil without Options.InPlace.
+	// Adoption is the configuration for the objects that are served in place. It is nil without Options.InPlace.
 	Adoption *Adoption
-	// Verdicts are by the objects that ask for routes.
+	// Verdicts says how well each input object that defines routes was converted.
 	Verdicts map[*Object]*report.Route
-	// Findings are those that no route lists.
+	// Findings holds the findings that belong to no route.
 	Findings []report.Finding
 	Steps    []report.Step
 	Services map[snapshot.Key]*ServiceChange
 	Secrets  []Secret
-	// Uncounted has the sources with a verdict that are no routes of applications, such as a Deployment that redirects.
+	// Uncounted marks the objects in Verdicts that do not count as routes in the report, such as a Deployment that configures a redirect.
 	Uncounted map[*Object]bool
 	// Others are the Ingresses and routes that none of the products serves.
 	Others []*Object
 	// HasAddresses is set if an original Gateway asks for an address.
 	HasAddresses bool
-	// WhyPool is "" unless a Gateway asks for Pool.
+	// WhyPool explains why the Gateways need an address pool, or is "".
 	WhyPool string
 }
 
-// run is what the conversions of all products share.
+// run holds the state that the conversions of all products share.
 type run struct {
 	Result
 	in      *Input
@@ -75,11 +75,11 @@ type run struct {
 	// owners says which product serves an Ingress, a Gateway or a route.
 	owners  map[*Object]*Conversion
 	sources []*Object
-	// names has the content of each object of the output, and renamed the names of the copies of parents.
+	// names holds the reserved output names, each with its object's content. renamed holds the new names of Gateways and ListenerSets.
 	names    map[id]string
 	renamed  map[*Object]string
 	settings map[string]*wish
-	grants   map[grant][][2]string // kind of route and name of Service
+	grants   map[grant][][2]string // the route kinds and Service names that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
 
@@ -90,7 +90,7 @@ type run struct {
 	knownOriginals  *foreign.Originals
 }
 
-// Convert converts the objects of those products that the input shows. It changes the marks in the input, so call it once.
+// Convert converts the objects of each product that it finds in the input. It marks input fields as read, so call it only once per input.
 func Convert(in *Input, products []Product, o Options) *Result {
 	r := &run{
 		Result: Result{Verdicts: map[*Object]*report.Route{}, Uncounted: map[*Object]bool{}, Services: map[snapshot.Key]*ServiceChange{}},
@@ -149,6 +149,7 @@ func (c *Conversion) claimIngresses() {
 	}
 }
 
+// finish reports the remaining findings, adds the shared objects, and sorts the output.
 func (r *run) finish() {
 	r.writeGrants()
 	for _, o := range r.in.all() {
@@ -168,7 +169,7 @@ func (r *run) finish() {
 				continue
 			}
 			shown := f.shown(nil)
-			if shown.Level == report.Closed || shown.Level == undecided { // no route was made from it
+			if shown.Level == report.Closed || shown.Level == undecided { // No route was made from the object, so nothing fails closed.
 				shown.Level = report.Different
 			}
 			r.Findings = append(r.Findings, shown)
@@ -189,13 +190,15 @@ func (r *run) finish() {
 	if len(all) > 0 && r.in.objects[class] == nil {
 		r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, class, Map{"spec": Map{"controllerName": r.options.Controller}}))
 	}
+	// Use the API versions that the cluster serves, except for BackendTLSPolicy v1alpha2, which has different fields.
 	for _, m := range r.Manifests {
 		served := r.in.Versions[m.Kind]
-		if m.APIVersion == gatewayAPI && served != "" && (m.Kind != "BackendTLSPolicy" || !strings.HasSuffix(served, "v1alpha2")) { // that has other fields
+		if m.APIVersion == gatewayAPI && served != "" && (m.Kind != "BackendTLSPolicy" || !strings.HasSuffix(served, "v1alpha2")) {
 			m.APIVersion = served
 		}
 	}
-	// What a route refers to goes before it, so that kubectl applies that first.
+	// Sort dependencies first, because kubectl applies in order: the GatewayClass, the Gateways, and then each namespace with its routes
+	// last.
 	rank := func(m *Manifest) int {
 		if slices.Contains(RouteKinds(), m.Kind) {
 			return 3
@@ -207,7 +210,8 @@ func (r *run) finish() {
 	})
 }
 
-// leaveOut takes an Ingress or route that no product has converted. One whose Gateway is missing may have been meant.
+// recordUnconverted handles an Ingress or route that no product has converted. Usually it belongs to another controller. If the input
+// files lack its Gateway, it may belong to the product after all, and is reported as not served.
 func (r *run) leaveOut(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
 	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, func(f Field) bool {

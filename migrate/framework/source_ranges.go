@@ -21,18 +21,19 @@ func isSourceRanges(name string) bool {
 	return hasPart(name, []string{"loadBalancerSourceRanges", "load-balancer-source-ranges"})
 }
 
-// listSingleValues lists the values of a chart that Argo CD or k3s set one by one, and the patches of Flux that may restrict access.
+// reportValueOverrides reports the chart settings that the migration does not read: single values set by Argo CD or k3s, and Flux's
+// post-render patches. If one of them may restrict access, all routes fail closed.
 func (c *Conversion) listSingleValues() {
 	list := func(f Field, name, value, place string) {
 		switch {
 		case hasPrefix(name, c.product.GuardingValues) || isSourceRanges(name) || strings.HasSuffix(name, ".type") && value == "ClusterIP",
 			strings.HasSuffix(name, ".loadBalancerClass"), hasPart(name, []string{"service.enabled", "service.create"}) && value == "false":
 			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", place)
-		case !strings.HasPrefix(name, "global."): // k3s names its registry there
+		case !strings.HasPrefix(name, "global."): // k3s sets its image registry under "global.".
 			f.Differs("this value is not read; write it into %s, and convert again", place)
 		}
 	}
-	if c.Runs() {
+	if c.Runs() { // A live cluster has the rendered objects.
 		return
 	}
 	for _, values := range c.Values() {
@@ -55,7 +56,7 @@ func (c *Conversion) listSingleValues() {
 	}
 }
 
-// SourceRangesIn finds the lists of a load balancer in a Service, or in the values of a chart.
+// SourceRangesIn finds the loadBalancerSourceRanges in a Service or in a chart's values. It skips lists that allow everyone.
 func SourceRangesIn(f Field) (all []Field) {
 	for _, name := range f.Keys() {
 		if part := f.Key(name); !isSourceRanges(name) {
@@ -67,7 +68,7 @@ func SourceRangesIn(f Field) (all []Field) {
 	return all
 }
 
-// NetworksOf reads a list, or a text with commas.
+// NetworksOf returns the sorted IP ranges in a list or a comma-separated string.
 func NetworksOf(f Field) []string {
 	networks := strings.Fields(strings.ReplaceAll(f.text(), ",", " "))
 	for _, item := range f.Items() {
@@ -98,14 +99,17 @@ func (c *Conversion) balancers() map[string][]Field {
 			}
 		}
 		if len(values.Get("service.additionalServices").Keys()) > 0 {
-			all["additional"] = nil
+			all["additional"] = nil // Count additional Services as a load balancer without ranges.
 		}
 	}
 	return all
 }
 
-// keepSourceRanges gives all Gateways the list that all load balancers of the product have. Nothing tells which routes are behind
-// which, so different lists close. So do trusted proxies: the list is about the connection, and clients about the address that they name.
+// convertSourceRanges turns the loadBalancerSourceRanges of the old gateway into an IP allow-list on all Gateways.
+//
+// All routes fail closed instead in two cases. If the load balancers have different ranges, it is unknown which routes were behind
+// which. And with trusted proxies, source ranges apply to the connection, whereas the allow-list would apply to the forwarded client
+// IP.
 func (c *Conversion) keepSourceRanges() {
 	var lists []Field
 	alike := c.settings["trustedProxies"] == nil
@@ -130,7 +134,7 @@ func (c *Conversion) keepSourceRanges() {
 	}
 	for _, r := range c.routes {
 		if !r.HTTP() {
-			r.Policies = append(r.Policies, policy) // it closes them
+			r.Policies = append(r.Policies, policy) // A policy cannot be enforced on TCP, UDP or TLS routes, so they fail closed.
 		}
 	}
 }

@@ -9,20 +9,22 @@ import (
 	"headgate/migrate/gateways"
 )
 
-// VerifyBackend is BackendTLS with the authority in a Secret of any namespace. Without a Secret or a name, it closes.
+// VerifyBackend adds a BackendTLSPolicy that verifies a backend against a CA Secret, which may be in any namespace. If the Secret or
+// the expected names are missing, the routes that depend on the input field from fail closed.
 func (c *Conversion) VerifyBackend(from Field, service snapshot.Key, port int, ca snapshot.Key, names ...string) {
 	if ca.Name == "" || len(names) == 0 {
 		from.Close("a backend is verified by an authority and a name; write both")
 		return
 	}
-	if ca.Namespace != service.Namespace { // a BackendTLSPolicy cannot name it
+	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.
 		ca.Name = c.Secret(from, service.Namespace, ca.Name, map[string][]Value{"ca.crt": {{Namespace: ca.Namespace, Secret: ca.Name, Key: "ca.crt"}}})
 	}
 	c.BackendTLS(from, service, port, gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}, names...)
 }
 
-// VerifyingGateway returns a value for Listener.Gateway: a Gateway beside base whose HTTPS listeners ask clients for a certificate of the
-// authority in a Secret. Gateway API cannot ask on some hosts of a port only. All listeners of the host belong there.
+// VerifyingGateway creates a variant of the Gateway labelled base, whose HTTPS listeners verify client certificates against a CA
+// Secret. It returns the new label, for Listener.Gateway. A separate Gateway is needed because Gateway API cannot verify clients for
+// only some hosts of a port. All listeners of such a host must use it.
 func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gatewayv1.FrontendValidationModeType) string {
 	label := strings.TrimPrefix(base+"-"+ca.Namespace+"-"+ca.Name, "-")
 	if mode == gatewayv1.AllowInsecureFallback {

@@ -10,10 +10,11 @@ import (
 
 var indexes = regexp.MustCompile(`\[\d+\]`)
 
-// listUnread reports each field of an object that the converter has not read, and decides which of those make routes fail closed.
+// reportUnreadFields reports each field of an input object that the converter has not read. An unknown field might restrict access, so
+// its routes fail closed, unless the field is known to be harmless.
 func (c *Conversion) listUnread(o *Object) {
 	harmless := c.harmlessPaths(o)
-	if c.converts(o) && !o.used[""] {
+	if c.converts(o) && !o.used[""] { // The path "" stands for the whole object.
 		for _, name := range o.Keys() {
 			if !slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, name) {
 				reportUnread(o.Key(name), harmless)
@@ -35,7 +36,7 @@ func (c *Conversion) listUnread(o *Object) {
 	}
 }
 
-// converts reports whether the whole object is input of this conversion. Of other objects, such as Services, only annotations count.
+// convertsWhole reports whether the whole object is converted. For other objects, such as Services, only the annotations are.
 func (c *Conversion) converts(o *Object) bool { return c.owners[o] == c || c.kindOf(o) != nil }
 
 // harmlessPaths returns the fields and annotations of an object that are known not to restrict access.

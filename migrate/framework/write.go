@@ -13,25 +13,27 @@ import (
 	"headgate/migrate/report"
 )
 
-// The limits of the CRDs for one route.
+// These are Gateway API's limits: rules and hostnames per route, and matches per rule.
 const (
 	MaxRules     = 16
 	maxHostnames = 16
 	maxMatches   = 64
 )
 
-// ClosedPolicy is the EdgePolicy that a closed rule names. It does not exist, so the rule returns 500. Unlike an invalid rule, the
-// admission webhook admits it, so that its requests cannot fall to an open one.
+// ClosedPolicy is the name of an EdgePolicy that deliberately does not exist. A rule that must fail closed references it, and so
+// returns 500. An invalid rule would not do: the admission webhook would reject it, and its requests could then reach an unprotected
+// rule.
 const ClosedPolicy = "not-converted"
 
-// part is what becomes one object: rules with the policies that its annotation names.
+// routePart holds the rules of one output object, and the policies that its annotation references.
 type part struct {
 	rules    []*Rule
 	policies []*Policy
 	matches  int
 }
 
-// split keeps within the limits. A filter cannot name a policy of another namespace, so such rules get a route of their own.
+// split divides a route into parts that fit Gateway API's limits. Policies move from the rules to the part's annotation if all rules
+// share them, or if one is in another namespace, which a rule's filter cannot reference.
 func (r *Route) split() (parts []*part) {
 	uniform := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
 	for _, whole := range r.Rules {
@@ -46,6 +48,7 @@ func (r *Route) split() (parts []*part) {
 				rule.Policies = nil
 			}
 			at := slices.IndexFunc(parts, func(p *part) bool {
+				// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
 				return slices.Equal(p.policies, lifted) && len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= 2*maxMatches-MaxRules
 			})
 			if at < 0 {
@@ -84,7 +87,7 @@ func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
 		spec["rules"] = copiedGRPC(p.rules, rules)
 	case at.kind == "GRPCRoute" && GRPCRules(rules) != nil:
 		spec["rules"] = GRPCRules(rules)
-	case at.kind == "GRPCRoute":
+	case at.kind == "GRPCRoute": // The rules have no gRPC equivalent, so use an HTTPRoute with h2c backends.
 		at.kind = "HTTPRoute"
 		for _, rule := range p.rules {
 			for _, b := range rule.BackendRefs {
@@ -116,7 +119,7 @@ func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
 	c.Manifests = append(c.Manifests, m)
 }
 
-// parentsFor leaves out the listeners that were made for the other hosts of a route that is split.
+// parentsFor returns the parentRefs for some of a route's hosts. It omits the generated listeners of its other hosts.
 func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
 	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
 		return len(r.On) > 0 && ref.SectionName != nil && slices.Contains(r.Hostnames, string(*ref.SectionName)) && !slices.Contains(hosts, string(*ref.SectionName))
@@ -130,13 +133,13 @@ func policyFilter(name string) gatewayv1.HTTPRouteFilter {
 	}
 }
 
-// finished returns the rule as it is written, and notes the grants that it needs.
+// finalizeRule returns a rule in its output form, and records the ReferenceGrants that it needs.
 func (c *Conversion) finished(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
 	out := &Rule{HTTPRouteRule: *rule.DeepCopy()}
 	out.BackendRefs = slices.DeleteFunc(out.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
 		return !isService(&b.BackendObjectReference) || b.Port == nil || *b.Port < 1 || *b.Port > math.MaxUint16
 	})
-	if !r.HTTP() && (rule.closed || len(out.BackendRefs) == 0) { // the CRDs want a backend
+	if !r.HTTP() && (rule.closed || len(out.BackendRefs) == 0) { // The CRDs require a backend, so use one that does not exist.
 		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, ClosedPolicy, 1)}
 	}
 	out.eachBackend(func(b *gatewayv1.BackendObjectReference) {
@@ -159,7 +162,7 @@ func (c *Conversion) finished(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
 	return out.HTTPRouteRule
 }
 
-// copiedGRPC puts the original matches back. A GRPCRoute has neither time-outs nor retries.
+// restoreGRPCMatches returns the rules of a copied GRPCRoute with their original matches. A GRPCRoute has no timeouts or retries.
 func copiedGRPC(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
 	for i, rule := range rules {
 		rule.Timeouts, rule.Retry = nil, nil
@@ -170,7 +173,7 @@ func copiedGRPC(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
 	return all
 }
 
-// dropDefaults removes what an API server has filled in.
+// dropDefaults removes the default values that an API server has filled in.
 func dropDefaults(m *Manifest) {
 	drop := func(list Field, defaults Map) {
 		for _, item := range list.Items() {
@@ -189,7 +192,7 @@ func dropDefaults(m *Manifest) {
 	}
 }
 
-// grant is the namespace of Services, and that of the routes that name them.
+// grant identifies a ReferenceGrant from the namespace of routes to the namespace of their Services.
 type grant struct{ to, from string }
 
 func (r *run) writeGrants() {
@@ -199,7 +202,7 @@ func (r *run) writeGrants() {
 		for _, pair := range r.grants[at] {
 			kinds[pair[0]], names[pair[1]] = true, true
 		}
-		if kinds["GRPCRoute"] { // it may have become one
+		if kinds["GRPCRoute"] { // A GRPCRoute may have been written as an HTTPRoute.
 			kinds["HTTPRoute"] = true
 		}
 		for _, spec := range gateways.Grants(slices.Sorted(maps.Keys(kinds)), at.from, "Service", slices.Sorted(maps.Keys(names))) {

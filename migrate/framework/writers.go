@@ -1,7 +1,7 @@
 package framework
 
-// nameWriter reports that Helm or a controller writes an object that is copied. The copy is frozen: it follows neither the next
-// `helm upgrade` nor, for example, the weights of a Flagger canary.
+// warnIfManaged warns if Helm or a controller manages an object that the migration copies. The copy will follow neither the next `helm
+// upgrade` nor, for example, the weights of a Flagger canary.
 func nameWriter(source *Object) {
 	const frozen = "and the copy does not follow its changes"
 	for _, owner := range source.Get("metadata.ownerReferences").Items() {

@@ -21,14 +21,15 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// build is the result of a deployment.
+// build holds the objects that result from deploying one folder with Kustomize, Flux or Argo CD.
 type build struct {
 	deployment
 	objects []object
 	// files has the absolute paths of all files that the build uses.
 	files map[string]bool
 	notes notes
-	// failure says why the kustomization failedFile cannot be built. The objects are then the unpatched ones, and fail closed.
+	// failure explains why the kustomization in failedFile cannot be built. objects then holds the unpatched objects, and their routes
+	// fail closed, because a missing patch might restrict access.
 	failedFile, failure string
 }
 
@@ -38,9 +39,9 @@ type object struct {
 	manifest framework.Map
 	// file is the absolute path of the file that defines it, and origin the name and line for the report.
 	file, origin string
-	// namespace is the one that its kustomizations set. It is used only if the build fails.
+	// namespace is the namespace that the object's kustomizations set. It is used only if the build fails.
 	namespace string
-	// generator is the name of the generator that makes it, and lacksData is set if a file of that generator could not be read.
+	// generator names the ConfigMap or Secret generator that creates the object. lacksData is set if one of its files could not be read.
 	generator string
 	lacksData bool
 }
@@ -60,12 +61,12 @@ func (b *build) without(files map[string]bool) *build {
 	return &rest
 }
 
-// build runs one deployment. If that fails, the result says why, and has the objects as they were written.
+// buildDeployment builds one deployment. If that fails, the result has the reason, and the objects without any patches.
 func (f *Files) build(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
 	if d.Folder == "" {
 		level := report.Alike
-		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 { // they may be meant for files of the input
+		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 { // The patches might apply to files of the input.
 			level = report.Different
 		}
 		b.notes.add(level, d.Origin,
@@ -95,7 +96,7 @@ func (f *Files) build(d deployment) *build {
 	return b
 }
 
-// run runs Kustomize on the copy in memory. Its default options allow neither plugins nor Helm.
+// runKustomize runs Kustomize on the in-memory copy of the files. Its default options allow neither plugins nor Helm.
 func (s *stage) run(top *stagedFolder) (err error) {
 	defer func() {
 		if recover() != nil { // Kustomize panics on some invalid input, such as a broken OpenAPI schema
@@ -129,7 +130,8 @@ func (s *stage) run(top *stagedFolder) (err error) {
 	return nil
 }
 
-// sourceOf removes the sourceAnnotation from a built manifest, and returns the manifest with its origin.
+// sourceOf traces a built manifest back to its input object, through a temporary annotation that holds the object's index. It removes
+// that annotation.
 func (s *stage) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	o := object{file: top.file, origin: s.shown(top.file)}
 	metadata, _ := manifest["metadata"].(framework.Map)
@@ -162,9 +164,10 @@ func (s *stage) reportUnknownHashes(lacking []object) {
 }
 
 var (
-	// failedFolder finds the copies of folders in an error of Kustomize. The last one is the innermost.
+	// failedFolder matches the in-memory folders (/k0, /k1, …) in a Kustomize error. The last match is the innermost folder.
 	failedFolder = regexp.MustCompile(`path '/k(\d+)': `)
-	// quotedContent finds the place where an error of Kustomize starts to quote a file. It lets the names of fields pass.
+	// quotedContent matches the part of a Kustomize error that quotes file contents. It matches `unknown field "name"` separately, so
+	// that the field's name can be kept.
 	quotedContent = regexp.MustCompile("(?s)unknown field \\\\*\"\\w+\\\\*\"|[\n`{\"].*|\\s\\[.*")
 )
 
@@ -192,7 +195,8 @@ func withoutContent(text string) string {
 	return strings.TrimRight(text, " :;,.=")
 }
 
-// finish applies what follows the build: the variables of Flux, and the default namespace. The result has at most one document.
+// finishObject applies the steps that follow Kustomize: Flux's variable substitution, and the default namespace. It returns at most
+// one document.
 func (f *Files) finish(b *build, o object, found *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
 	meta := framework.NewObject("", o.manifest, "")

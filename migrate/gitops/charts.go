@@ -29,14 +29,14 @@ func (s *stage) charts(at *stagedFolder, k *types.Kustomization) {
 	k.HelmGlobals = nil
 }
 
-// release is a chart with its values, of which those in the manifest win over the files.
+// release is a Helm chart with its values. The inline values override those from the files.
 type release struct {
 	chart, version, name, namespace string
 	files                           []string
 	values                          framework.Map
 }
 
-// manifest returns the release in the form of Flux. A file that cannot be read stays in valuesFrom.
+// manifest returns the release as a Flux HelmRelease, with the values of its files inlined. An unreadable file stays in valuesFrom.
 func (r release) manifest(read func(file string) []byte) framework.Map {
 	chart := framework.Map{"spec": framework.Map{"chart": r.chart, "version": r.version}}
 	spec := framework.Plain(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.files, "values": r.values})
@@ -51,8 +51,9 @@ func (r release) manifest(read func(file string) []byte) framework.Map {
 	return framework.Map{"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": metadata, "spec": spec}
 }
 
-// AddLoneValues reads files such as traefik/values.yaml or kong-values.yaml, which are given to Helm by hand or belong to a chart that
-// wraps the product's. It does so for the products that the input has in no other form, since the values may restrict all routes.
+// AddLoneValues reads Helm values files that no object references, such as traefik/values.yaml. Users pass them to Helm by hand, or
+// they belong to a wrapper chart. They matter because they may restrict all routes. A product is skipped if the input already has a
+// workload or a release of it.
 func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product) {
 	for _, p := range products {
 		if len(p.Charts) == 0 || in.Installs(p) {
@@ -60,6 +61,7 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 		}
 		name := p.Charts[0]
 		word := regexp.QuoteMeta(name)
+		// This matches, for example, kong/values.yaml, kong/helm/values.yaml, kong-values.yaml, values-kong.yaml and values/kong.yaml.
 		named := regexp.MustCompile(`(^|/)(` + word + `/(helm/)?[^/]*values[^/]*|([^/]*[-_.])?` + word + `[-_.][^/]*values[^/]*|[^/]*values[-_.]` + word + `|values/` + word + `)\.ya?ml$`)
 		var files []string
 		content := map[string][]byte{}
@@ -81,6 +83,7 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 		manifest := release{chart: name, name: name, namespace: name, files: files}.manifest(func(file string) []byte {
 			var values framework.Map
 			text := f.substitute(content[file], nil)
+			// A wrapper chart nests the values under the name of the product's chart.
 			if yaml.Unmarshal(text, &values) == nil && (values[name] != nil || values == nil) {
 				return []byte(report.Compact(framework.Plain(values[name])))
 			}

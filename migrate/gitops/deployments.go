@@ -26,7 +26,7 @@ const (
 	byArgo
 )
 
-// deployment is one request to deploy a folder. The exported fields identify it.
+// deployment describes one folder that Flux, Argo CD or the user deploys. Its fields are exported because its JSON form is a cache key.
 type deployment struct {
 	By deployer
 	// Origin is the file and line of the Flux Kustomization or Argo CD Application, and Path the folder as it is written there.
@@ -40,7 +40,7 @@ type deployment struct {
 	Variables map[string]string
 	// Settings are the names of ConfigMaps with more variables.
 	Settings []string
-	// Failure says why the object that asks for the deployment may lack some of its patches. It is usually "".
+	// Failure explains why the Flux or Argo CD object could not be read completely, so that patches may be missing. It is usually "".
 	Failure string
 	// Resources lists what is deployed from a folder without a kustomization.
 	Resources []string
@@ -88,7 +88,7 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 			Images: spec.Images, Patches: spec.Patches, CommonAnnotations: spec.CommonMetadata.Annotations,
 		},
 	}
-	// Every repository has a top folder. It is this repository's only if the source is the one that `flux bootstrap` creates.
+	// The path "." could be the root of any repository. Assume that it is this one only for the source that `flux bootstrap` creates.
 	if path.Clean("./"+spec.Path) != "." || spec.SourceRef.Name == "flux-system" {
 		out.Folder = f.folderOf(d.file, spec.Path)
 	}
@@ -101,7 +101,7 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for _, p := range spec.PatchesJSON6902 {
 		out.Additions.Patches = append(out.Additions.Patches, types.Patch{Patch: string(p.Patch), Target: p.Target})
 	}
-	// A variable without a value in a patch may get one from this object's own postBuild.
+	// Turn placeholders in the patches back into ${NAME}, because this object's own postBuild may provide their values.
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.variablesForStandIns().Replace(p.Patch)
 	}
@@ -205,15 +205,16 @@ func (f *Files) buildAll() []*build {
 	return builds
 }
 
-// topFolders returns the folders of the input's kustomizations, first those that no other one references.
-// The rest matters only if no build reaches it, as in a cycle.
+// topFolders returns the folders that have a kustomization, starting with those that no other kustomization references. The remaining
+// folders matter only if no build reaches them, for example because they form a cycle.
 func (f *Files) topFolders() []string {
 	var folders []string
 	referenced := map[string]bool{}
 	seen := map[string]bool{}
 	for _, file := range f.order {
 		folder := path.Dir(file)
-		if !isKustomization(file) { // a kustomization may have a name without an extension, which is not added with its folder
+		// Also look for a file named "Kustomization". It has no extension, so it was not added with the other files of its folder.
+		if !isKustomization(file) {
 			file = path.Join(folder, "Kustomization")
 		}
 		if seen[file] {
@@ -305,7 +306,7 @@ func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
 	return resources
 }
 
-// readSettings takes the variables from the ConfigMaps that Flux references. A variable with several values stays without one.
+// readVariables reads the variables from the ConfigMaps that Flux references. A variable with conflicting values stays undefined.
 func (f *Files) readSettings(documents []Document, deployments []deployment) {
 	known := map[string]string{}
 	disputed := map[string]bool{}

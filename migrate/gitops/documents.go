@@ -25,7 +25,7 @@ var (
 	separator = regexp.MustCompile(`(?m)^---.*\n`)
 )
 
-// notes collects what is wrong with the input. Each build has its own, because a later round may discard the build.
+// notes collects findings about the input files. Each Kustomize build has its own, because a later round may discard that build.
 type notes struct {
 	findings []report.Finding
 	// unreadable has the texts of policies that could not be read, by their origin.
@@ -36,7 +36,8 @@ func (n *notes) add(level report.Level, subject, format string, args ...any) {
 	n.findings = append(n.findings, report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)})
 }
 
-// losePolicy makes the routes that a text mentions fail closed, if it is a policy that may restrict access.
+// recordUnreadablePolicy records a document that could not be read, if it is a policy that may restrict access. Every route that its
+// text mentions will fail closed.
 func (n *notes) losePolicy(kind, origin, text string) {
 	if _, policy := snapshot.ForeignKind("", kind); policy && kind != "BackendTrafficPolicy" {
 		n.merge(notes{unreadable: map[string]string{origin: text}})
@@ -71,8 +72,8 @@ func kindsIn(content []byte) (all []string) {
 	return all
 }
 
-// parse reads each document of a file separately, so that a template or a mistake costs only that document.
-// It reports whether all documents were valid.
+// parseFile parses each YAML document of a file separately, so that a template or a syntax error affects only that document. It
+// reports whether all documents were valid.
 func (f *Files) parse(file string, content []byte, as role, found *notes) (objects []manifests.Raw, valid bool) {
 	name := f.shown(file)
 	valid = true
@@ -81,11 +82,13 @@ func (f *Files) parse(file string, content []byte, as role, found *notes) (objec
 	for _, end := range append(separator.FindAllIndex(content, -1), []int{len(content), len(content)}) {
 		text := content[start:end[0]]
 		origin := fmt.Sprintf("%s:%d", name, linesBefore+1)
+		// Pad the document with newlines, so that errors have the file's line numbers.
 		own, fault := manifests.Split(name, append(bytes.Repeat([]byte("\n"), linesBefore), text...))
 		hasBraces := bytes.Contains(text, []byte("{{"))
 		unnamed := slices.ContainsFunc(own, func(o manifests.Raw) bool { return o.Key.Name == "" || strings.Contains(o.Key.String(), "{{") })
 		switch {
 		case hasBraces && (fault != nil || unnamed || as == discovered && (len(own) == 0 || strings.Contains("/"+name, "/templates/"))):
+			// The document looks like a Helm template.
 			valid = false
 			if !f.reportTemplate(origin, text, found) && fault != nil {
 				f.reportSyntaxError(origin, text, fault, found)
@@ -147,7 +150,7 @@ func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 	}
 }
 
-// isMisspelt reports an object whose kind or group is almost one that the migration reads, such as "Ingres".
+// reportIfMisspelt adds a finding and returns true if an object's kind or group is a near miss of a known one, such as "Ingres".
 func (f *Files) isMisspelt(d Document, found *notes) bool {
 	const mostTypos = 2
 	group, _, grouped := strings.Cut(d.APIVersion, "/")
@@ -162,7 +165,8 @@ func (f *Files) isMisspelt(d Document, found *notes) bool {
 	fewest := mostTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
-		otherProtocol := typos == mostTypos && strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP") // TCPIngress, UDPIngress
+		// UDPIngress is not a typo of TCPIngress.
+		otherProtocol := typos == mostTypos && strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		if typos < fewest && !otherProtocol && (k.Group == group || strings.EqualFold(k.Kind, d.Kind)) {
 			meant = k
 			fewest = typos

@@ -46,7 +46,8 @@ type Files struct {
 	// sources has the document from which each object of in was made.
 	sources map[*framework.Object]Document
 
-	// known are the variables of the ConfigMaps that Flux references, and standIns replace the variables that have no value.
+	// configMapVariables are the variables from the ConfigMaps that Flux references. standIns are the placeholders for variables without
+	// a value.
 	known, standIns map[string]string
 	nextStandIn     int
 	used            map[string]bool
@@ -58,7 +59,7 @@ type Document struct {
 	manifests.Raw
 	// Unreliable says why the cluster may have a different object, for example because its kustomization does not build. It is usually "".
 	Unreliable string
-	// Built is set if the object is the output of a build. Only Origin then refers to a line of the user's files.
+	// Built is set if the object is the output of a build. Its line numbers then do not match the user's files, except for Origin.
 	Built bool
 
 	// file is the absolute path of the file that defines the object.
@@ -83,7 +84,8 @@ func (f *Files) Add(name string, content []byte) {
 	}
 }
 
-// Read adds the objects to in. Variables without a value get stand-ins, and the result replaces those by the variables again.
+// Read builds all files, and adds the resulting objects to in. Variables without a value are replaced by placeholders. The returned
+// Replacer turns the placeholders in the output back into those variables.
 func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.in = in
 	for _, folder := range f.SkippedFolders {
@@ -114,7 +116,8 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 		f.say(finding.Level, finding.Subject, "%s", finding.Message)
 	}
 	maps.Copy(in.Unreadable, found.unreadable)
-	// The input keeps the first of two equal objects. If one overlay of a base builds and another one does not, the object must fail closed.
+	// Add unreliable objects first, because the input keeps the first of two equal objects. If one overlay of a base builds and another
+	// does not, the object must fail closed.
 	for _, d := range f.documents {
 		if d.Unreliable != "" {
 			f.addObject(d)
@@ -157,7 +160,7 @@ func (f *Files) addObject(d Document) {
 		return
 	}
 	if spec, found := manifest["spec"].(framework.Map); found && d.Unreliable != "" && d.Kind == "HelmRelease" {
-		// A source of values that cannot be found makes the routes of the release's gateway fail closed.
+		// Add a source of values that cannot be found. That makes the routes of the release's gateway fail closed.
 		sources, _ := spec["valuesFrom"].([]any)
 		spec["valuesFrom"] = append(sources, d.Unreliable)
 	}
@@ -185,7 +188,7 @@ func (f *Files) say(level report.Level, subject, format string, args ...any) {
 	}
 }
 
-// routes reports whether objects of a kind decide how requests are served.
+// affectsRouting reports whether a kind is a route, Gateway, policy or similar, which determines how requests are served.
 func (f *Files) routes(kind string) bool {
 	const others = `ConfigMap Deployment DaemonSet Service EndpointSlice Namespace Certificate Issuer ClusterIssuer
 		ValidatingWebhookConfiguration HelmRelease OCIRepository HelmChart HelmChartConfig Application`

@@ -11,8 +11,8 @@ import (
 	"sigs.k8s.io/kustomize/api/konfig"
 )
 
-// Repository gives access to the files around those that the user has named. All paths are absolute.
-// The implementation decides what may be read, and returns an error for everything else.
+// Repository reads files that the user has not listed, but that the input references, such as the base of a Kustomize overlay. All
+// paths are absolute. The implementation decides which files may be read, and returns an error for all others.
 type Repository interface {
 	ReadFile(name string) ([]byte, error)
 	ReadDir(name string) ([]fs.DirEntry, error)
@@ -50,7 +50,7 @@ func (f *Files) load(file string) (content []byte, found bool) {
 	return content, true
 }
 
-// list returns the paths of the files and subfolders in a folder, sorted. It skips the hidden ones of the repository.
+// listFolder returns the files and subfolders in a folder, sorted. It skips hidden entries, unless the user has added them.
 func (f *Files) list(folder string) (files, folders []string) {
 	for _, file := range f.order {
 		if rest, below := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/"); below {
@@ -105,8 +105,8 @@ func (f *Files) kustomizationIn(folder string) string {
 	return ""
 }
 
-// folderOf finds the folder that a Flux Kustomization or an Argo CD Application in file deploys, or returns "".
-// wanted starts at the top of the repository. Without a Git repository, every folder above file may be that top.
+// folderOf finds the folder that a Flux Kustomization or an Argo CD Application in file deploys, or returns "". wanted is relative to
+// the root of the repository. Without a Git repository, every folder above file is tried as the root.
 func (f *Files) folderOf(file, wanted string) string {
 	wanted = path.Clean("./" + wanted)
 	if f.Repository != nil {
