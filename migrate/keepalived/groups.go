@@ -11,21 +11,25 @@ import (
 	"headgate/config"
 )
 
-// group becomes an entry of vip.groups: addresses on one interface that move together.
+// This file turns keepalived's parsed vrrp_instances into headgate's configuration. t.findings collects everything that is left out or
+// behaves differently.
+//
+// group becomes an entry of vip.groups: virtual IP addresses (VIPs) on one interface that fail over together.
 type group struct {
 	iface     string
-	from      []*instance // at least one; one unless they are of a vrrp_sync_group
+	from      []*instance // one instance, or several of the same vrrp_sync_group
 	addresses []address
 }
 
-// main is the instance that gives the group its name, the same on all hosts whatever the order of their files.
+// main returns the instance that provides the group's name and settings. It has the lowest router ID, so all hosts choose the same
+// instance regardless of the order in their files.
 func (g *group) main() *instance {
 	return slices.MinFunc(g.from, func(a, b *instance) int {
 		return cmp.Or(cmp.Compare(a.vrid, b.vrid), cmp.Compare(a.name, b.name))
 	})
 }
 
-// The limits for VIPs, as in config.
+// These limits match the validation of headgate.yaml.
 const (
 	maxGroups    = 64
 	maxAddresses = 2000
@@ -95,6 +99,7 @@ func (t *translator) groups() []*group {
 	return all
 }
 
+// free reports whether an address can be imported, and adds a finding if it is a duplicate or exceeds the limit.
 func (t *translator) free(taken map[netip.Addr]Place, a address, i *instance) bool {
 	if first, found := taken[a.prefix.Addr()]; found {
 		t.findings.add(LeftOut, a.place, "%s: %s is already in line %d: it is imported once", i, a.prefix.Addr(), first.Line)
@@ -107,7 +112,7 @@ func (t *translator) free(taken map[netip.Addr]Place, a address, i *instance) bo
 	return true
 }
 
-// membership gives the number of the vrrp_sync_group of each instance that is in one.
+// membership maps each member of a vrrp_sync_group to the index of that sync group.
 func (t *translator) membership() map[*instance]int {
 	sets := map[*instance]int{}
 	named := map[string]*instance{}
@@ -136,7 +141,8 @@ func (t *translator) membership() map[*instance]int {
 	return sets
 }
 
-// nameOf is made of the virtual router ID, because that is the same on all hosts.
+// nameOf returns an unused name for a group, such as "vrrp-51". The name is based on the virtual router ID, because it must be the
+// same on all hosts.
 func (t *translator) nameOf(g *group, taken map[string]bool) string {
 	i := g.main()
 	base := fmt.Sprintf("vrrp-%d", i.vrid)
@@ -177,15 +183,10 @@ func plain(name string) string {
 			out = append(out, '-')
 		}
 	}
-	return string(out) + "x"[:ending(out)]
-}
-
-// ending returns 1 if the name would end with a character that is not allowed there.
-func ending(name []byte) int {
-	if len(name) == 0 || name[len(name)-1] == '-' {
-		return 1
+	if len(out) == 0 || out[len(out)-1] == '-' { // a name must end with a letter or digit
+		out = append(out, 'x')
 	}
-	return 0
+	return string(out)
 }
 
 // written formats an address for headgate.yaml, without a prefix length for /32 and /128.
@@ -196,6 +197,7 @@ func written(p netip.Prefix) string {
 	return p.String()
 }
 
+// origin names the instances of a group, for a comment in the generated YAML.
 func origin(g *group) string {
 	text := "vrrp_instance"
 	for n, i := range g.from {
@@ -229,7 +231,8 @@ func (t *translator) compare(g *group) {
 	}
 }
 
-// delays handles preempt_delay 0. An entry of vip.groups cannot express it, because there 0 inherits from vip.
+// delays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and groups without
+// a delay get the default explicitly.
 func (t *translator) delays(v *config.VIP, groups []*group) {
 	zero := slices.ContainsFunc(groups, func(g *group) bool { d := g.main().delay; return d != nil && *d == 0 })
 	none := slices.ContainsFunc(groups, func(g *group) bool { return g.main().delay == nil && g.main().nopreempt.Line == 0 })
@@ -283,7 +286,7 @@ func hoist(v *config.VIP) {
 	}
 }
 
-// gossip builds the list of members, sorted so that it is the same on all hosts.
+// gossip builds the list of hosts that share the VIPs. It is sorted, so that it is the same on all hosts.
 func (t *translator) gossip(c *config.Config) {
 	slices.SortFunc(t.hosts, netip.Addr.Compare)
 	hosts := slices.DeleteFunc(slices.Compact(t.hosts), func(a netip.Addr) bool { return t.isVIP(c, a) })

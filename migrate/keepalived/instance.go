@@ -13,34 +13,35 @@ import (
 	"headgate/config"
 )
 
-// instance is a vrrp_instance.
+// instance is a parsed vrrp_instance block of keepalived.conf. The translator methods in this file fill it, and add a finding for each
+// setting that is left out or behaves differently in headgate.
 type instance struct {
 	place     Place
 	name      string
-	iface     string // "": not written
-	vrid      int    // 0: not written
+	iface     string // "" if not set
+	vrid      int    // virtual_router_id; 0 if not set
 	priority  int
-	master    bool // state MASTER
-	nopreempt Place
-	delay     *time.Duration // nil: not written
+	master    bool           // state MASTER
+	nopreempt Place          // the line of nopreempt; zero if not set
+	delay     *time.Duration // preempt_delay; nil if not set
 	delayed   Place
 	addresses []address
 	multicast bool // no unicast_peer
 }
 
-// address is one of virtual_ipaddress.
+// address is an entry of virtual_ipaddress.
 type address struct {
 	place  Place
 	prefix netip.Prefix
-	dev    string // "": that of the instance
+	dev    string // "" means the instance's interface
 }
 
 func (i *instance) String() string { return "vrrp_instance " + shown(i.name) }
 
 const (
-	usualPriority = 100  // keepalived's, and headgate's
-	ownerPriority = 255  // of the address owner (RFC 5798 section 5.2.4)
-	mostPriority  = 254  // headgate's
+	usualPriority = 100  // the default of both keepalived and headgate
+	ownerPriority = 255  // reserved for the address owner (RFC 5798 section 5.2.4)
+	mostPriority  = 254  // headgate's limit
 	mostDelay     = 1000 // seconds
 	mostRouterID  = 255
 	maxHosts      = 32
@@ -103,7 +104,7 @@ func (t *translator) instanceKeyword(i *instance, s *statement) {
 		t.host(i, s.place, s.word(1))
 	case "track_script", "track_process":
 		t.track(s, i.String())
-	case "track_interface": // once all addresses are known
+	case "track_interface": // readInstance handles it after all addresses are known
 	case "notify", "notify_master", "notify_backup", "notify_fault", "notify_stop":
 		t.hook(s, i.String())
 	case "strict_mode":
@@ -115,7 +116,7 @@ func (t *translator) instanceKeyword(i *instance, s *statement) {
 	}
 }
 
-// off reports whether a BOOL is false. A BOOL without a value is true.
+// off reports whether the value of a boolean setting is false. In keepalived, a missing value means true.
 func off(word string) bool { return word == "off" || word == "false" || word == "no" }
 
 func (t *translator) state(i *instance, s *statement) {
@@ -163,7 +164,7 @@ func (t *translator) preemptDelay(i *instance, s *statement) {
 	i.delayed = s.place
 }
 
-// preemption does what keepalived does with an instance that starts as MASTER: nopreempt and preempt_delay do not count.
+// preemption drops nopreempt and preempt_delay from an instance with state MASTER, because keepalived ignores them there.
 func (t *translator) preemption(i *instance) {
 	if !i.master {
 		return
@@ -222,7 +223,7 @@ func (t *translator) host(i *instance, at Place, text string) {
 	t.hosts = append(t.hosts, a)
 }
 
-// whyNoHost says why an address is invalid for a member. Of these, keepalived accepts only a link-local address.
+// whyNoHost explains why a text is not a valid host address. keepalived would reject these too, except for a link-local address.
 func whyNoHost(text string) string {
 	_, portErr := netip.ParseAddrPort(text)
 	_, err := netip.ParseAddr(text)
@@ -250,8 +251,8 @@ func (t *translator) addresses(i *instance, s *statement) {
 	}
 }
 
-// addressLine reads an address with its options (keepalived.conf(5), virtual_ipaddress). Further addresses on the line
-// are taken for addresses.
+// addressLine reads one line of virtual_ipaddress: an address with its options (keepalived.conf(5)). Any word that is not an option is
+// treated as another address.
 func (t *translator) addressLine(i *instance, s *statement) {
 	var found []address
 	dev := ""

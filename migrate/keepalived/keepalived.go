@@ -20,11 +20,12 @@ type Source struct {
 
 // Options control reading. The zero value follows no include and has no configuration id.
 type Options struct {
-	// ID is what lines that begin with @ are compared to, as keepalived's -i; "" fits none.
+	// ID is the configuration ID that selects conditional lines (those that begin with @), like keepalived's option -i. "" matches no ID.
 	ID string
-	// Include gives the files that a pattern in the file from names, in their order. Nil: includes are reported, not followed.
+	// Include returns the files that match the pattern of an include statement in the file `from`. If it is nil, includes are reported
+	// but not followed.
 	Include func(from, pattern string) ([]Source, error)
-	// Peers are the addresses of the hosts, this one among them, beside those that the file names.
+	// Peers lists host addresses in addition to the unicast peers in the file. It may include this host.
 	Peers []netip.Addr
 }
 
@@ -32,16 +33,17 @@ type Options struct {
 type Result struct {
 	// Config is the default configuration with the imported sections; Config.Check accepts it.
 	Config config.Config
-	// Text is the same as YAML: the sections gossip and vip. Equal inputs give equal bytes.
+	// Text is the YAML of the sections gossip and vip. It is deterministic.
 	Text []byte
-	// Findings are in the order of their first lines; those about the whole file come last.
+	// Findings are sorted by line. Findings about the whole file come last.
 	Findings []Finding
 }
 
 // ErrNothing reports that no vrrp_instance became a VIP; Result.Findings say why.
 var ErrNothing = errors.New("no vrrp_instance with an address that headgate can share")
 
-// Import translates a file. The error is a *SyntaxError for a file that cannot be read as keepalived's, or ErrNothing.
+// Import translates a file. It returns a *SyntaxError if the file is not a valid keepalived.conf, and ErrNothing if it defines no
+// usable VIP.
 func Import(main Source, o Options) (Result, error) {
 	r := newReader(o)
 	if err := r.file(main, 0); err != nil {

@@ -18,8 +18,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected files")
 
-// TestImport reads keepalived.conf of each archive, and wants its headgate.yaml and findings. Other files can be included;
-// the comment may set options: "id: edge1", "include", "peer: 10.0.0.1".
+// TestImport is a golden test. Each archive has the input keepalived.conf, any included files, and the expected headgate.yaml and
+// findings. The archive's comment may set options, one per line: "id: edge1", "include" or "peer: 10.0.0.1".
 func TestImport(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
@@ -106,7 +106,7 @@ func rewrite(t *testing.T, name string, archive *txtar.Archive, got map[string]s
 	}
 }
 
-// accepted reads the text the way the daemon does: it must be accepted, and be what Import says that it is.
+// accepted loads the generated YAML as the daemon would, and checks that it equals result.Config.
 func accepted(t *testing.T, result Result) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
@@ -163,7 +163,7 @@ func definitions(n int) string {
 	return b.String()
 }
 
-// doubling makes each parameter twice the one before.
+// doubling returns a file in which each parameter expands to two copies of the previous one.
 func doubling(n int) string {
 	var b strings.Builder
 	b.WriteString("$A=x\n")
@@ -211,7 +211,7 @@ func TestManyFindingsAreBounded(t *testing.T) {
 	}
 }
 
-// More than can be shared: the rest is told, and the configuration is still accepted.
+// The file has 2,800 addresses, which exceeds the limit. The excess must be reported, and the configuration must still be valid.
 func TestLimits(t *testing.T) {
 	var b strings.Builder
 	for i := range 70 {
@@ -233,12 +233,12 @@ func TestLimits(t *testing.T) {
 		t.Errorf("%d groups, %d addresses", len(result.Config.VIP.Groups), addresses)
 	}
 	if !strings.Contains(told(result, nil), "more than 2000 addresses") {
-		t.Errorf("what is missing is not told:\n%s", told(result, nil))
+		t.Errorf("the dropped addresses are not reported:\n%s", told(result, nil))
 	}
 	accepted(t, result)
 }
 
-// No text of the file gets into the YAML or a message unparsed.
+// Text from the input file must never reach the YAML or a message unescaped, and the password must never appear.
 func TestInjection(t *testing.T) {
 	const evil = "x\\ny: [1]\\e[2J"
 	file := `vrrp_instance "A\n  - name: evil: [}" {
@@ -310,7 +310,7 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// Equal inputs give equal bytes, whatever maps are in between.
+// The output must not depend on the iteration order of maps.
 func TestDeterministic(t *testing.T) {
 	archive, err := txtar.ParseFile("testdata/checks.txtar")
 	if err != nil {
@@ -330,7 +330,7 @@ func TestDeterministic(t *testing.T) {
 	}
 }
 
-// Whatever stands in a file: no panic, and what comes out is accepted.
+// FuzzImport checks that no input causes a panic, and that every generated configuration is valid.
 func FuzzImport(f *testing.F) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil {

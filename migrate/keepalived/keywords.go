@@ -2,21 +2,24 @@ package keepalived
 
 import "strings"
 
-// remark is the finding for a keyword. An empty say means that headgate behaves that way anyway.
+// This file lists the keywords of keepalived.conf that have no counterpart in headgate, with the message that the import prints for
+// each. The keys of the tables are lists of keywords, separated by spaces.
+//
+// remark is the finding for a keyword. An empty message means that nothing is reported, because headgate behaves that way anyway.
 type remark struct {
 	kind Kind
 	say  string
 }
 
-// option is a keyword after an address, with the number of its arguments.
+// option describes a keyword that can follow a virtual IP address.
 type option struct {
 	kind   Kind
 	say    string
 	values int
-	usual  string // the value that changes nothing
+	usual  string // with this argument, nothing is reported
 }
 
-// table maps each listed keyword to its remark.
+// table expands the keys of a table, so that each keyword has its own entry.
 func table(words map[string]remark) map[string]remark {
 	all := make(map[string]remark, len(words))
 	for names, r := range words {
@@ -27,6 +30,7 @@ func table(words map[string]remark) map[string]remark {
 	return all
 }
 
+// Messages that several keywords share.
 const (
 	ownWire    = "left out: the hosts speak headgate's own protocol"
 	ownProcess = "left out: it is about keepalived's own processes"
@@ -37,7 +41,7 @@ const (
 	accepts    = "left out: whoever owns a VIP accepts what is sent to it, because the proxy listens there"
 )
 
-// topKeywords are those outside of all blocks, but for the ones that are translated.
+// topKeywords returns the remarks for top-level keywords.
 func topKeywords() map[string]remark {
 	return table(map[string]remark{
 		"virtual_server virtual_server_group SSL":     {LeftOut, keepsLVS},
@@ -57,7 +61,7 @@ func topKeywords() map[string]remark {
 	})
 }
 
-// globalKeywords are those of global_defs.
+// globalKeywords returns the remarks for the keywords in global_defs.
 func globalKeywords() map[string]remark {
 	return table(map[string]remark{
 		"router_id": {Note, "left out: a host is called by its host name; write gossip.host for another one, unique among the hosts"},
@@ -88,7 +92,7 @@ func globalKeywords() map[string]remark {
 	})
 }
 
-// instanceKeywords are those of vrrp_instance and vrrp_sync_group.
+// instanceKeywords returns the remarks for the keywords in vrrp_instance and vrrp_sync_group.
 func instanceKeywords() map[string]remark {
 	return table(map[string]remark{
 		"authentication auth_type auth_pass": {Differs, "the password is not taken over, and not shown: the hosts authenticate each other with gossip.keyFile; 'headgate gossip genkey' makes it"},
@@ -113,7 +117,7 @@ func instanceKeywords() map[string]remark {
 	})
 }
 
-// addressOptions are the words behind an address but for dev.
+// addressOptions returns the options that can follow an address, except for dev, which is translated.
 func addressOptions() map[string]option {
 	return map[string]option{
 		"brd":           {kind: Note, say: "left out: a VIP needs no broadcast address", values: 1},

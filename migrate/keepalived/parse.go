@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// statement is a keyword with its values, on one line, and the block behind it if there is one.
+// statement is one statement of keepalived.conf: a keyword, its arguments, and optionally a block of nested statements.
 type statement struct {
 	place  Place
 	words  []string // at least one
-	raw    string   // the line up to { or }, for scripts, whose words are quoted in another way
-	opened bool     // there is a block, which may be empty
+	raw    string   // the unsplit text up to any brace; script commands need it, because they have other quoting rules
+	opened bool     // true even if the block is empty
 	block  []*statement
 }
 
@@ -25,7 +25,7 @@ func (s *statement) word(i int) string {
 	return ""
 }
 
-// values are the words behind the keyword, and in its block.
+// values returns the statement's arguments, followed by all words in its block.
 func (s *statement) values() []string {
 	list := append([]string{}, s.words[1:]...)
 	for _, inner := range s.block {
@@ -37,10 +37,10 @@ func (s *statement) values() []string {
 // maxDepth exceeds the deepest nesting that keepalived has (virtual_server, real_server, a check, url).
 const maxDepth = 16
 
-// parse makes a tree of lines. A block may begin on the line of its keyword or on the next one.
+// parse builds the tree of statements. A block's opening brace may be on the keyword's line or on the next line.
 func parse(lines []line) ([]*statement, error) {
 	root := &statement{opened: true}
-	open := []*statement{root}
+	open := []*statement{root} // the stack of unclosed blocks
 	for _, l := range lines {
 		for rest := l.text; rest != ""; {
 			end := brace(rest)
@@ -73,7 +73,7 @@ func parse(lines []line) ([]*statement, error) {
 	return root.block, nil
 }
 
-// enter opens the block of the last statement.
+// enter pushes the most recent statement onto the stack of open blocks. It returns the new stack, and an error message or "".
 func enter(open []*statement) (deeper []*statement, mistake string) {
 	block := open[len(open)-1].block
 	if len(block) == 0 || block[len(block)-1].opened {
@@ -110,7 +110,7 @@ func brace(text string) int {
 	return len(text)
 }
 
-// split splits at white space outside double quotes.
+// split splits a text at white space outside of double quotes. It also returns an error message or "".
 func split(text string) (words []string, mistake string) {
 	for {
 		text = strings.TrimLeft(text, " \t\r")
@@ -132,7 +132,7 @@ func split(text string) (words []string, mistake string) {
 	}
 }
 
-// upTo returns the index of the first unescaped one of the characters, or the length of the text.
+// upTo is like strings.IndexAny, but skips escaped characters, and returns len(text) if there is no match.
 func upTo(text, characters string) int {
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {

@@ -28,25 +28,26 @@ func (e *SyntaxError) Error() string {
 const (
 	// MaxBytes bounds a file together with all that it includes.
 	MaxBytes      = 1 << 20
-	maxExpanded   = 1 << 20 // bytes of lines in which a parameter was replaced, with stepCost for each
-	stepCost      = 64
-	maxLines      = 100_000 // after that
+	maxExpanded   = 1 << 20 // the total bytes that parameter substitution may produce
+	stepCost      = 64      // added for each substitution, so that their number is limited too
+	maxLines      = 100_000 // after substitution
 	maxFiles      = 100
-	maxIncludes   = 8 // depth
+	maxIncludes   = 8
 	maxDefinition = 1000
 )
 
-// line is what is left of a line without comments, conditions and parameters.
+// line is a line of input with its position.
 type line struct {
 	place Place
 	text  string
 }
 
-// reader makes lines of files (keepalived.conf(5), "Conditional configuration", "Parameter substitution").
+// reader is the preprocessor of keepalived.conf. It removes comments, evaluates @id conditions, substitutes $parameters and follows
+// includes. See "Conditional configuration" and "Parameter substitution" in keepalived.conf(5).
 type reader struct {
 	id       string
 	include  func(from, pattern string) ([]Source, error)
-	params   map[string]string // a value of several lines has them with \n
+	params   map[string]string // multi-line values contain \n
 	findings findings
 	lines    []line
 	budget   struct{ bytes, expanded, files int }
@@ -60,7 +61,7 @@ func newReader(o Options) *reader {
 	return r
 }
 
-// file reads one file; depth is how many files include it.
+// file preprocesses one file, and appends the result to r.lines. depth is its include depth.
 func (r *reader) file(s Source, depth int) error {
 	whole := Place{File: s.Name}
 	r.budget.bytes -= len(s.Text)
@@ -101,7 +102,8 @@ func clean(s Source) ([]line, error) {
 	return lines, nil
 }
 
-// uncomment ends a line at # or ! outside of double quotes; \# and \! are the characters themselves.
+// uncomment cuts a line at the first # or ! outside of double quotes. \# and \! are literal characters. It also returns an error
+// message or "".
 func uncomment(text string) (rest, mistake string) {
 	var b strings.Builder
 	quoted := false
@@ -116,7 +118,7 @@ func uncomment(text string) (rest, mistake string) {
 		case !quoted && (c == '#' || c == '!'):
 			rest = strings.TrimRight(b.String(), " \t")
 			if slashes := len(text) - len(strings.TrimRight(text, `\`)); slashes%2 == 1 {
-				rest += ` \` // a comment does not end a definition of several lines
+				rest += ` \` // keep the line continuation after a comment
 			}
 			return rest, ""
 		default:
@@ -130,7 +132,7 @@ func uncomment(text string) (rest, mistake string) {
 	return b.String(), ""
 }
 
-// definitions joins the lines of a definition of several lines: all but the last end with a backslash.
+// definitions joins multi-line parameter definitions, whose lines end with a backslash, and drops empty lines.
 func (r *reader) definitions(raw []line) []line {
 	var out []line
 	for i := 0; i < len(raw); i++ {
@@ -161,7 +163,7 @@ var (
 	includes   = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
 )
 
-// condition reports whether the line is of this host, and what it is without the @.
+// condition evaluates a leading "@id" or "@^id". It reports whether the line applies to this host, and returns the rest of the line.
 func (r *reader) condition(l line) (ours bool, text string) {
 	id, conditional := strings.CutPrefix(l.text, "@")
 	if !conditional {
@@ -224,7 +226,7 @@ func (r *reader) work(queue []line, file string, depth int) error {
 	return nil
 }
 
-// expand replaces the first parameter, and gives the lines that are to be worked on instead; nil when there is none.
+// expand substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is no such parameter.
 func (r *reader) expand(at Place, text string) ([]line, error) {
 	for _, found := range parameter.FindAllStringSubmatchIndex(text, -1) {
 		start := found[0]

@@ -5,21 +5,20 @@ import (
 	"strings"
 )
 
-// The errors in the line of a script.
+// The errors from parsing a script command in keepalived.conf.
 var (
 	errQuote  = errors.New("a quote without its partner")
 	errEscape = errors.New("a backslash at the end")
 	errNone   = errors.New("no program")
 )
 
-// command is a script with its arguments, and the user and group it is run as, if they are written.
+// command is a script with its arguments.
 type command struct {
-	argv []string // at least one
-	user []string
+	argv []string // never empty
+	user []string // the optional user and group to run it as
 }
 
-// readCommand reads the line of a script (keepalived.conf(5), "Quoted strings"): the keyword, the program with its
-// arguments in quotes, then user and group.
+// readCommand parses a line such as: notify "/bin/x 'an argument'" user group. See "Quoted strings" in keepalived.conf(5).
 func readCommand(raw string) (command, error) {
 	words, err := shellWords(raw)
 	if err != nil {
@@ -65,7 +64,7 @@ func arguments(text string) ([]string, error) {
 	return argv, nil
 }
 
-// shellWords splits at white space, with both kinds of quotes, also within a word, and escapes.
+// shellWords splits a text into words like a shell. It supports single and double quotes, also inside a word, and backslash escapes.
 func shellWords(text string) ([]string, error) {
 	var words []string
 	for {
@@ -104,7 +103,8 @@ func shellWords(text string) ([]string, error) {
 	}
 }
 
-// escaped is the character that stands behind a backslash, and what follows it.
+// escaped decodes the escape sequence after a backslash: \xHH, \cX (a control character), octal digits, or a letter such as \n. It
+// returns the byte and the remaining text.
 func escaped(text string) (c byte, rest string) {
 	switch c = text[0]; {
 	case c == 'x' && len(text) > 1 && digit(text[1]) < hexadecimal:

@@ -8,7 +8,8 @@ import (
 	"headgate/config"
 )
 
-// text writes the keys of gossip and vip that differ from the defaults. origins names the source of each group.
+// text renders the imported sections gossip and vip of headgate.yaml, and omits most keys that have their default value. origins[i]
+// names the vrrp_instances of the i-th VIP group, and becomes a comment.
 func text(c config.Config, origins []string) []byte {
 	var b bytes.Buffer
 	usual := config.Default()

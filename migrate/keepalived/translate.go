@@ -7,18 +7,19 @@ import (
 	"strings"
 )
 
-// translator turns blocks into instances, and instances into the configuration.
+// translator converts the parsed statements of keepalived.conf into instances, and then into headgate's configuration. It adds a
+// finding for everything that is left out or behaves differently.
 type translator struct {
 	findings  *findings
 	scripts   map[string]*checkScript
 	instances []*instance
 	sets      []*syncGroup
-	usual     string // default_interface
+	usual     string
 	hosts     []netip.Addr
 	told      bool    // Options.Peers names the members
-	multicast []Place // of instances without unicast_peer
+	multicast []Place // the instances without unicast_peer
 	notify    notification
-	origins   []string // of each group, for the text
+	origins   []string // for each VIP group, the instances that it came from
 	keywords  struct{ top, global, instance map[string]remark }
 	options   map[string]option
 }
@@ -34,7 +35,7 @@ func newTranslator(f *findings, peers []netip.Addr) *translator {
 type checkScript struct {
 	place   Place
 	what    string // keyword and name, for messages
-	proxy   bool   // it is the proxy that is checked
+	proxy   bool   // it checks the proxy, which headgate does by itself
 	used    bool
 	weighed bool
 }
@@ -46,7 +47,8 @@ type syncGroup struct {
 	members []string
 }
 
-// file translates what stands outside of all blocks. Scripts come first: instances name them, in any order.
+// file translates the top-level statements. Scripts and global_defs are read first, because an instance may refer to a script that is
+// defined after it.
 func (t *translator) file(block []*statement) {
 	for _, s := range block {
 		switch s.keyword() {
@@ -74,7 +76,7 @@ func (t *translator) file(block []*statement) {
 	}
 }
 
-// remark says what happens to a keyword that has no value in headgate: once, with all its lines.
+// remark adds the finding for a keyword that has no counterpart in headgate.
 func (t *translator) remark(s *statement, table map[string]remark) {
 	name := shown(s.keyword())
 	r, known := table[s.keyword()]
@@ -119,7 +121,7 @@ var (
 	localURL = regexp.MustCompile(`(?i)\bhttps?://(localhost|127\.[0-9.]+|\[::1\])([:/ ]|$)`)
 )
 
-// track says what happens to a track_script or track_process.
+// track adds the findings for a track_script or track_process block. owner names the enclosing block.
 func (t *translator) track(s *statement, of string) {
 	for _, inner := range s.block {
 		name := inner.keyword()
@@ -161,7 +163,7 @@ func (t *translator) syncGroup(s *statement) {
 	t.sets = append(t.sets, set)
 }
 
-// trackInterface reports on interfaces that headgate does not watch: all but those in own, which carry the VIPs.
+// trackInterface adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs.
 func (t *translator) trackInterface(s *statement, of string, own map[string]bool) {
 	for _, inner := range s.block {
 		name := inner.keyword()
@@ -174,7 +176,7 @@ func (t *translator) trackInterface(s *statement, of string, own map[string]bool
 	}
 }
 
-// notification is the program that was chosen for vip.notify: there is one for all VIPs.
+// notification is the program for vip.notify. headgate runs the same program for all VIPs, so the first one in the file is used.
 type notification struct {
 	argv  []string
 	place Place
