@@ -18,7 +18,7 @@ import (
 
 const podPort = 8080
 
-// Pod is a namespace with an HTTP server, and its object.
+// Pod is a simulated pod: a network namespace with an HTTP server, and a matching Pod object in the API server.
 type Pod struct {
 	*Host
 	Node *Node
@@ -27,14 +27,14 @@ type Pod struct {
 	requests atomic.Int64
 }
 
-// Answer is what a pod says to every request.
+// PodResponse is the JSON with which a pod responds to every request.
 type Answer struct {
 	Cluster string // Config.Name
 	Pod     string
-	From    netip.Addr // the source address that it sees
+	From    netip.Addr // the source address that the pod saw
 }
 
-// AddPod starts a ready pod with addresses from the node's blocks.
+// AddPod starts a ready pod with the next free addresses from the node's pod networks (blocks).
 func (n *Node) AddPod() *Pod {
 	var addresses []netip.Addr
 	for _, block := range n.Blocks {
@@ -75,7 +75,7 @@ spec: {nodeName: %s, containers: [{name: web, image: web}]}`, p.Name, n.Name))
 	return p
 }
 
-// answer closes every tenth connection, so that a fault meets both new and kept ones.
+// serveHTTP closes the connection after every tenth request, so that a simulated fault hits both new and reused connections.
 func (p *Pod) answer(w http.ResponseWriter, r *http.Request) {
 	answer := Answer{Cluster: p.lab.config.Name, Pod: p.Name, From: netip.MustParseAddrPort(r.RemoteAddr).Addr()}
 	if r.Header.Get("Upgrade") != "" {
@@ -103,7 +103,7 @@ func (p *Pod) SetReady(ready corev1.ConditionStatus) {
 	p.lab.must(err)
 }
 
-// Evict ends the pod gracefully: it is marked as terminating, serves on while preStop runs, and is removed.
+// Evict ends the pod gracefully. The pod is marked as terminating, keeps serving while preStop runs, and is then removed.
 func (p *Pod) Evict(preStop func()) {
 	l := p.lab
 	l.t.Helper()
@@ -118,7 +118,7 @@ func (p *Pod) Evict(preStop func()) {
 	l.must(pods.Delete(ctx, p.Name, *metav1.NewDeleteOptions(0)))
 }
 
-// get sends one request over a new connection. It gives up soon: its callers try again.
+// get sends one request over a new connection. Its timeout is short, because the callers retry.
 func (h *Host) get(to netip.AddrPort, host string) (Answer, error) {
 	client := httpclient.Client{Dial: h.Dial, Timeout: time.Second}
 	var answer Answer
@@ -128,7 +128,7 @@ func (h *Host) get(to netip.AddrPort, host string) (Answer, error) {
 	return answer, nil
 }
 
-// SourceOutside connects to the client, and returns the address that the client sees.
+// EgressAddress connects from the pod to the client outside the cluster, and returns the source address that the client sees.
 func (p *Pod) SourceOutside() netip.Addr {
 	l := p.lab
 	l.t.Helper()

@@ -7,7 +7,7 @@ import (
 	"headgate/test/kit/labhost"
 )
 
-// Process is a daemon on a host. The test fails if it ends before it is stopped.
+// Process is a daemon on a simulated host. The test fails if the daemon exits before Stop is called.
 type Process struct {
 	*labhost.Process
 
@@ -28,7 +28,7 @@ func (h *Host) start(name string, argv ...string) *Process {
 	return p
 }
 
-// Stop sends a signal and waits for the end. Further calls do nothing.
+// Stop sends a signal and waits until the process has exited. Further calls do nothing.
 func (p *Process) Stop(signal syscall.Signal) {
 	if p.stopped {
 		return
@@ -39,7 +39,7 @@ func (p *Process) Stop(signal syscall.Signal) {
 	}
 }
 
-// tail returns the end of a log, without klog's informational lines and the holes of a sparse file.
+// tail returns the end of a log. It drops klog's info lines, which start with "I", and the NUL bytes of a sparse file.
 func tail(log string) string {
 	var kept []string
 	for line := range strings.Lines(strings.ReplaceAll(log, "\x00", "")) {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// ServeUDP has the pod answer each datagram to a port with an Answer.
+// ServeUDP makes the pod reply to each datagram on a port with a PodResponse.
 func (p *Pod) ServeUDP(port uint16) {
 	for _, address := range p.addresses() {
 		var socket *net.UDPConn
@@ -34,7 +34,7 @@ func (p *Pod) answerUDP(socket *net.UDPConn) {
 	}
 }
 
-// Ask puts one question to a pod, over a new connection of "tcp" or "udp". It gives up soon.
+// RequestPod sends one request over a new "tcp" or "udp" connection, and returns the pod's response. It waits one second for it.
 func (h *Host) Ask(network, address string) (answer Answer, err error) {
 	if network == "tcp" {
 		return h.get(netip.MustParseAddrPort(address), "")
@@ -61,7 +61,7 @@ func (h *Host) Connect(address string) (conn net.Conn) {
 	return conn
 }
 
-// AwaitAnswers waits until a series of connections is answered by all of these pods, and by no other.
+// AwaitResponsesFrom waits until 30 consecutive requests reach all of these pods, and no other pod.
 func (h *Host) AwaitAnswers(network, address string, pods ...*Pod) {
 	h.lab.t.Helper()
 	h.lab.Await(func() error {

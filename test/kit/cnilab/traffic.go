@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	// InFlight is how many requests of one Traffic can be under way at a time, by default.
+	// InFlight is the default number of concurrent requests of one Traffic.
 	InFlight = 8
 	rate     = 100 // requests a second
-	// ClientTimeout is below the proxy's read time-out, so a request that waits for that counts as failed.
+	// ClientTimeout is shorter than the proxy's read timeout, so a request that runs into that timeout counts as failed.
 	ClientTimeout = 45 * time.Second
 )
 
-// Traffic is steady load from the client, over kept and new connections.
+// Traffic is a steady stream of HTTP requests from the lab's client, over both reused and new connections.
 type Traffic struct {
 	lab       *Lab
 	config    load.Config
 	generator *load.Generator
-	heard     sync.Map // the last Answer of each pod, by name
+	heard     sync.Map // the last PodResponse of each pod, by name
 }
 
-// StartTraffic waits for the first good answer for a host on port 80 of an address, and starts the load.
+// StartTraffic waits for the first successful response for a hostname on port 80 of an address, and then starts the load.
 func (l *Lab) StartTraffic(to netip.Addr, host string) *Traffic {
 	l.t.Helper()
 	address := netip.AddrPortFrom(to, 80)
@@ -56,10 +56,10 @@ func (l *Lab) StartLoad(c load.Config) *Traffic {
 	return tr
 }
 
-// Stop ends the load, waits for the requests in flight, and returns all that have not been counted yet.
+// Stop ends the load, waits for the requests in flight, and returns the results since the last Count or Cut.
 func (tr *Traffic) Stop() *load.Segment { return tr.generator.Stop() }
 
-// Cut returns the requests that have ended and have not been counted yet. Unlike Count, it does not interrupt the clients.
+// Cut returns the results since the last Count or Cut. Unlike Count, it does not interrupt the clients.
 func (tr *Traffic) Cut() *load.Segment { return tr.generator.Cut() }
 
 // AwaitPods waits until each pod has answered another request. If from is valid, the pod must have seen that source address.
@@ -80,7 +80,8 @@ func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 	}
 }
 
-// Count lets some more requests pass, waits for those in flight, and returns all since the last Count. The load goes on.
+// Count waits for 50 more requests and for all requests in flight. It returns the results since the last Count or Cut, and restarts
+// the load.
 func (tr *Traffic) Count() *load.Segment {
 	tr.lab.t.Helper()
 	tr.lab.must(tr.generator.Await(rate/2, WaitTimeout))
@@ -89,7 +90,7 @@ func (tr *Traffic) Count() *load.Segment {
 	return segment
 }
 
-// Expect is Count, and fails the test if more requests failed than allowed.
+// Expect calls Count, and fails the test if more than maxFailures requests have failed. phase names the step in the log.
 func (tr *Traffic) Expect(what string, allowed int) {
 	t := tr.lab.t
 	t.Helper()

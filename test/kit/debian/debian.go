@@ -1,4 +1,4 @@
-// Package debian gives tests and benchmarks programs from Debian 13, without installing them on this machine. The packages are
+// Package debian gives tests and benchmarks programs from Debian 13, without installing them system-wide. The packages are
 // downloaded once, into a folder below ~/.cache/headgate. That needs root, the network and mmdebstrap.
 package debian
 
@@ -23,7 +23,7 @@ const (
 	Installed Variant = "essential"
 )
 
-// Tree returns the root folder of a Debian with the packages. It downloads them unless the cache has them already, so call it before
+// Tree returns the root folder of a Debian file tree that contains the packages. It may need to download them, so call it before
 // you enter a network namespace. Several processes may call it at the same time.
 func Tree(ctx context.Context, variant Variant, packages ...string) (string, error) {
 	cache, err := os.UserCacheDir()
@@ -31,6 +31,7 @@ func Tree(ctx context.Context, variant Variant, packages ...string) (string, err
 		cache = "/var/cache"
 	}
 	tree := filepath.Join(cache, "headgate", suite, string(variant)+"-"+strings.Join(packages, "-"))
+	// Under a file lock, the script builds the tree in "$0.new" and then renames it, so that nobody sees an incomplete tree.
 	const script = `mkdir -p "${0%/*}"; exec 9>"$0.lock"; flock 9; [ ! -d "$0" ] || exit 0
 		rm -rf --one-file-system "$0.new"
 		unshare --mount mmdebstrap --quiet --variant="$1" --include="$2" "$3" "$0.new"

@@ -10,7 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// These are parts of grammars. A grammar says what may be taken at most, in words of its own: a parser that takes more has a hole.
+// These regular expressions are building blocks for "grammars". A grammar describes every value that an annotation may accept.
+// It is written independently of the parser, so a parser that accepts anything else has a validation bug.
 const (
 	Boolean       = `1|t|T|TRUE|true|True|0|f|F|FALSE|false|False`
 	Flag          = `on|off`
@@ -27,13 +28,13 @@ const (
 	Space         = `[\s\pZ]*`
 	Word          = Space + `[!-~]+` + Space
 	Ref           = Space + `([a-z0-9.-]+/)?[a-z0-9.-]+` + Space
-	Anything      = `(?s).+` // for values that a fuzz test looks at
+	Anything      = `(?s).+` // for values that a separate fuzz test covers
 )
 
 // Spaced allows space around a value, which YAML's block styles leave there.
 func Spaced(grammar string) string { return `[\s\pZ]*(` + grammar + `)[\s\pZ]*` }
 
-// HostileValues are values that nobody means, or that somebody means badly. %s stands for the example of the annotation.
+// HostileValues returns malformed and malicious annotation values. Each %s is a placeholder for a valid example value.
 func HostileValues() []string {
 	const large = 64 << 10
 	return []string{
@@ -48,8 +49,8 @@ func HostileValues() []string {
 	}
 }
 
-// Hostile checks that the parser of an annotation takes only what its grammar has, and that what it refuses changes nothing and gets
-// a message that can be printed anywhere.
+// Hostile feeds HostileValues to the parser of an annotation. Every accepted value must match the grammar.
+// A rejected value must leave the settings unchanged, and must give a short, printable error message.
 func Hostile[V any](t *testing.T, name, example, grammar string, parse func(string, *V) error) {
 	t.Helper()
 	exact := regexp.MustCompile(`^(?:` + grammar + `)$`)
@@ -72,7 +73,8 @@ func Hostile[V any](t *testing.T, name, example, grammar string, parse func(stri
 	}
 }
 
-// Pushes checks the JSON that the proxy gets. Workers of older releases read it too, and their state logs hold it.
+// Pushes compares the JSON that a filter sends to nginx with the expected text. That format must stay stable,
+// because workers of older releases read it during an upgrade, and it is stored on disk.
 func Pushes(t *testing.T, got []byte, want string) {
 	t.Helper()
 	if string(got) != want {

@@ -24,7 +24,7 @@ const (
 	HTTP2 Protocol = "http2" // over TLS
 )
 
-// ErrShed is a response with status 503 and Retry-After.
+// ErrShed means that the proxy has shed the request because of overload, by responding with 503 and Retry-After.
 var ErrShed = errors.New("503 with Retry-After")
 
 // Client says how clients reach the proxy.
@@ -69,7 +69,7 @@ func (c Client) NewSession() Session {
 // Close closes the connection.
 func (s Session) Close() { s.transport.CloseIdleConnections() }
 
-// Get sends a request to an application, and returns an error unless the status is 200.
+// Get sends a request to the host "<application>.test", and returns an error unless the status is 200.
 func (s Session) Get(ctx context.Context, application string) error {
 	return s.send(ctx, http.MethodGet, application, nil, 0)
 }
@@ -110,7 +110,7 @@ func (c Client) Get(ctx context.Context, application string) error {
 // WebSockets are open connections to the healthy application.
 type WebSockets []net.Conn
 
-// OpenWebSockets opens them one by one. After an error, it returns those that it has opened.
+// OpenWebSockets opens count WebSockets, one after the other. After an error, it also returns the WebSockets opened so far.
 func (c Client) OpenWebSockets(ctx context.Context, count int) (WebSockets, error) {
 	if c.Protocol == HTTP2 {
 		c.Protocol = TLS
@@ -130,7 +130,7 @@ func (c Client) OpenWebSockets(ctx context.Context, count int) (WebSockets, erro
 	return open, nil
 }
 
-// CheckAndClose returns how many of the WebSockets no longer carried a message.
+// CheckAndClose sends a message through each WebSocket, closes them all, and returns how many were broken.
 func (w WebSockets) CheckAndClose() (cut int) {
 	for _, conn := range w {
 		_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))

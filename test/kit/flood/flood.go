@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// What slow clients send before they fall silent.
+// Incomplete messages that a slow client sends before it goes silent. Pass them to Flood.Stall.
 const (
 	PartialHeaders = "GET / HTTP/1.1\r\nHost: healthy.test\r\n"
 	PartialBody    = "POST / HTTP/1.1\r\nHost: healthy.test\r\nContent-Length: 100\r\n\r\nx"
@@ -21,7 +21,7 @@ const (
 
 const streamsPerConnection = 50
 
-// Flood is a number of clients that each try to hold a connection of the proxy.
+// Flood is a set of clients that try to use up the connections of a proxy under test.
 type Flood struct {
 	// RetryAfter is how long a client waits after the proxy has turned it away; 0 means that it gives up.
 	RetryAfter time.Duration

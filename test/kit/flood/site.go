@@ -44,7 +44,8 @@ func NewSite(tb testing.TB, ip string) *Site {
 			return
 		}
 		if conn, err := load.AcceptUpgrade(w); err == nil {
-			_, _ = io.Copy(conn, io.LimitReader(struct{ io.Reader }{conn}, 1024)) // without splice, which takes a pipe for each
+			// the wrapper prevents splice, which needs a pipe per connection
+			_, _ = io.Copy(conn, io.LimitReader(struct{ io.Reader }{conn}, 1024))
 			_ = conn.Close()
 		}
 	})

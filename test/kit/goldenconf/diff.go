@@ -9,20 +9,21 @@ import (
 	"github.com/pmezard/go-difflib/difflib"
 )
 
-// diff returns the hunks that turn base into text.
+// diff returns the hunks that turn one nginx.conf, base, into another, text. Hunks have no line numbers. Each starts with "@@" and
+// anchor lines (prefix " "), which are the enclosing blocks and the line before the change. Removed ("-") and added ("+") lines follow.
 func diff(base, text string) string {
 	from, to := fold(base), fold(text)
 	blocks := enclosing(from)
 	var out strings.Builder
-	next := 0 // the first line of from that apply has not passed
+	next := 0 // the position in from that apply will have reached
 	for _, op := range difflib.NewMatcherWithJunk(qualified(from), qualified(to), false, nil).GetOpCodes() {
-		if op.Tag == 'e' {
+		if op.Tag == 'e' { // an unchanged range
 			continue
 		}
 		out.WriteString("@@\n")
 		if before := op.I1 - 1; before >= 0 {
 			for _, anchor := range append(slices.Clone(blocks[before]), before) {
-				// An anchor is repeated for each equal line on the way to it, such as "server {".
+				// apply skips to the next line with the anchor's text. So to reach the second "server {", the anchor must appear twice.
 				for ; next <= anchor; next++ {
 					if from[next] == from[anchor] {
 						out.WriteString(" " + from[anchor])
@@ -41,7 +42,7 @@ func diff(base, text string) string {
 	return out.String()
 }
 
-// apply is the inverse of diff.
+// apply applies the hunks from diff to base.
 func apply(base, hunks string) (string, error) {
 	rest := fold(base)
 	var out []string
@@ -76,7 +77,7 @@ func enclosing(lines []string) [][]int {
 	return blocks
 }
 
-// qualified prefixes each line with its enclosing blocks, so that the lines of a new location match no other location.
+// withBlockContext prefixes each line with its enclosing blocks, so that equal lines in different locations do not match.
 func qualified(lines []string) []string {
 	keys := slices.Clone(lines)
 	for i, blocks := range enclosing(lines) {
@@ -89,9 +90,10 @@ func qualified(lines []string) []string {
 
 const sameBody = " as above }\n"
 
+// upstream matches an upstream block. Group 1 is its first line, and group 2 is its body, whether folded or not.
 var upstream = regexp.MustCompile(`(?ms)^(    upstream \S+ \{)(` + sameBody + `|\n.*?^    \}\n)`)
 
-// fold splits text into lines, and shortens each upstream that repeats the body of the one before it.
+// fold splits text into lines. It shortens an upstream block to one line if it has the same body as the previous upstream block.
 func fold(text string) []string {
 	var last string
 	return slices.Collect(strings.Lines(upstream.ReplaceAllStringFunc(text, func(block string) string {

@@ -23,6 +23,9 @@ const base = `http {
 }
 `
 
+// A diff locates its changes by their enclosing blocks instead of line numbers, so an unrelated change of the base must not affect it.
+// The edit adds an upstream with a repeated body, which is folded into "as above", and changes the second server.
+// "server {" appears twice in the diff, to skip the first server.
 func TestDiffSurvivesAChangeElsewhere(t *testing.T) {
 	edit := strings.NewReplacer(
 		"keepalive 1;\n    }\n", "keepalive 1;\n    }\n    upstream b {\n        keepalive 1;\n    }\n",

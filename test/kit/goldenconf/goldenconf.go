@@ -1,5 +1,5 @@
-// Package goldenconf keeps the golden nginx.conf files of a folder: nginx.conf is whole, and each other case is a
-// file <name>.diff with its differences from nginx.conf.
+// Package goldenconf stores the expected nginx.conf of many test cases compactly. The base case is a complete nginx.conf,
+// and every other case is a file <name>.diff with its differences from the base.
 //
 // A diff has no line numbers, so it stays the same when nginx.conf changes elsewhere. Its lines begin with:
 //
@@ -8,8 +8,8 @@
 //	"-"   remove this line
 //	"+"   add this line
 //
-// An upstream with the body of the one before it is folded into one line. The generation, a hash of the whole text, is
-// compared in nginx.conf only.
+// An upstream block with the same body as the previous one is folded into one line. The "generation" in the file is a hash of the
+// whole text, so it is compared only in the base case.
 package goldenconf
 
 import (

@@ -1,5 +1,5 @@
-// Package hosts runs edge hosts that share a VIP, each in a network namespace of its own. Each Lab is an Ethernet, on which the test process
-// is the clients and the backends.
+// Package hosts runs several gateway (edge) hosts that share a virtual IP address (VIP), each in its own network namespace.
+// The test process joins the same Ethernet segment, and acts as both the clients and the backends.
 package hosts
 
 import (
@@ -24,7 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The last bytes of addresses. The test process has the first two.
+// The last octets of the lab's addresses; see Lab.Address. Ours and Second both belong to the test process.
 const (
 	Ours      = 1
 	Second    = 2
@@ -34,11 +34,11 @@ const (
 
 var labs atomic.Uint32 //nolint:gochecknoglobals // the labs of a process need different networks
 
-// Lab is one Ethernet.
+// Lab is one Ethernet segment with its hosts.
 type Lab struct {
 	Dir string
 	LAN *netns.LAN
-	// Proxy and VIP are further keys of those sections, such as "workerProcesses: 4". A test may replace them before Start.
+	// Proxy and VIP are extra keys for those sections of headgate.yaml, such as "workerProcesses: 4". A test may replace them before Start.
 	Proxy, VIP string
 	// Preempt gives the first host the highest priority, and lets it take the VIP back.
 	Preempt bool
@@ -55,10 +55,11 @@ func New(t testing.TB) *Lab {
 	t.Helper()
 	l := &Lab{t: t, number: byte(labs.Add(1)), Dir: product.PublicDir(t), LAN: netns.NewLAN(t)}
 	l.Proxy = "workerProcesses: 1"
-	l.VIP = "heartbeat: 200ms, misses: 15, proxyTimeout: 5s" // so that a busy machine moves no VIP
+	l.VIP = "heartbeat: 200ms, misses: 15, proxyTimeout: 5s" // generous, so that CPU load causes no failover
+	// Connect an interface to the LAN in a temporary namespace, and then move it into the namespace of the test.
 	end, name := netns.New(t), fmt.Sprint("lab", l.number)
 	l.LAN.Join(t, end, name)
-	here, err := os.Open("/proc/thread-self/ns/net") // the main thread may be in another one
+	here, err := os.Open("/proc/thread-self/ns/net") // not /proc/self, because the main thread may be in another namespace
 	product.Must(t, err)
 	product.Must(t, errors.Join(end.Netlink().LinkSetNsFd(end.Link(t, name), int(here.Fd())), here.Close()))
 	link, err := netlink.LinkByName(name)
@@ -71,13 +72,13 @@ func New(t testing.TB) *Lab {
 	return l
 }
 
-// Address returns one of the Ethernet.
+// Address returns the address in the lab's subnet with the given last octet.
 func (l *Lab) Address(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, l.number, last}) }
 
-// Path returns that of a file below Dir.
+// Path returns the path of a file in Dir.
 func (l *Lab) Path(name string) string { return filepath.Join(l.Dir, name) }
 
-// Listen opens a port of the test process until the test ends. The kernel chooses one for 0.
+// Listen opens a TCP port on an address of the test process until the test ends. With port 0, the kernel chooses the port.
 func (l *Lab) Listen(last byte, port uint16) net.Listener {
 	listener, err := new(net.ListenConfig).Listen(l.t.Context(), "tcp", netip.AddrPortFrom(l.Address(last), port).String())
 	product.Must(l.t, err)
@@ -85,18 +86,19 @@ func (l *Lab) Listen(last byte, port uint16) net.Listener {
 	return listener
 }
 
-// Host is an edge host. Their names are a, b, c and so on.
+// Host is a gateway host. The hosts of a lab are named a, b, c and so on.
 type Host struct {
 	*product.Gateway
 	*labhost.Host
 	Address netip.Addr
-	VIPLog  *product.Log // of its VIP process; nil for a single host
+	VIPLog  *product.Log // the log of the process that manages the VIP; nil if there is only one host
 
 	t       testing.TB
 	stopVIP func()
 }
 
-// Start starts a group that shares the VIP, or one host that has that address. settings are further top-level keys.
+// Start starts count hosts that share the VIP. A single host simply uses the VIP as its own address.
+// settings are extra top-level keys for headgate.yaml.
 func (l *Lab) Start(count int, settings string) []*Host {
 	var members []string
 	for i := range count {
@@ -137,7 +139,7 @@ reach: {mode: pod}
 	return l.started
 }
 
-// AwaitGroup returns once each host has all others as members.
+// AwaitGroup waits until every host has discovered all other hosts.
 func (l *Lab) AwaitGroup() {
 	for _, h := range l.started {
 		product.Until(l.t, "the group is whole", func() bool {
@@ -147,7 +149,7 @@ func (l *Lab) AwaitGroup() {
 	}
 }
 
-// MoveVIP returns once the host has it.
+// MoveVIP moves the VIP to a host, and returns once that host has it.
 func (l *Lab) MoveVIP(to *Host) {
 	l.t.Helper()
 	product.Eventually(l.t, func() error {
@@ -158,7 +160,7 @@ func (l *Lab) MoveVIP(to *Host) {
 	})
 }
 
-// StartDaemon returns once it is ready.
+// StartDaemon starts the daemon and waits until it is ready.
 func (h *Host) StartDaemon() {
 	h.LaunchDaemon()
 	h.Await(h.t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
@@ -177,10 +179,10 @@ func (h *Host) StartVIP() {
 	h.VIPLog, h.stopVIP = product.RunUntilStopped(h.t, h.Namespace.Start, h.Command("vip", "run"), h.t.TempDir())
 }
 
-// StopVIP returns once the VIP process has ended.
+// StopVIP stops the VIP process and waits until it has exited.
 func (h *Host) StopVIP() { h.stopVIP() }
 
-// StopProxy ends the daemon, and the proxy that it leaves running so that its restarts fail no request.
+// StopProxy stops the daemon and then nginx. The daemon leaves nginx running, so that restarting the daemon drops no request.
 func (h *Host) StopProxy() {
 	h.Stop()
 	file := filepath.Join(h.RuntimeDir, "nginx.pid")
@@ -192,7 +194,7 @@ func (h *Host) StopProxy() {
 	}
 }
 
-// Run fails the test if a command of headgate fails.
+// Run runs a headgate command for the host, and fails the test if the command fails.
 func (h *Host) Run(args ...string) {
 	h.t.Helper()
 	if out, err := h.Command(args...).CombinedOutput(); err != nil {

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// defaultTimeout is long because the machine may be busy.
+// defaultTimeout is generous, for heavily loaded test hosts.
 const defaultTimeout = 2 * time.Minute
 
 // Client says where and how requests are sent. The zero value connects to the address in the URL, with HTTP/1.1.

@@ -42,7 +42,7 @@ func (c Client) Transport() *http.Transport {
 	}
 }
 
-// connect dials address, and takes what is missing in it from the host and port of the URL.
+// connect dials address. If address lacks a host or a port, the URL supplies it.
 func (c Client) connect(ctx context.Context, address, urlAddress string) (net.Conn, error) {
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		host, port, _ := net.SplitHostPort(urlAddress)

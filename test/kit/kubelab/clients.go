@@ -17,15 +17,16 @@ import (
 // SlowRequest is the duration from which a request counts as disturbed. A connection attempt to a dead server takes longer.
 const SlowRequest = 750 * time.Millisecond
 
-// Requests is what a client of the API servers has experienced.
+// Requests summarizes the results of SendRequests.
 type Requests struct {
 	Sent     int
 	Failures []error
-	// LastDisturbed is when the last request was sent that failed or was slow.
+	// LastDisturbed is the send time of the latest request that failed or was slow.
 	LastDisturbed time.Time
 }
 
-// SendRequests reads a namespace through a load balancer twenty times a second, each time on a new connection and without retries.
+// SendRequests sends twenty API requests per second through the load balancer at address, until stop is called.
+// Each request uses a new connection, and is not retried.
 func (c *Cluster) SendRequests(address string) (stop func() Requests) {
 	var (
 		mu      sync.Mutex // guards result

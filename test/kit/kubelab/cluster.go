@@ -36,13 +36,15 @@ type Config struct {
 	Release string
 	// Servers counts the API servers, at Address(21) and up. Without Nodes, there are no controllers either.
 	Servers, Nodes int
-	// Endpoints are addresses of load balancers, for the certificate. All components connect to the first, or else to the first server.
+	// Endpoints are the addresses of load balancers for the API servers, and are added to their certificate.
+	// All components connect to the first endpoint, or to the first API server if the list is empty.
 	Endpoints []string
 	// ServerFlags are further flags of kube-apiserver.
 	ServerFlags []string
 }
 
-// Cluster has its own CA and data. A second Cluster has the same addresses, so it can replace one that is powered off.
+// Cluster is a real Kubernetes cluster on simulated machines, with its own CA and data. Every Cluster uses the same IP addresses,
+// so a new cluster can replace a cluster that is powered off.
 type Cluster struct {
 	Servers, Nodes []*Machine
 	// Token has all rights. The components share it.
@@ -124,7 +126,7 @@ func (c *Cluster) PowerOn() {
 	}
 }
 
-// PowerOff keeps the data of etcd and of the nodes.
+// PowerOff turns off all machines. The data of etcd and of the nodes survives.
 func (c *Cluster) PowerOff() {
 	for _, m := range c.machines() {
 		m.PowerOff()

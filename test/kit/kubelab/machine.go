@@ -12,13 +12,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Bridge is the Ethernet of all machines. The caller creates it in its own network namespace, and gives it Address(1).
+// Bridge names the Linux bridge that connects all machines. The caller creates it in its own network namespace, and gives it Address(1).
 const Bridge = "edge0"
 
 // Address returns the address in the lab's /24 that has this last byte.
 func Address(last int) string { return fmt.Sprint("10.77.0.", last) }
 
-// Machine is a computer on the Bridge. It is off at first.
+// Machine is a simulated computer: a network namespace that is connected to the Bridge. It is powered off at first.
 type Machine struct {
 	Name, Address, HardwareAddress string
 	// Host is nil while the machine is off.
@@ -52,7 +52,7 @@ func NewMachine(t testing.TB, name string, last int, boot func(*Machine)) *Machi
 func (m *Machine) PowerOn() {
 	m.Host = m.NewHost(m.t, m.Name)
 	m.Host.LogDir = m.logs
-	holder := m.Run("cable", "sleep", "infinity") // ip finds the namespace by this process
+	holder := m.Run("cable", "sleep", "infinity") // a temporary process, whose PID identifies the namespace to `ip`
 	Shell(m.t, fmt.Sprintf("ip link add %[1]s type veth peer name eth0 address %s netns %d; ip link set %[1]s master %[4]s up",
 		m.Name, m.HardwareAddress, holder.PID(), Bridge))
 	m.Stop("cable", syscall.SIGKILL)

@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Image is on every node. It contains only busybox, and also serves as the sandbox of the pods.
+// Image is the container image that every node has. It contains only busybox, and also serves as the pods' pause image.
 const Image = "localhost/busybox:test"
 
 //go:embed node.sh
@@ -34,6 +34,7 @@ func (c *Cluster) assembleImage() {
 
 func podNetwork(node int) string { return fmt.Sprintf("10.244.%d.0/24", node+1) }
 
+// newNode returns a worker node. At boot, it adds routes to the other nodes' pods, and runs node.sh in its own cgroups and namespaces.
 func (c *Cluster) newNode(index int) *Machine {
 	name := fmt.Sprint("node", index+1)
 	cgroups := makeCgroups(c.t)
@@ -64,7 +65,7 @@ func makeCgroups(t testing.TB) (created []string) {
 				return exec.Command("find", cgroup, "-type", "d", "-delete").Run() //nolint:noctx // the test's context has ended
 			})
 		})
-		if hierarchy == "cpuset" { // a new one has no CPU and no memory
+		if hierarchy == "cpuset" { // a new cpuset starts without any CPU or memory node
 			for _, file := range []string{"/cpuset.cpus", "/cpuset.mems"} {
 				writeFile(t, cgroup+file, []byte(product.Read(t, parent+file)))
 			}

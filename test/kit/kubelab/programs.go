@@ -16,7 +16,7 @@ import (
 // Newest is the newest release of Kubernetes that conda-forge has.
 const Newest = "1.34"
 
-// downloadScript fills the folder $0 with release $1. Debian's packages are only unpacked, so no service starts on this machine.
+// downloadScript fills the folder $0 with release $1. Debian's packages are only unpacked, so they start no system service.
 const downloadScript = `mkdir -p "${0%/*}"
 exec 9>"$0.lock"
 flock 9
@@ -50,7 +50,7 @@ func folderOf(release string) string {
 // Program returns the path of a downloaded program, such as "kubectl".
 func Program(release, name string) string { return filepath.Join(folderOf(release), "bin", name) }
 
-// Cgroups is a check for package needs. It returns an error unless this machine can run nodes.
+// Cgroups returns an error unless the host provides the cgroups that nodes need. Pass it to package needs to skip a test.
 func Cgroups() error {
 	folders, err := ownCgroups()
 	if err != nil {

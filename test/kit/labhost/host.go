@@ -1,5 +1,5 @@
-// Package labhost is the machine that all labs are built from: a named network namespace in which a test runs programs and opens sockets.
-// The labs add the network around it. Package hosts has one Ethernet, viplab adds BGP routers, and cnilab adds a cluster network.
+// Package labhost simulates a machine for tests: a named network namespace in which a test runs programs and opens sockets.
+// Other packages build test networks ("labs") from it: hosts has one Ethernet, viplab adds BGP routers, and cnilab adds a cluster network.
 package labhost
 
 import (
@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// waitTimeout limits each command and wait. It is long because the machine may be busy.
+// waitTimeout limits each command and wait. It is generous, for heavily loaded test hosts.
 const waitTimeout = 2 * time.Minute
 
 // Host is one machine of a lab. It has only a loopback interface until the lab connects it, and is gone when the test ends.
