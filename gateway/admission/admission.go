@@ -1,6 +1,8 @@
-// Package admission decides which Ingresses, routes, Gateways and EdgePolicies are to be refused before they are stored. It validates nothing that
-// gateway/compose does: it builds the objects, and sorts the problems into refusals and warnings. The admission webhook and
-// `headgate lint` both ask it. It does no I/O of its own, and reads no clock.
+// Package admission decides whether an Ingress, route, Gateway or EdgePolicy must be rejected before it is stored.
+// It does not repeat the validation in gateway/compose. Instead, it runs a trial build of the proxy's configuration with the object,
+// and classifies the resulting problems as errors or warnings.
+//
+// The admission webhook and `headgate lint` both use this package. It does no I/O of its own, and reads no clock.
 package admission
 
 import (
@@ -20,74 +22,80 @@ import (
 )
 
 const (
-	// maxRounds bounds the builds of one version. Each further one follows something that was looked up or checked.
+	// maxRounds limits the trial builds for one version of an object. A build is repeated whenever it needed more information, such as a
+	// Secret that had to be fetched or a regular expression that nginx had to compile.
 	maxRounds = 6
 	// maxLookups bounds the objects that are looked up for one version, because each is a request to the API server.
 	maxLookups = 8
-	// maxLearned is how many verdicts of nginx a Judge keeps before it starts afresh. Dry runs can ask for any number.
+	// maxCachedChecks is how many results of nginx checks a Validator caches before it resets itself. Without a limit, dry-run requests
+	// could grow the cache forever.
 	maxLearned = 20_000
 )
 
-// Kinds lists the kinds that are judged.
+// Kinds lists the Kubernetes kinds that this package validates.
 func Kinds() []string {
 	return slices.Concat([]string{ingress.Kind, gatewayapi.KindGateway, gatewayapi.KindListenerSet}, gatewayapi.RouteKinds(), []string{snapshot.KindEdgePolicy})
 }
 
-// Proxy answers what only nginx knows.
+// Proxy runs the checks that need a real nginx.
 type Proxy interface {
-	// CheckRegexes gives an error text or "" for each pattern.
+	// CheckRegexes compiles the patterns. It maps each pattern to its error message, or to "" if the pattern is valid.
 	CheckRegexes(ctx context.Context, patterns []string) (map[string]string, error)
-	// Refused says why nginx does not accept profiles and TLS servers of the model, by their names and IDs.
+	// Refused tests the model's profiles (sets of nginx proxy settings) and TLS server blocks. It returns nginx's error message for each
+	// rejected item, keyed by profile name or server ID.
 	Refused(ctx context.Context, m *model.Model) (map[string]string, error)
 }
 
-// Config is what a Judge works with.
+// Config holds the settings and dependencies of a Validator.
 type Config struct {
 	Options compose.Options
 	// StrictPathTypes refuses special characters in Ingress paths of type Exact and Prefix.
 	StrictPathTypes bool
-	// Proxy may be nil: Verdict.Unchecked then says what it would have been asked.
+	// Proxy may be nil. Verdict.Unchecked then lists the checks that were skipped.
 	Proxy Proxy
-	// Lookup fetches a Secret or ConfigMap that is only watched once a served object names it, and returns nil if there is none. It is
-	// nil where snapshots have them all.
+	// Lookup fetches a Secret or ConfigMap, and returns nil if it does not exist. It is needed because some of these objects are only
+	// watched once a served object references them. Leave it nil if the snapshots contain all Secrets and ConfigMaps.
 	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 }
 
-// State is what a change is judged against.
+// State is the current state of the cluster and the host, against which a change is validated.
 type State struct {
 	Objects *snapshot.Snapshot
 	// Served is the last build of the daemon. It may be a little older than Objects.
 	Served *compose.Result
-	// Own and APIServers are refused as upstream addresses.
+	// Own and APIServers are the IP addresses of the gateway itself and of the Kubernetes API servers. No backend may use them.
 	Own, APIServers []netip.Addr
 }
 
-// Change is one object that is to be stored. The Judge takes over both versions.
+// Change is a request to create or update one object. The Validator takes ownership of both versions and may modify them.
 type Change struct {
 	Kind snapshot.Kind
 	// Old is nil for a new object.
 	Old, New snapshot.Object
 }
 
-// Judge has a Builder of its own, so that nothing which is merely asked for can reach what is served. The Builder is incremental:
-// a verdict costs what the object touches. A Judge is not safe for concurrent use.
+// Validator validates objects by building them. It has its own Builder, so that a trial build can never affect live traffic.
+// The Builder is incremental, so a review only rebuilds the parts that depend on the object.
+// A Validator is not safe for concurrent use.
 type Judge struct {
 	config  Config
 	builder *compose.Builder
-	// profiles and servers are those that nginx runs or has been asked about.
+	// testedProfiles and testedServers hold the profiles and TLS server IDs that nginx already runs or has already tested.
 	profiles map[model.Profile]bool
 	servers  map[string]bool
-	// guessed are the regular expressions for which the proxy did not answer.
+	// unverifiedRegexes only got a rough syntax check, because the proxy was unavailable.
 	guessed []string
-	trials  int
+	// trials counts the trial copies of objects, to give each copy a unique UID.
+	trials int
 }
 
-// New makes a Judge.
+// New returns a Validator with empty caches.
 func New(c Config) *Judge {
 	return &Judge{config: c, builder: compose.New(c.Options), profiles: map[model.Profile]bool{}, servers: map[string]bool{}}
 }
 
-// Follow builds a state. It must be called before the first Review, and keeps later ones short.
+// Sync brings the Builder up to date with the state. It must be called before the first Review. Calling it after later changes keeps
+// reviews fast, because they have less to rebuild.
 func (j *Judge) Follow(ctx context.Context, s State, now time.Time) {
 	if len(j.profiles)+len(j.servers)+len(j.guessed) > maxLearned {
 		*j = *New(j.config)
@@ -102,12 +110,14 @@ func (j *Judge) Follow(ctx context.Context, s State, now time.Time) {
 	}
 }
 
-// Review judges one change. It refuses only what the old version does not suffer from, too. Of other objects it reports new problems
-// in the same namespace, as warnings: the author may not learn anything about other namespaces.
+// Review validates one change by comparing a build of the old version with a build of the new version.
+// Only problems that the change introduces are errors, so a user can still edit an object that is already broken.
+// New problems of other objects are warnings. They are limited to the object's namespace, so that nothing leaks from other namespaces.
 func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Verdict {
 	key := c.New.Metadata().Key
 	if c.Old == nil {
-		// Timestamps have whole seconds, and a tie could let the new object take a path from one that is served.
+		// The older object wins a conflict, and timestamps only have whole seconds. Date the new object in the future, so that it cannot win
+		// a tie and take a path from an existing object.
 		c.New.Metadata().Created = now.AddDate(1, 0, 0)
 	}
 	before, _ := j.try(ctx, s, c.Kind, key, c.Old, now)
@@ -117,7 +127,8 @@ func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Ve
 	verdict.Problems = compare(
 		classify(append(touched(before, after, subject), j.pathTypeProblems(before, c.Old)...)),
 		classify(append(touched(after, before, subject), j.pathTypeProblems(after, c.New)...)), subject)
-	if after.IsShadowed(subject) { // its own controller may serve it well
+	// A shadowed object belongs to another controller, which may be able to serve it, so it is never rejected.
+	if after.IsShadowed(subject) {
 		for i := range verdict.Problems {
 			verdict.Problems[i].Warning = true
 		}
@@ -125,7 +136,8 @@ func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Ve
 	return verdict
 }
 
-// try builds the state with one version of an object, or without it for nil.
+// trialBuild builds the state with the given version of an object, or without the object if it is nil.
+// It repeats the build until all new regular expressions, referenced objects and nginx settings have been checked.
 func (j *Judge) try(ctx context.Context, s State, kind snapshot.Kind, key snapshot.Key, o snapshot.Object, now time.Time) (*compose.Result, Verdict) {
 	var verdict Verdict
 	var r *compose.Result
@@ -153,7 +165,8 @@ func (j *Judge) try(ctx context.Context, s State, kind snapshot.Kind, key snapsh
 	return r, verdict
 }
 
-// withoutHistory copies an object under another UID. The Builder then builds its hosts again, and no last good version stands in for it.
+// withoutHistory returns a copy of the object with a fresh UID, so that the Builder treats it as new. The Builder then rebuilds the
+// object's hosts, and cannot hide a mistake by falling back to the last good version.
 func (j *Judge) withoutHistory(o snapshot.Object) snapshot.Object {
 	if o == nil {
 		return nil
@@ -162,13 +175,14 @@ func (j *Judge) withoutHistory(o snapshot.Object) snapshot.Object {
 	copied := reflect.New(reflect.TypeOf(o).Elem())
 	copied.Elem().Set(reflect.ValueOf(o).Elem())
 	o = copied.Interface().(snapshot.Object)
-	if _, leased := o.(*snapshot.Gateway); !leased { // it has no last good version, and keeps its address by its UID
+	// A Gateway keeps its UID, because its IP address is assigned by UID. It has no last good version anyway.
+	if _, leased := o.(*snapshot.Gateway); !leased {
 		o.Metadata().UID = fmt.Sprint("trial-", j.trials)
 	}
 	return o
 }
 
-// All judges every object of a snapshot as if it were new.
+// ReviewAll validates every object of a snapshot as if it were new.
 func (j *Judge) All(ctx context.Context, s *snapshot.Snapshot, now time.Time) (Verdict, *compose.Result) {
 	var verdict Verdict
 	var r *compose.Result
@@ -198,10 +212,11 @@ type named struct {
 	key  snapshot.Key
 }
 
-// wanted are the objects of a build that a source reads only by name.
+// references lists the Secrets and ConfigMaps that a build needs, and that are only watched once something references them.
 type wanted struct{ peerSecrets, certificates, configMaps []snapshot.Key }
 
-// wantedBy lists only the certificates of o itself: in a burst of new Ingresses, those of many others are missing, too.
+// referencesOf returns the references of a build. It only includes the TLS certificates of the reviewed object: when many Ingresses
+// are created at once, the missing certificates of the others would use up maxLookups.
 func wantedBy(r *compose.Result, o snapshot.Object) wanted {
 	w := wanted{peerSecrets: r.PeerSecrets, configMaps: r.ConfigMaps}
 	if in, isIngress := o.(*snapshot.Ingress); isIngress {
@@ -215,7 +230,8 @@ func wantedBy(r *compose.Result, o snapshot.Object) wanted {
 	return w
 }
 
-// lookUp returns the objects together with the wanted ones that are not watched yet, or nil if there are none.
+// fetchUnwatched fetches the referenced objects that are not watched yet, and returns a copy of the snapshot that includes them.
+// It returns nil if it found nothing new. lookedUp records the lookups so far, so that none is repeated.
 func (j *Judge) lookUp(ctx context.Context, s *snapshot.Snapshot, served *compose.Result, w wanted, asked map[named]bool) (completed *snapshot.Snapshot) {
 	if j.config.Lookup == nil {
 		return nil

@@ -19,10 +19,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// proxy refuses the pattern /(?<, and whatever has the cipher BOGUS.
+// fakeProxy stands in for nginx. It rejects patterns that contain "(?<", and TLS servers with the cipher list BOGUS.
 type proxy struct {
 	down  bool
-	tests int
+	tests int // number of calls of Refused, which stands for `nginx -t`
 }
 
 func (p *proxy) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
@@ -49,16 +49,18 @@ func (p *proxy) Refused(_ context.Context, m *model.Model) (map[string]string, e
 	return refused, nil
 }
 
-// court is a cluster with a Judge. Objects are named as in composetest.World.
+// fixture is an in-memory cluster with an admission Validator. Tests name objects as "Kind namespace/name".
 type court struct {
 	*composetest.World
 	t     *testing.T
 	proxy *proxy
 	judge *admission.Judge
-	// unwatched are the objects that only a lookup finds.
+	// unwatched holds objects that are missing from the snapshot, so the Validator has to fetch them through Config.Lookup.
 	unwatched map[string]snapshot.Object
 }
 
+// newFixture returns a cluster in which the class "us" belongs to headgate and "them" to another controller.
+// The Ingress shop/first already serves shop.test/.
 func newCourt(t *testing.T) *court {
 	c := &court{World: composetest.NewWorld(), t: t, proxy: &proxy{}, unwatched: map[string]snapshot.Object{}}
 	c.Options.ProfileName = nginxconf.ProfileName
@@ -78,7 +80,7 @@ func newCourt(t *testing.T) *court {
 	return c
 }
 
-// ingress takes annotations as "name: value, ...", without their prefix.
+// ingress returns the YAML of an Ingress. Write annotations as "name: value, ...", without the ingress-nginx prefix.
 func ingress(annotations, host string, paths ...string) string {
 	var list []string
 	for _, path := range paths {
@@ -91,10 +93,12 @@ func ingress(annotations, host string, paths ...string) string {
 		annotations, host, strings.Join(list, ", "))
 }
 
+// route returns the YAML of an HTTPRoute with one rule, attached to the Gateway shop/edge.
 func route(host, rule string) string {
 	return fmt.Sprintf("spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [{%s}]}", host, rule)
 }
 
+// review submits a manifest for admission without storing it. It is an update if the named object exists, and otherwise a creation.
 func (c *court) review(name, text string) admission.Verdict {
 	c.t.Helper()
 	kindName, rest, _ := strings.Cut(name, " ")
@@ -114,12 +118,13 @@ func (c *court) review(name, text string) admission.Verdict {
 		*o.Metadata() = *change.Old.Metadata()
 	}
 	state := admission.State{Objects: c.Snapshot, Served: c.Build()}
-	state.Served.Model.HostTLS = model.HostTLS{} // a daemon would have rejected what nginx refuses
+	state.Served.Model.HostTLS = model.HostTLS{} // Make the Validator test the TLS settings: a daemon never serves rejected ones.
 	c.judge.Follow(c.t.Context(), state, composetest.Now())
 	return c.judge.Review(c.t.Context(), state, change, composetest.Now())
 }
 
-// expect takes the problems as "refuse REASON" and "warn REASON", those of other objects followed by their name.
+// expect reviews a manifest and checks the problems. Write each as "refuse REASON" or "warn REASON", followed by the object's name if
+// the problem belongs to another object. Without any want, the manifest must be accepted with no warning.
 func (c *court) expect(name, text string, want ...string) admission.Verdict {
 	c.t.Helper()
 	v := c.review(name, text)
@@ -145,6 +150,7 @@ func TestNewIngresses(t *testing.T) {
 	c := newCourt(t)
 	plain := ingress("", "new.test", "/")
 	edited := func(from, to string) string { return strings.Replace(plain, from, to, 1) }
+	// Each case is a manifest, followed by the expected problems.
 	for _, one := range [][]string{
 		{plain},
 		{ingress("whitelist-source-range: nonsense", "new.test", "/"), "refuse InvalidAnnotation"},
@@ -159,7 +165,7 @@ func TestNewIngresses(t *testing.T) {
 		{edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "refuse InvalidPath"},
 		{edited(`"/", pathType: ImplementationSpecific`, `"/.well-known/acme-challenge/a_B-1", pathType: Exact`)},
 
-		// What may be created later.
+		// A missing dependency is only a warning, because it may be created later.
 		{edited("name: web", "name: later"), "warn BackendNotFound"},
 		{edited("number: 80", "number: 81"), "warn PortNotFound"},
 		{edited("rules:", "tls: [{hosts: [new.test], secretName: later}], rules:"), "warn SecretNotFound"},
@@ -170,13 +176,13 @@ func TestNewIngresses(t *testing.T) {
 		{ingress("auth-url: 'http://later.shop.svc.cluster.local/'", "new.test", "/"), "warn BackendNotFound"},
 		{ingress("canary: 'true', canary-weight: '5'", "new.test", "/"), "warn CanaryUnmatched"},
 
-		// Another controller's.
+		// Mistakes in the Ingresses of another controller are ignored.
 		{strings.Replace(ingress("whitelist-source-range: nonsense", "shop.test", "/"), "Name: us", "Name: them", 1)},
 		{strings.Replace(edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "Name: us", "Name: them", 1)},
 	} {
 		c.expect("Ingress shop/zz", one[0], one[1:]...)
 	}
-	// Nothing of all those stays.
+	// The reviews above left no state behind, so new.test/ is still free for another Ingress.
 	c.expect("Ingress blog/other", plain)
 }
 
@@ -191,6 +197,7 @@ func TestPassthroughWithoutTheRootPathIsOnlyAWarning(t *testing.T) {
 func TestGatewayAPI(t *testing.T) {
 	c := newCourt(t)
 	const web = "backendRefs: [{name: web, port: 80}]"
+	// Each case is a manifest, followed by the expected problems.
 	for _, one := range [][]string{
 		{route("a.shop.test", web)},
 		{route("other.test", web), "refuse NoMatchingListenerHostname"},
@@ -215,14 +222,16 @@ func TestGatewayAPI(t *testing.T) {
 	c.expect("Gateway shop/new", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
 		strings.Replace(https("us", "name: none", ""), "tls:", "hostname: new.test, tls:", 1), "warn CertificateNotIssued")
 
-	// A route does not keep the owner of a Gateway from changing it.
+	// A change to a Gateway is accepted even if it detaches an existing route.
 	c.Apply("HTTPRoute shop/old", route("a.shop.test", web))
 	c.expect("Gateway shop/edge", "spec: {gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, hostname: other.test}]}",
 		"warn NoMatchingListenerHostname HTTPRoute shop/old")
-	// Its last valid rules do not excuse a mistake.
+	// An invalid edit is rejected, although the route's last valid rules could still be served.
 	c.expect("HTTPRoute shop/old", route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web), "refuse InvalidRegex")
 }
 
+// Apply stores a broken Ingress without admission. Later edits only get a warning for the existing problem, but are rejected if they
+// add a new problem.
 func TestAnEditThatMakesNothingWorse(t *testing.T) {
 	c := newCourt(t)
 	const name, broken = "Ingress shop/broken", "whitelist-source-range: nonsense"
@@ -246,6 +255,7 @@ func TestAnEditThatMakesNothingWorse(t *testing.T) {
 	c.expect("Ingress shop/first", ingress(broken, "shop.test", "/"), "refuse InvalidAnnotation")
 }
 
+// The edit takes paths from two younger Ingresses. Only the Ingress in the same namespace may appear in the warnings.
 func TestOtherNamespacesStayHidden(t *testing.T) {
 	c := newCourt(t)
 	c.Apply("Ingress blog/younger", ingress("no-such-thing: x", "shop.test", "/blog"))
@@ -275,7 +285,8 @@ func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 	c.expect("Ingress shop/new", withTLS, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")
 }
 
-// cert-manager fills a Secret only after the Gateway and its own solver have been stored.
+// cert-manager can only fill a Secret after the Gateway and the Ingress for the ACME challenge have been stored.
+// So both must be accepted while the Secret is missing or empty. A Secret with invalid content is still an error.
 func TestWhatWaitsForCertManager(t *testing.T) {
 	c := newCourt(t)
 	c.Apply("Ingress shop/asks", ingress("auth-tls-secret: shop/later", "new.test", "/"))
@@ -288,6 +299,7 @@ func TestWhatWaitsForCertManager(t *testing.T) {
 	c.expect("Gateway shop/new", gateway, "refuse InvalidCertificate", "warn InvalidCertificate Secret shop/web")
 }
 
+// Without nginx, only unbalanced brackets are detected. Other invalid patterns are rejected once nginx is back.
 func TestWhileTheProxyIsDown(t *testing.T) {
 	c := newCourt(t)
 	c.proxy.down = true

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// What Verdict.Unchecked says.
+// These messages go into Verdict.Unchecked when a check is skipped because nginx (the proxy) is unavailable.
 const (
 	regexesUnchecked  = "regular expressions were only checked for unbalanced brackets, because no proxy compiled them"
 	settingsUnchecked = "settings of nginx, such as cipher lists, were not checked with nginx -t"
@@ -18,7 +18,8 @@ const (
 
 var errNoProxy = errors.New("there is no proxy")
 
-// learnRegexes reports whether the Builder has learned something.
+// checkNewRegexes has nginx compile the regular expressions that the build saw for the first time, and passes the results to the
+// Builder. If nginx is unavailable, it falls back to GuessRegexes. It returns true if there were any, so the caller must build again.
 func (j *Judge) learnRegexes(ctx context.Context, r *compose.Result, v *Verdict) bool {
 	if len(r.UnknownRegexes) == 0 {
 		return false
@@ -37,7 +38,7 @@ func (j *Judge) learnRegexes(ctx context.Context, r *compose.Result, v *Verdict)
 	return true
 }
 
-// replaceGuesses asks the proxy again about the patterns for which it did not answer.
+// recheckUnverifiedRegexes has nginx compile the patterns that were only checked by GuessRegexes while nginx was unavailable.
 func (j *Judge) replaceGuesses(ctx context.Context) {
 	if len(j.guessed) == 0 || j.config.Proxy == nil {
 		return
@@ -48,7 +49,8 @@ func (j *Judge) replaceGuesses(ctx context.Context) {
 	}
 }
 
-// GuessRegexes rejects the patterns that no PCRE accepts either. Only the proxy can judge the others.
+// GuessRegexes checks patterns without nginx, and maps each pattern to an error message or "".
+// Go's syntax differs from PCRE, which nginx uses, so it only reports unbalanced parentheses and brackets. Both reject those.
 func GuessRegexes(patterns []string) map[string]string {
 	verdicts := map[string]string{}
 	for _, pattern := range patterns {
@@ -62,7 +64,8 @@ func GuessRegexes(patterns []string) map[string]string {
 	return verdicts
 }
 
-// testSettings has nginx check the profiles and TLS servers that it has not seen, and returns those that it refuses.
+// testSettings has nginx test the model's new profiles (sets of nginx proxy settings) and TLS server blocks.
+// It returns the error message for each rejected item, keyed by profile name or server ID.
 func (j *Judge) testSettings(ctx context.Context, m *model.Model, v *Verdict) map[string]string {
 	suspects := &model.Model{
 		Settings: m.Settings, Identities: m.Identities, FastCGI: m.FastCGI, Profiles: []model.Profile{}, HostTLS: model.HostTLS{Hosts: m.HostTLS.Hosts},
@@ -93,13 +96,15 @@ func (j *Judge) testSettings(ctx context.Context, m *model.Model, v *Verdict) ma
 	return refused
 }
 
-// usual reports whether a profile differs from the default only in what headgate chooses from fixed values.
+// isDefaultVariant reports whether a profile differs from the default only in fields whose values headgate picks from a fixed set.
+// Such a profile contains no new user input, so nginx need not test it.
 func usual(p, standard model.Profile) bool {
 	p.BodyClass = standard.BodyClass
 	p.Steps = standard.Steps
 	return p == standard
 }
 
+// markTested records the model's profiles and TLS server blocks, so that testSettings skips them from now on.
 func (j *Judge) noteKnown(m *model.Model) {
 	for _, p := range m.Profiles {
 		j.profiles[p] = true

@@ -11,13 +11,13 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-// Verdict is what a Judge has found.
+// Verdict is the result of validating Kubernetes objects for the admission webhook or `headgate lint`.
 type Verdict struct {
-	// Problems are sorted. Each that is not a Warning is a reason to refuse.
+	// Problems is sorted. Any problem that is not a Warning is a reason to reject the object.
 	Problems []problem.Problem
-	// Unchecked says what could not be checked, a sentence each.
+	// Unchecked has one sentence for each check that had to be skipped.
 	Unchecked []string
-	// Built is what would be served with the change. Only Review sets it.
+	// Built is the configuration that would be served if the change were accepted. Only Review sets it.
 	Built *compose.Result
 }
 
@@ -27,13 +27,14 @@ func (v *Verdict) note(unchecked string) {
 	}
 }
 
-// classify sorts problems in place, and makes warnings of those that are no reason to refuse.
+// classify decides which problems are errors and which are warnings, and sorts them in place. A problem becomes a warning if it is
+// caused by a missing dependency, or if it belongs to a kind that this package does not validate, such as a Secret.
 func classify(problems []problem.Problem) []problem.Problem {
 	kinds := Kinds()
 	for i := range problems {
 		p := &problems[i]
 		switch {
-		case p.Reason == problem.ConfigRejected: // also where the host is served without the setting
+		case p.Reason == problem.ConfigRejected: // A setting that nginx rejects is an error, even if the host can be served without it.
 			p.Warning = false
 		case waitsForAnother(*p), !slices.Contains(kinds, p.Object.Kind) && p.Reason != problem.UnreadableInput:
 			p.Warning = true
@@ -43,22 +44,25 @@ func classify(problems []problem.Problem) []problem.Problem {
 	return problems
 }
 
-// waitsForAnother reports whether a problem ends when another object is created. Helm, cert-manager and kubectl do that in any order.
+// isMissingDependency reports whether creating another object, such as a Service, would resolve the problem.
+// That must not cause a rejection, because Helm, cert-manager and kubectl create objects in any order.
 func waitsForAnother(p problem.Problem) bool {
 	switch p.Reason {
 	case problem.BackendNotFound, problem.PortNotFound, problem.SecretNotFound, problem.ClassNotFound, problem.CanaryUnmatched,
 		problem.UnresolvedExternalName, problem.GeoIPUnavailable, problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady,
 		problem.PluginNotFound, problem.MappingNotConfirmed, "RefNotPermitted",
-		"NoValidCACertificate": // it follows from the problems of the single references
+		"NoValidCACertificate": // This only summarizes the problems of the individual CA references.
 		return true
 	default:
 		return !p.Missing.IsZero()
 	}
 }
 
-// touched returns the problems of the subject, and those of its namespace that the other result lacks. A cluster may have thousands more.
+// relevantProblems picks the problems of a build that matter for the subject, the object under review: its own problems, and any
+// problems in its namespace that the other build does not have. A cluster may have thousands of unrelated problems.
 func touched(r, other *compose.Result, subject problem.Object) []problem.Problem {
 	var found []problem.Problem
+	// Both lists are sorted, so each search continues where the previous search ended.
 	rest := other.Problems
 	for i := range r.Problems {
 		p := &r.Problems[i]
@@ -80,15 +84,17 @@ func touched(r, other *compose.Result, subject problem.Object) []problem.Problem
 	return found
 }
 
-// isAbout is for problems of the subject's namespace.
+// isAbout reports whether a problem belongs to the subject. The caller must already have compared the namespaces.
 func isAbout(p problem.Problem, subject problem.Object) bool {
 	return p.Object.Kind == subject.Kind && p.Object.Name == subject.Name
 }
 
-// compare returns the problems of the subject, and the new ones of others. Only new ones of the subject stay reasons to refuse.
+// diffProblems compares the problems before and after a change. It returns all current problems of the subject, and the new problems
+// of other objects. Only the subject's new problems can remain errors; all others become warnings.
 func compare(before, after []problem.Problem, subject problem.Object) []problem.Problem {
-	// A path that is inserted moves the fields of the others, and an edit that does not fix a value changes the message. So a problem
-	// is an old one if either is the same. Each old one excuses one new one.
+	// An existing problem can look different after an edit: inserting a path shifts the index in its field, and replacing a bad value
+	// with another bad value changes its message. So match in three passes: exactly, ignoring the field, and ignoring the message.
+	// Each old problem is matched with at most one current problem.
 	known := make([]bool, len(after))
 	excused := make([]bool, len(before))
 	for _, detail := range []func(problem.Problem) problem.Problem{
@@ -124,10 +130,11 @@ func compare(before, after []problem.Problem, subject problem.Object) []problem.
 	return found
 }
 
-// plainPath is what ingress-nginx admits with strict-validate-path-type.
+// plainPath matches the paths that ingress-nginx accepts when its option strict-validate-path-type is on.
 var plainPath = regexp.MustCompile(`^/[[:alnum:]._/-]*$`)
 
-// pathTypeProblems is the only rule that compose does not have: such paths are served, but are mostly regular expressions by mistake.
+// pathTypeProblems reports special characters in Ingress paths of type Exact or Prefix, such as "/a(.*)". Such a path can be served,
+// but its author usually meant a regular expression. This is the only admission rule that gateway/compose does not check.
 func (j *Judge) pathTypeProblems(r *compose.Result, o snapshot.Object) []problem.Problem {
 	in, isIngress := o.(*snapshot.Ingress)
 	if !isIngress || !j.config.StrictPathTypes {

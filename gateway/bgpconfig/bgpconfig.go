@@ -1,5 +1,6 @@
-// Package bgpconfig describes BGP as data: the routers, which addresses are announced to them and with what attributes, and the state
-// of the sessions. The configuration and MetalLB's objects both become a Plan, and vip/bgp carries it out. It does no I/O.
+// Package bgpconfig defines the data types for BGP: the routers, the virtual IP addresses that are announced to them, the route
+// attributes, and the state of the sessions. Both headgate.yaml and MetalLB's objects are converted to a Plan, which the package
+// vip/bgp applies. This package does no I/O.
 package bgpconfig
 
 import (
@@ -12,31 +13,34 @@ import (
 // Mode says which hosts announce an address.
 type Mode string
 
-// The modes. ARP is that of an address that no advertisement selects.
+// The values of Mode.
 const (
-	ARP   Mode = ""
+	// ARP means that the address does not use BGP, because no advertisement selects it.
+	ARP Mode = ""
+	// Owner means that only the host that was elected to own the address announces it (active-passive).
 	Owner Mode = "owner"
-	All   Mode = "all"
+	// All means that all healthy hosts announce the address (active-active).
+	All Mode = "all"
 	// ARPOwner adds BGP to ARP: the host that answers ARP or NDP for an address also announces it to the routers.
 	ARPOwner Mode = "arp-owner"
 )
 
-// Plan is the same on all hosts of a group. It is never changed once it is made.
+// Plan is the complete BGP configuration. It is immutable, and is the same on all gateway hosts that share addresses.
 type Plan struct {
 	Peers          []Peer          `json:"peers,omitempty"`
 	Advertisements []Advertisement `json:"advertisements,omitempty"`
-	// Incomplete is set while some objects that the plan comes from have not been listed. The plan before it then stays in force.
+	// Incomplete is set while some of the plan's Kubernetes objects have not been loaded yet. The previous plan then stays active.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
-// Empty reports whether the plan has nothing to do with BGP.
+// Empty reports whether the plan has neither peers nor advertisements.
 func (p Plan) Empty() bool { return len(p.Peers)+len(p.Advertisements) == 0 }
 
-// Equal reports whether both plans say the same.
+// Equal reports whether both plans have the same content.
 func (p Plan) Equal(o Plan) bool { return reflect.DeepEqual(p, o) }
 
-// Mode says how the hosts share an address: by ARP, from its Owner, or from All. Owner wins if advertisements disagree.
-// It never returns ARPOwner, because such an address is elected and moved like any other address of ARP. See AddsToARP.
+// Mode returns how the hosts share an address: ARP, Owner or All. Owner wins if advertisements disagree.
+// For an ARPOwner address it returns ARP, because its election and failover work exactly as with ARP. Use AddsToARP to tell them apart.
 func (p Plan) Mode(a netip.Addr) Mode {
 	mode := ARP
 	for i := range p.Advertisements {
@@ -58,7 +62,8 @@ func (p Plan) ReplacesARP() bool {
 	return slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.From != ARPOwner })
 }
 
-// With adds another plan. A peer of p replaces the other's peers of the same name or address, and an unnumbered peer on its interface.
+// Merge combines two plans, giving priority to the peers of p. A peer of the other plan is dropped if p has a peer with the same name
+// or address, or if it is unnumbered and p has a peer on the same interface.
 func (p Plan) With(other Plan) Plan {
 	added := slices.DeleteFunc(slices.Clone(other.Peers), func(o Peer) bool {
 		return slices.ContainsFunc(p.Peers, func(own Peer) bool {
@@ -69,8 +74,8 @@ func (p Plan) With(other Plan) Plan {
 	return Plan{Peers: slices.Concat(p.Peers, added), Advertisements: slices.Concat(p.Advertisements, other.Advertisements)}
 }
 
-// WithGracefulRestart asks all routers to keep the routes of a process that has ended for a time of 1 to 4095 s. It suits a host that is
-// alone: in a group it would keep traffic at a host that has died.
+// WithGracefulRestart returns a plan that asks all routers to keep this host's routes after its BGP process exits.
+// keep must be between 1 and 4095 s. Use it only for a single host: with several hosts, it would keep sending traffic to a dead host.
 func (p Plan) WithGracefulRestart(keep time.Duration) Plan {
 	p.Peers = slices.Clone(p.Peers)
 	for i := range p.Peers {
@@ -84,12 +89,12 @@ func (p Plan) PeersOf(host string) []Peer {
 	return slices.DeleteFunc(slices.Clone(p.Peers), func(peer Peer) bool { return !selects(peer.Hosts, host) })
 }
 
-// selects takes an empty list for all names.
+// selects reports whether the list contains the name. An empty list selects every name.
 func selects(names []string, name string) bool {
 	return len(names) == 0 || slices.Contains(names, name)
 }
 
-// The defaults of a peer. With BFD they take a dead host out of the routers' tables after 150 ms.
+// The default settings of a peer. With BFD on, routers remove the routes of a dead host after 150 ms (3 × 50 ms).
 const (
 	DefaultPort          = 179
 	DefaultHoldTime      = 9 * time.Second
@@ -97,18 +102,18 @@ const (
 	DefaultBFDMultiplier = 3
 )
 
-// MaxPassword is the length in bytes of the longest key that Linux takes.
+// MaxPassword is the length in bytes of the longest TCP authentication key that Linux accepts.
 const MaxPassword = 80
 
-// Peer is a router.
+// Peer holds the settings of the BGP session with one router.
 type Peer struct {
 	Name string `json:"name"`
 	// Address is made by UnnumberedAddress if only the interface of the router is known.
 	Address netip.AddrPort `json:"address"`
-	// ASN is the router's; 0 accepts any but LocalASN.
+	// ASN is the router's AS number. 0 accepts any number except LocalASN.
 	ASN      uint32 `json:"asn"`
 	LocalASN uint32 `json:"localASN"`
-	// Hosts have a session with it; empty means all.
+	// Hosts names the gateway hosts that connect to this router. Empty means all hosts.
 	Hosts []string `json:"hosts,omitempty"`
 	// RouterID and Source are taken from the route to the peer if they are zero.
 	RouterID netip.Addr `json:"routerID,omitzero"`
@@ -119,9 +124,9 @@ type Peer struct {
 	HoldTime time.Duration `json:"holdTime"`
 	// HoldTimeIsDefault is set if the user has not chosen HoldTime. A router that refuses it is then offered a longer one.
 	HoldTimeIsDefault bool `json:"holdTimeIsDefault,omitempty"`
-	// GracefulRestart is how long the router keeps the routes of a process that has ended without a word (RFC 4724); 0 is off.
+	// GracefulRestart is how long the router keeps the routes after the session ends without a NOTIFICATION (RFC 4724). 0 turns it off.
 	GracefulRestart time.Duration `json:"gracefulRestart,omitempty"`
-	// At most one of PasswordFile and Password is set. It is a key of TCP MD5 (RFC 2385), unless AO is set.
+	// At most one of PasswordFile and Password is set. The password is used for TCP MD5 (RFC 2385), or for TCP-AO if AO is set.
 	PasswordFile string   `json:"passwordFile,omitempty"`
 	Password     Password `json:"password,omitempty"`
 	AO           AO       `json:"ao,omitzero"`
@@ -142,10 +147,10 @@ func (p Peer) Unnumbered() bool {
 	return p.Interface() != "" && p.Address.Addr() == UnnumberedAddress(p.Interface())
 }
 
-// Interface is that of an unnumbered peer, or of a peer with a link-local IPv6 address. It is empty for all others.
+// Interface returns the network interface of an unnumbered or link-local IPv6 peer, and "" for any other peer.
 func (p Peer) Interface() string { return p.Address.Addr().Zone() }
 
-// Password hides itself when it is printed. Its JSON has the text.
+// Password is a string that prints as "(hidden)", to keep it out of logs. Its JSON encoding contains the real value.
 type Password string
 
 func (Password) String() string { return "(hidden)" }
@@ -155,7 +160,7 @@ func (p Password) GoString() string { return p.String() }
 
 // AO holds the settings of TCP-AO (RFC 5925). The zero value is off.
 type AO struct {
-	Algorithm string `json:"algorithm"` // one of the constants
+	Algorithm string `json:"algorithm"` // HMACSHA1, AES128CMAC or HMACSHA256
 	SendID    uint8  `json:"sendID"`
 	ReceiveID uint8  `json:"receiveID"`
 }
@@ -167,7 +172,7 @@ const (
 	HMACSHA256 = "hmac-sha-256-128"
 )
 
-// BFD holds the timers of RFC 5880. The zero value is off.
+// BFD holds the timers of Bidirectional Forwarding Detection (RFC 5880). The zero value turns BFD off.
 type BFD struct {
 	Transmit   time.Duration `json:"transmit"`
 	Receive    time.Duration `json:"receive"`

@@ -9,6 +9,7 @@ import (
 	"testing"
 )
 
+// parseRanges parses address ranges of the form "first-last", and merges them with Join.
 func ranges(texts ...string) Ranges {
 	var list []Range
 	for _, text := range texts {
@@ -25,6 +26,8 @@ func TestJoin(t *testing.T) {
 	}
 }
 
+// Three advertisements overlap. The second is limited to the router "a", and the third announces aggregates from the host "edge1" only.
+// Where they overlap, the mode Owner wins over All, communities are merged, and the first MED wins.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
 		{Ranges: ranges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
@@ -38,6 +41,7 @@ func TestModesAndRoutes(t *testing.T) {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
+	// want is a comma-separated list of routes, each written as "prefix attributes".
 	for _, c := range []struct{ host, peer, want string }{
 		{"edge2", "a", "192.0.2.1/32 1:1 2:2 med=0,192.0.2.9/32 1:1 med=5"},
 		{"edge1", "b", "192.0.2.0/28 ,192.0.2.1/32 2:2 med=0,2001:db8::/64 "},
@@ -54,6 +58,7 @@ func TestModesAndRoutes(t *testing.T) {
 }
 
 func TestParseCommunity(t *testing.T) {
+	// An empty expected value means that the input is invalid.
 	for text, want := range map[string]Community{
 		"64512:0100": "64512:100", "no-export": "65535:65281", "large:4200000000:1:2": "4200000000:1:2", "1:2:3": "1:2:3",
 		"65536:1": "", "1": "", "large:1:2": "", "1:2:3:4": "", "1:-2": "", "": "", "1:2:4294967296": "",
@@ -71,6 +76,7 @@ func TestPasswordIsNotPrinted(t *testing.T) {
 	}
 }
 
+// In the mode ARPOwner, the host that answers ARP for an address also announces it by BGP.
 func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	both := netip.MustParseAddr("192.0.2.1")
 	routed := netip.MustParseAddr("192.0.2.9")
@@ -78,11 +84,13 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	if plan.Mode(both) != ARP || !plan.AddsToARP(both) || plan.AddsToARP(routed.Next()) || plan.ReplacesARP() {
 		t.Errorf("mode %q, adds to ARP: %t, replaces ARP: %t", plan.Mode(both), plan.AddsToARP(both), plan.ReplacesARP())
 	}
+	// The owner announces the aggregate, and a host route with the community no-export (65535:65281).
 	const want = "map[192.0.2.0/28: 192.0.2.1/32:65535:65281]"
 	if got := fmt.Sprint(plan.Routes("edge1", "tor", []netip.Addr{both})); got != want {
 		t.Errorf("the routes of an aggregate are %s, want %s", got, want)
 	}
 
+	// An advertisement with the mode All overrides ARPOwner, so the address then uses only BGP.
 	plan = Plan{Advertisements: []Advertisement{{Ranges: ranges("192.0.2.9-192.0.2.9"), From: All}}}.With(plan)
 	if plan.Mode(routed) != All || plan.AddsToARP(routed) || !plan.ReplacesARP() {
 		t.Errorf("an address that all hosts announce has the mode %q", plan.Mode(routed))

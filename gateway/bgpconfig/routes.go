@@ -9,14 +9,15 @@ import (
 	"strings"
 )
 
-// Advertisement selects addresses, and says how they are announced.
+// Advertisement selects virtual IP addresses, and says how the gateway hosts announce them to their BGP peers.
 type Advertisement struct {
 	Ranges Ranges `json:"ranges"`
-	From   Mode   `json:"from"`
-	// Length4 and Length6 are those of the announced prefixes; 0 means 32 and 128.
+	// From says which hosts announce an address: only its elected owner, or all hosts.
+	From Mode `json:"from"`
+	// Length4 and Length6 are the prefix lengths to announce for IPv4 and IPv6. 0 means a host route (/32 or /128).
 	Length4 int `json:"length4,omitempty"`
 	Length6 int `json:"length6,omitempty"`
-	// Peers and Hosts restrict who hears it and who announces it; empty means all.
+	// Peers names the routers that receive the routes, and Hosts names the gateway hosts that send them. Empty means all.
 	Peers []string `json:"peers,omitempty"`
 	Hosts []string `json:"hosts,omitempty"`
 	Attributes
@@ -25,10 +26,10 @@ type Advertisement struct {
 // Attributes are the path attributes of a route.
 type Attributes struct {
 	Communities []Community `json:"communities,omitempty"`
-	// LocalPref only goes to internal peers; nil means 100.
+	// LocalPref is only sent to iBGP peers. nil means 100.
 	LocalPref *uint32 `json:"localPref,omitempty"`
 	MED       *uint32 `json:"med,omitempty"`
-	// Prepend is how many more times external peers find the local ASN in the path.
+	// Prepend is the number of extra copies of the local ASN in the AS path that is sent to eBGP peers.
 	Prepend int `json:"prepend,omitempty"`
 }
 
@@ -38,7 +39,7 @@ const (
 	MaxPrepend     = 16
 )
 
-// String is the same for equal attributes, and empty without any.
+// String formats the attributes, for example "64512:100 med=5". Equal attributes give equal strings, and the zero value gives "".
 func (a Attributes) String() string {
 	var parts []string
 	for _, c := range a.Communities {
@@ -56,16 +57,17 @@ func (a Attributes) String() string {
 	return strings.Join(parts, " ")
 }
 
-// with adds the communities of o, and takes its other values where a has none.
+// merge returns the sorted union of both lists of communities. For each other attribute, the receiver's value wins if it is set.
 func (a Attributes) with(o Attributes) Attributes {
 	communities := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Communities, o.Communities))))
 	return Attributes{communities, cmp.Or(a.LocalPref, o.LocalPref), cmp.Or(a.MED, o.MED), cmp.Or(a.Prepend, o.Prepend)}
 }
 
-// Routes returns what a host that serves the addresses announces to a peer. An aggregate is announced while any of its addresses is served.
+// Routes returns the routes that a host announces to a peer while it serves the given addresses.
+// An aggregate, such as a /28, is announced as long as the host serves any address in it.
 //
-// With ARPOwner, the addresses of one aggregate may have different owners, and only the owner of an address accepts its packets. So each
-// owner adds a host route, which the community no-export keeps inside the router's AS.
+// In the mode ARPOwner, the addresses of an aggregate may belong to different hosts, and only the owner of an address accepts its
+// packets. So each owner also announces a host route (/32 or /128). The community no-export keeps that route inside the router's AS.
 func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix]Attributes {
 	routes := make(map[netip.Prefix]Attributes, len(addresses))
 	var ownedInAggregates []netip.Addr
@@ -73,7 +75,7 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 		if !selects(ad.Hosts, host) || !selects(ad.Peers, peer) {
 			continue
 		}
-		own := ad.with(Attributes{})
+		own := ad.with(Attributes{}) // Merging with nothing sorts and deduplicates the communities.
 		for _, a := range addresses {
 			if !ad.Ranges.Contain(a) {
 				continue
@@ -129,16 +131,16 @@ func (ad *Advertisement) Prefix(a netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, cmp.Or(length, a.BitLen())).Masked()
 }
 
-// Range includes both of its ends.
+// Range is an inclusive range of IP addresses.
 type Range struct {
 	First netip.Addr `json:"first"`
 	Last  netip.Addr `json:"last"`
 }
 
-// Ranges are sorted and disjoint: see Join.
+// Ranges is a sorted list of ranges that do not overlap. Create it with Join.
 type Ranges []Range
 
-// Join sorts ranges, and joins those that touch.
+// Join sorts the ranges, and merges overlapping or adjacent ranges.
 func Join(list []Range) Ranges {
 	var joined Ranges
 	for _, r := range slices.SortedFunc(slices.Values(list), func(a, b Range) int { return a.First.Compare(b.First) }) {
@@ -159,12 +161,14 @@ func (rs Ranges) Contain(a netip.Addr) bool {
 	return i < len(rs) && !a.Less(rs[i].First)
 }
 
-// Community is two numbers of 16 bits (RFC 1997) or three of 32 bits (RFC 8092), with colons between them.
+// Community is a BGP community in text form: two 16-bit numbers such as "64512:100" (RFC 1997), or three 32-bit numbers for a large
+// community (RFC 8092).
 type Community string
 
 const noExport Community = "65535:65281"
 
-// ParseCommunity also reads the well-known names, and MetalLB's prefix "large:".
+// ParseCommunity validates a community and returns its canonical form. Besides numbers, it accepts well-known names such as
+// "no-export", and MetalLB's prefix "large:".
 func ParseCommunity(text string) (Community, error) {
 	known := map[string]Community{
 		"graceful-shutdown": "65535:0", "blackhole": "65535:666", "no-export": noExport, "no-advertise": "65535:65282",

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Status holds the sessions of one host, sorted by name.
+// Status holds the state of a gateway host's BGP sessions, sorted by peer name.
 type Status struct {
 	Sessions []Session `json:"sessions"`
 }
 
-// Session is the state of the session with one peer.
+// Session is the state of the BGP session with one router.
 type Session struct {
 	Peer        string     `json:"peer"`
 	Address     netip.Addr `json:"address"`
@@ -29,7 +29,7 @@ type Session struct {
 	Drops uint64 `json:"drops"`
 	// Authentication is "md5", "tcp-ao" or empty.
 	Authentication string `json:"authentication,omitempty"`
-	// Families and HoldSeconds are as negotiated.
+	// Families and HoldSeconds are the address families and the hold time that were negotiated with the router.
 	Families    []Family `json:"families,omitempty"`
 	HoldSeconds int      `json:"holdSeconds,omitempty"`
 	// Announced counts the prefixes that the peer has been sent.
@@ -38,29 +38,29 @@ type Session struct {
 	Unsent string `json:"unsent,omitempty"`
 	// BFD is "up", "init" or "down", and empty if it is off.
 	BFD string `json:"bfd,omitempty"`
-	// BFDDetectionMillis is how long the router waits for a packet of this host while BFD is up.
+	// BFDDetectionMillis is how long the router waits for a BFD packet before it considers this host dead. It applies while BFD is up.
 	BFDDetectionMillis int64 `json:"bfdDetectionMillis,omitempty"`
 }
 
-// Fault is the kind of reason why a session is down.
+// Fault classifies the reason why a session is down.
 type Fault string
 
-// The faults.
+// The values of Fault.
 const (
-	Unreachable   Fault = "Unreachable"
-	NoAnswer      Fault = "NoAnswer"
+	Unreachable   Fault = "Unreachable" // This host has no usable route or interface to the router.
+	NoAnswer      Fault = "NoAnswer"    // The router does not respond.
 	PortClosed    Fault = "PortClosed"
 	WrongPassword Fault = "WrongPassword"
-	WrongPeerASN  Fault = "WrongPeerASN"
-	WrongLocalASN Fault = "WrongLocalASN"
+	WrongPeerASN  Fault = "WrongPeerASN"  // The router has a different AS number than configured.
+	WrongLocalASN Fault = "WrongLocalASN" // The router does not accept this host's AS number.
 	WrongHoldTime Fault = "WrongHoldTime"
-	Rejected      Fault = "Rejected"
-	Lost          Fault = "Lost"
+	Rejected      Fault = "Rejected" // The router accepts the TCP connection, but refuses the session.
+	Lost          Fault = "Lost"     // The session was closed or timed out.
 	ProtocolError Fault = "ProtocolError"
-	LocalError    Fault = "LocalError"
+	LocalError    Fault = "LocalError" // The cause is on this host, for example a kernel without TCP-AO.
 )
 
-// Problem says what is wrong with the session and what to do, or is empty.
+// Problem describes what is wrong with the session and how to fix it. It returns "" for a healthy session.
 func (s Session) Problem() string {
 	switch {
 	case !s.Established && s.Message == "":
@@ -76,7 +76,7 @@ func (s Session) Problem() string {
 	return ""
 }
 
-// Problems lists those of all sessions.
+// Problems returns one message for each session that has a problem.
 func (s Status) Problems() []string {
 	var list []string
 	for _, session := range s.Sessions {
@@ -87,12 +87,12 @@ func (s Status) Problems() []string {
 	return list
 }
 
-// Established reports whether any session is.
+// Established reports whether at least one session is established.
 func (s Status) Established() bool {
 	return slices.ContainsFunc(s.Sessions, func(s Session) bool { return s.Established })
 }
 
-// Route is a prefix that peers have been sent with the same attributes.
+// Route is an announced prefix, together with the peers that received it with these attributes.
 type Route struct {
 	Prefix netip.Prefix `json:"prefix"`
 	Peers  []string     `json:"peers"`

@@ -8,10 +8,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// Combination is the blocks of the policies of a route, the outermost first.
+// Combination collects the blocks of all EdgePolicies that apply to a route. A block is one feature of a policy, such as cache.
+// The order is from the least specific policy (the host's configuration) to the most specific policy (a rule of the route).
 type Combination []Block
 
-// Add puts the blocks of a policy behind the others. Checks add up; any other block replaces that of its name.
+// Add appends the blocks of a more specific policy. Access checks accumulate, because a request must pass all of them.
+// Any other block replaces an earlier block of the same name.
 func (c Combination) Add(blocks []Block) Combination {
 	for _, b := range blocks {
 		if !b.Check {
@@ -22,7 +24,8 @@ func (c Combination) Add(blocks []Block) Combination {
 	return c
 }
 
-// AttachedBy returns a copy of the blocks of a policy whose checks know their owner: the object that has the reference.
+// AttachedBy returns a copy of a policy's blocks in which each access check records who attached the policy: the host's configuration,
+// a Gateway or a ListenerSet. If a route or an Ingress attached the policy, the copy is unchanged.
 func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 	blocks = slices.Clone(blocks)
 	var owner filter.Owner
@@ -45,7 +48,8 @@ func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 	return blocks
 }
 
-// Filters gives one filter of each kind.
+// Filters flattens the blocks into a list with one filter of each kind. A later filter replaces an earlier filter of its kind.
+// A filter that implements filter.Merger is first merged with that earlier filter, so that both take effect.
 func (c Combination) Filters() (list []model.Filter) {
 	for _, b := range c {
 		for _, f := range b.Filters {

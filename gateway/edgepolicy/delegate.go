@@ -17,24 +17,26 @@ const (
 	maxNamespaces     = 256
 )
 
-// Delegation says which namespaces may serve which paths of a host.
+// Delegation is an entry of an EdgePolicy's spec.delegate. It lets teams share a hostname by saying which namespaces may serve which
+// paths. After parsing, the keys of Paths have no trailing slash, so the root is "".
 type Delegation struct {
 	Host  string              `json:"host" required:"true" doc:"A host name, or a wildcard such as *.example.com for all names below it. The most specific entry counts."`
 	Paths map[string][]string `json:"paths" required:"true" doc:"For each path prefix, the namespaces that may serve it, such as /blog: [blog, team-*]. The longest prefix counts. The namespace of the policy may serve all paths, and only it may serve those without a prefix here."`
 }
 
-// Extent is the paths of the requests that a rule may take.
+// Extent describes the set of request paths that a routing rule can match.
 type Extent struct {
-	// Path is the only one if Exact is set. Otherwise the rule may take the requests for Path and for all paths below it.
+	// The rule matches only Path if Exact is set. Otherwise it can match Path and every path below it.
 	Path  string
 	Exact bool
-	// Yields is set if the longer prefixes of other rules go first.
+	// Yields is set if rules with a longer prefix take precedence over this rule. That is true for a prefix match, but not for a regex.
 	Yields bool
 }
 
-// WholeHost is the Extent of what takes a host name away from routes.
+// WholeHost returns the Extent of a feature that captures all requests for a hostname, so that no route receives them.
 func WholeHost() Extent { return Extent{Path: "/"} }
 
+// readDelegations validates spec.delegate, and normalizes its hosts and paths in place. It reports mistakes to block.
 func readDelegations(b *filter.Block, list []Delegation) {
 	if b.AtMost(".delegate", len(list), maxDelegatedHosts); list != nil && len(list) == 0 {
 		b.Refuse(".delegate", "the list is empty; write an entry with host and paths, or remove the field")
@@ -59,7 +61,8 @@ func readDelegations(b *filter.Block, list []Delegation) {
 	}
 }
 
-// Delegations lists the entries that requests for a host name or a wildcard fall under.
+// Delegations returns the entries that apply to a hostname. That is the most specific entry that covers the hostname and, for a
+// wildcard such as *.example.com, also every entry that the wildcard covers.
 func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 	var nearest *Delegation
 	for i := range p.Delegate {
@@ -78,14 +81,16 @@ func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 	return found
 }
 
-// coversHost follows Gateway API, where a wildcard stands for any number of labels.
+// coversHost reports whether the pattern matches the name. An empty pattern matches all names. As in Gateway API, a wildcard stands
+// for any number of labels, so *.example.com covers a.b.example.com.
 func coversHost(wide, name string) bool {
 	return wide == "" || wide == name || wide[0] == '*' && strings.HasSuffix(name, wide[1:])
 }
 
-// Withholds returns a path within the extent that the namespace may not serve, or "".
+// ForbiddenPath returns a path within the extent that the namespace may not serve, or "" if the whole extent is allowed.
 func (d *Delegation) Withholds(namespace string, e Extent) string {
 	own := strings.TrimSuffix(e.Path, "/")
+	// Find the longest delegated prefix of the rule's path by removing one segment at a time.
 	prefix := own
 	for _, has := d.Paths[prefix]; !has && prefix != ""; _, has = d.Paths[prefix] {
 		prefix = prefix[:max(0, strings.LastIndexByte(prefix, '/'))]
@@ -96,10 +101,11 @@ func (d *Delegation) Withholds(namespace string, e Extent) string {
 	if e.Exact || e.Yields {
 		return ""
 	}
+	// The rule could also capture deeper paths that belong to other namespaces. Return the first of them, if any.
 	return cmp.Or(d.WithheldBelow(namespace, own)...)
 }
 
-// WithheldBelow lists, sorted, the prefixes below a path that the namespace may not serve.
+// ForbiddenPrefixesBelow returns the delegated prefixes below a path that the namespace may not serve, in sorted order.
 func (d *Delegation) WithheldBelow(namespace, path string) (prefixes []string) {
 	below := strings.TrimSuffix(path, "/") + "/"
 	for inner, namespaces := range d.Paths {

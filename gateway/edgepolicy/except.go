@@ -14,14 +14,14 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Each check of each route carries the exceptions of its policy.
+// These limits are small, because a policy's exceptions are copied into every access check of every route that uses the policy.
 const (
 	maxExceptions    = 32
 	maxPrefix        = 256
 	maxExceptMethods = 16
 )
 
-// Exception is an entry of except as users write it.
+// Exception is an entry of an EdgePolicy's spec.except. A request that matches all of its fields skips the policy's access checks.
 type Exception struct {
 	Host    string   `json:"host" doc:"A host name, or a wildcard such as *.example.com for all names below it."`
 	Path    string   `json:"path" doc:"A path and all below it. /health covers /health/live, but not /healthy."`
@@ -29,7 +29,8 @@ type Exception struct {
 	Clients []string `json:"clients" doc:"Client IPs and networks, such as 10.0.0.0/8. Use it to let an office or a VPN in without a login."`
 }
 
-// readException checks an entry, and adds it to the policy in the form that the proxy compares.
+// readException validates an entry, converts it to the form that is sent to nginx, and appends it to p.Exceptions.
+// Like the other functions in this file, it reports mistakes to block.
 func (p *Policy) readException(b *filter.Block, e Exception) {
 	e.Host = readHost(b, e.Host)
 	if e.Path != "" {
@@ -41,7 +42,7 @@ func (p *Policy) readException(b *filter.Block, e Exception) {
 		e.Methods[i] = strings.ToUpper(method)
 	}
 	switch {
-	case b.Invalid:
+	case b.Invalid: // A mistake has already been reported.
 	case e.Methods != nil && len(e.Methods) == 0:
 		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
 	case e.Host == "" && e.Path == "" && e.Methods == nil && e.Clients == nil:
@@ -50,6 +51,8 @@ func (p *Policy) readException(b *filter.Block, e Exception) {
 	}
 	pushed := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
 	if networks := readExemptClients(b, e.Clients); networks != nil {
+		// An nginx worker of release 0.3 ignores From, and would exempt all clients. So the real methods go into From, and the outer list
+		// gets a method that no request has.
 		pushed.Methods = []string{filter.NoMethod}
 		pushed.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)
@@ -57,7 +60,7 @@ func (p *Policy) readException(b *filter.Block, e Exception) {
 	p.Exceptions = append(p.Exceptions, pushed)
 }
 
-// readExemptClients returns nil if the field is not written, or if it has been refused.
+// readExemptClients parses the field clients. It returns nil if the field is absent or the block is invalid.
 func readExemptClients(b *filter.Block, entries []string) *model.Clients {
 	if entries == nil {
 		return nil
@@ -93,7 +96,7 @@ func readHost(b *filter.Block, text string) string {
 	return string(name)
 }
 
-// readPrefix returns a path without its last slash, so "" for the root.
+// readPrefix validates a path prefix and removes its trailing slash, so "/" becomes "".
 func readPrefix(b *filter.Block, field, text string) string {
 	b.AtMost(field, len(text), maxPrefix)
 	clean := strings.TrimSuffix(text, "/")
@@ -104,7 +107,8 @@ func readPrefix(b *filter.Block, field, text string) string {
 	return clean
 }
 
-// refuseEmptyTexts finds what a template leaves of a value that is not set. Read as absent, it would widen the exception.
+// rejectEmptyExceptionFields rejects an empty host or path, and a null clients, in the raw JSON of spec.except. A template produces
+// such values from an unset variable. Treating them as absent would exempt more requests than the author intended.
 func refuseEmptyTexts(b *filter.Block, written any) {
 	entries, _ := written.([]any)
 	for i, entry := range entries {
@@ -120,7 +124,7 @@ func refuseEmptyTexts(b *filter.Block, written any) {
 	}
 }
 
-// Exempts reports whether an exception covers a path for all clients, and for some host and method.
+// Exempts reports whether an exception covers the path regardless of the client IP. It ignores restrictions to a host or a method.
 func (p *Policy) Exempts(target string) bool {
 	return slices.ContainsFunc(p.Exceptions, func(e filter.Exception) bool {
 		return e.From == nil && strings.HasPrefix(target+"/", e.Path+"/")

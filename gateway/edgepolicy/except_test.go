@@ -8,6 +8,8 @@ import (
 	"headgate/gateway/filter/blocktest"
 )
 
+// An entry of spec.except exempts requests from a policy's access checks. The table maps an invalid JSON value of the entry's clients
+// field to a part of the expected message.
 func TestBadClientsOfAnExceptionAreRefused(t *testing.T) {
 	for clients, want := range map[string]string{
 		`[]`:                    "spec.except[0].clients: the list is empty",
@@ -30,7 +32,8 @@ func TestAnExceptionForSomeClientsIsNotOneForAll(t *testing.T) {
 	if p.Exempts("/a") {
 		t.Error("the path counts as public")
 	}
-	// A worker of release 0.3 ignores the field from, so the rest of the entry must match no request.
+	// During an upgrade, an nginx worker of release 0.3 may receive the exception. It ignores the JSON field "from", which holds the
+	// client IPs. The method "" matches no request, so such a worker exempts nobody instead of everybody.
 	for _, exception := range p.Exceptions {
 		if pushed := string(filter.Encode(exception)); !strings.Contains(pushed, `"methods":[""],"from":{`) {
 			t.Errorf("the exception is pushed as %s", pushed)

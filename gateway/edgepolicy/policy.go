@@ -1,5 +1,8 @@
-// Package edgepolicy reads EdgePolicies and the references to them, and combines the policies of a route
-// (docs/design/0030-policies.md). Each block belongs to a package below gateway/filter. It does no I/O.
+// Package edgepolicy parses EdgePolicies and the references to them, and combines the policies that apply to a route.
+//
+// An EdgePolicy is headgate's custom resource for features such as authentication and caching (docs/design/0030-policies.md).
+// Each feature is a "block" of the spec, and is implemented by a package below gateway/filter. A "check" is a block that can reject a
+// request. This package does no I/O.
 package edgepolicy
 
 import (
@@ -16,50 +19,53 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Frame holds the fields of spec that are no blocks.
+// Frame holds the fields of the spec that apply to the policy as a whole, as opposed to its feature blocks.
 type Frame struct {
 	ShareWith []string     `json:"shareWith" doc:"The other namespaces whose objects may name the policy. A * stands for any characters."`
 	Except    []Exception  `json:"except" doc:"Requests that the checks of this policy let through. A request must match all fields of one entry."`
 	Delegate  []Delegation `json:"delegate" doc:"Gives the paths of hosts to namespaces. A match outside the paths of its namespace is not served. Hosts without an entry are free."`
 }
 
-// Policy is one version of an EdgePolicy, as far as it can be read without other objects. It is never changed once it is made.
+// Policy is one parsed version of an EdgePolicy. It is immutable. Its references to other objects, such as Secrets, are not resolved.
 type Policy struct {
 	*snapshot.EdgePolicy
 	Frame
-	// Exceptions is Frame.Except as it is pushed. ExemptNetworks are the lists of client IPs that those entries name.
+	// Exceptions is Frame.Except in the form that is sent to nginx. ExemptNetworks holds the client IP lists of those entries.
 	Exceptions     []filter.Exception
 	ExemptNetworks []*model.Clients
-	// Blocks are in the order of the kinds of filters.
+	// Blocks has the same order as the filter kinds that were passed to Read.
 	Blocks   []Block
 	Problems []problem.Problem
 	// Invalid is set if this version cannot be served.
 	Invalid bool
-	// guards identifies the checks as they are written, valid or not. unknown is set if a mistake may hide another one.
-	guards  string
+	// accessHash is a hash of the raw checks and Frame fields, valid or not. It shows whether an edit has changed access control.
+	guards string
+	// mayHideCheck is set if a mistake, such as a misspelled block name, may hide a check that the author intended.
 	unknown bool
-	// Strength is that of the strongest check.
+	// Strength says how restrictive the policy's strictest check is.
 	Strength claim.Strength
-	// Closes lists the objects that the policy targets in the way of other products, with a field such as targetRefs. That is not
-	// supported, but the author believes them to be protected, so they fail closed.
+	// Closes lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do. headgate does
+	// not support that. Because the author believes that these objects are protected, their requests are rejected (fail closed).
 	Closes []snapshot.PolicyTarget
 }
 
 // Block is one feature of a policy.
 type Block struct {
 	Name string
-	// Check is set if it keeps clients out.
+	// Check is set if the block controls access, as authenticate does.
 	Check   bool
 	Filters []filter.Filter
 }
 
-// Read reads a policy with the blocks of the kinds, which are all.Kinds outside of tests.
+// Read parses and validates a policy. kinds defines the supported blocks; production code passes all.Kinds.
+// Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
 	frame := filter.NewBlock(&object.Meta, "spec")
-	parsed, _ := filter.ParseJSON(object.Spec) // what is not JSON is no mapping either
+	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
 	var names []string
+	// accessFields collects the raw input for accessHash: first the fields of Frame, and then the checks.
 	guards := map[string]any{}
 	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
 		if names = append(names, f.Name); has(spec, f.Name) {
@@ -93,12 +99,14 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	}
 	p.take(frame.Outcome)
 	p.checkObject()
+	// Compute this before recording the problems of targetRefs, which always set mayHideCheck. A policy that clearly restricts nothing,
+	// such as one with only a cache, must not make its targets fail closed.
 	mayRestrict := p.Checks() || len(p.Delegate) > 0 || p.unknown
 	p.take(targets.Outcome)
 	if mayRestrict && p.unknown {
 		p.Closes = object.AllTargets()
 	}
-	text, _ := json.Marshal(guards) // it was read from JSON
+	text, _ := json.Marshal(guards) // This cannot fail, because the values were parsed from JSON.
 	p.guards = filter.Hash(text)
 	return p
 }
@@ -108,7 +116,8 @@ func has(spec map[string]any, name string) bool {
 	return found
 }
 
-// refuseTargets takes out of spec the fields by which the policies of other products attach.
+// refuseTargets reports the fields with which other gateways attach their policies. It removes them from spec, so that they are not
+// reported again as unknown fields.
 func refuseTargets(b *filter.Block, spec map[string]any) {
 	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
 		if has(spec, name) {
@@ -131,6 +140,8 @@ func (p *Policy) readBlock(kind *filter.Kind, written any) {
 	p.take(b.Outcome)
 }
 
+// strengthOf ranks a block, from weakest to strongest: no check, a check that admits every client (rate limit), a check that admits
+// unknown clients (deny-list), and a check that admits only known clients (login, allow-list).
 func strengthOf(kind *filter.Kind, b *filter.Block) claim.Strength {
 	switch {
 	case kind.Access == filter.Open:
@@ -143,13 +154,14 @@ func strengthOf(kind *filter.Kind, b *filter.Block) claim.Strength {
 	return claim.Selects
 }
 
+// recordOutcome adds the problems found in one part of the policy to the policy as a whole.
 func (p *Policy) take(o *filter.Outcome) {
 	p.Problems = append(p.Problems, o.Problems...)
 	p.Invalid = p.Invalid || o.Invalid
 	p.unknown = p.unknown || o.Unknown
 }
 
-// checkObject finds the mistakes outside of spec. Each may hide a check.
+// checkObject reports mistakes outside of spec. Any of them may hide a check, for example a block with too little indentation.
 func (p *Policy) checkObject() {
 	b := filter.NewBlock(&p.Meta, "")
 	for _, field := range p.Misplaced {
@@ -180,15 +192,16 @@ func checkNamespaces(b *filter.Block, patterns []string) {
 	}
 }
 
-// Checks reports whether the policy has a block that keeps clients out.
+// HasChecks reports whether the policy has a block that controls access.
 func (p *Policy) Checks() bool {
 	return slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.Check })
 }
 
-// StandsInFor reports whether p may be served in place of a newer, invalid version: the edit has touched neither a check nor who may use it or serve its paths.
+// CanBeFallbackFor reports whether p may be served in place of a newer, invalid version. That is only safe if the edit changed neither
+// a check nor shareWith, except or delegate.
 func (p *Policy) StandsInFor(newer *Policy) bool { return !newer.unknown && p.guards == newer.guards }
 
-// SharedWith reports whether the objects of a namespace may name the policy.
+// SharedWith reports whether objects in the namespace may reference the policy.
 func (p *Policy) SharedWith(namespace string) bool {
 	return namespace == p.Namespace || matchesAny(p.ShareWith, namespace)
 }
@@ -200,12 +213,12 @@ func IsNamespacePattern(text string) bool { return namespacePattern.MatchString(
 
 func matchesAny(patterns []string, namespace string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		matches, _ := path.Match(pattern, namespace) // a wrong pattern matches nothing
+		matches, _ := path.Match(pattern, namespace) // A malformed pattern matches nothing.
 		return matches
 	})
 }
 
-// ChecksClientIP reports whether the client IP decides whom the policy admits.
+// ChecksClientIP reports whether the policy allows or exempts requests based on the client IP.
 func (p *Policy) ChecksClientIP() bool {
 	return len(p.ExemptNetworks) > 0 || slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.Name == "clients" })
 }

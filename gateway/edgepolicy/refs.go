@@ -13,12 +13,13 @@ import (
 	"headgate/internal/spelling"
 )
 
-// maxRefs bounds the policies in one annotation.
+// maxRefs is the maximum number of policies that one annotation may list.
 const maxRefs = 16
 
 var policyName = regexp.MustCompile(`^(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]{0,252})$`)
 
-// Ref reads "name" or "namespace/name" in a field of an object.
+// ParseRef parses a reference to an EdgePolicy, written as "name" or "namespace/name". referrer and field say where the text was found.
+// For malformed text it returns a reference with Invalid set, so that the referrer fails closed instead of losing its protection.
 func Ref(by claim.Key, field, text string) claim.PolicyRef {
 	ref := claim.PolicyRef{By: by, Field: field}
 	if parts := policyName.FindStringSubmatch(text); parts != nil {
@@ -29,7 +30,8 @@ func Ref(by claim.Key, field, text string) claim.PolicyRef {
 	return ref
 }
 
-// Named lists the policies in the annotations of an object. An annotation with a misspelled name gives an invalid reference.
+// RefsFromAnnotations returns the policies that an object's annotations reference. An annotation whose name looks like a misspelling
+// of the policies annotation produces an invalid reference.
 func Named(by claim.Key, written map[string]string) (refs []claim.PolicyRef) {
 	for name := range written {
 		if Misspelled(name) && strings.TrimSpace(written[name]) != "" {
@@ -52,12 +54,12 @@ func Named(by claim.Key, written map[string]string) (refs []claim.PolicyRef) {
 	return refs
 }
 
-// Misplaced is the invalid reference of an object that names policies in another field than its annotations.
+// MisplacedRef returns an invalid reference for an object that has the policies annotation outside of metadata.annotations.
 func Misplaced(by claim.Key, field string) claim.PolicyRef {
 	return claim.PolicyRef{By: by, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations"}
 }
 
-// Misspelled reports whether the name of an annotation is probably meant as snapshot.PoliciesAnnotation.
+// Misspelled reports whether an annotation name is probably a misspelling of snapshot.PoliciesAnnotation.
 func Misspelled(name string) bool {
 	const right, typos = snapshot.PoliciesAnnotation, 2
 	if name == right || len(name) > 2*len(right) {
@@ -70,25 +72,26 @@ func Misspelled(name string) bool {
 	return max(len(name)-len(right), len(right)-len(name)) <= typos && spelling.Distance(name, right) <= typos
 }
 
-// Default is an entry of the key "policies" of the configuration.
+// Default is an entry of the list "policies" in headgate.yaml. It attaches a policy to objects that do not reference it themselves.
 type Default struct {
+	// Use is the policy to attach.
 	Use snapshot.Key `json:"Use"`
-	// Namespaces are patterns; none means all.
+	// Namespaces holds patterns such as "team-*". An empty list means all namespaces.
 	Namespaces []string `json:"Namespaces,omitempty"`
-	// Targets limit the policy to single objects, instead of Namespaces.
+	// Targets selects individual objects. It is an alternative to Namespaces.
 	Targets []claim.Target `json:"Targets,omitempty"`
-	// Replaces is the access control of other products whose work the policy does. With it, Use may be the zero value.
+	// Replaces lists the access control settings of other gateway products that this policy replaces. If it is set, Use may be empty.
 	Replaces []claim.Replaced `json:"Replaces,omitempty"`
-	// WhereNamed limits the policy to the objects that name something in Replaces, instead of Namespaces and Targets.
+	// WhereNamed selects the objects that reference an item of Replaces. It is an alternative to Namespaces and Targets.
 	WhereNamed bool `json:"WhereNamed,omitempty"`
 }
 
-// Ref returns the reference that the entry gives to an object.
+// Ref returns the policy reference that is added to each selected object.
 func (d Default) Ref() claim.PolicyRef {
 	return claim.PolicyRef{Key: d.Use, Replaces: claim.FingerprintsOf(d.Replaces)}
 }
 
-// AppliesIn reports whether the entry is for all Ingresses and routes of a namespace.
+// AppliesIn reports whether the entry selects all Ingresses and routes in the namespace.
 func (d Default) AppliesIn(namespace string) bool {
 	return !d.WhereNamed && len(d.Targets) == 0 && (len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace))
 }
