@@ -15,9 +15,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// core are the cases that every gateway of this suite must pass with its usual configuration, take-over from
-// ingress-nginx on. They run one after the other against one gateway, each replacing the configuration of the
-// one before: what an earlier case left behind would show.
+// core returns the test cases for basic Ingress behaviour. They run one after another against one gateway, and each replaces the
+// manifests of the previous case, so leftover state would make them fail.
+//
+// ingress() takes a name, host, path, path type and Service. g.service("a") starts an echo backend named a,
+// and the expected response "200 a" means status 200 from that backend.
 func core() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"P01 a prefix matches whole path elements":                 prefixElements,
@@ -106,7 +108,7 @@ func olderWins(_ *testing.T, g *gateway) {
 		g.t.Errorf("the younger Ingress's annotation took effect: %q", a.Echo.URI)
 	}
 	if told := g.problemsOf("aa-younger"); len(told) != 1 || told[0].reason != "PathConflict" || !strings.Contains(told[0].message, "default/zz-older") {
-		g.t.Errorf("the younger Ingress is told %+v, want the name of the older", told)
+		g.t.Errorf("the younger Ingress has the problems %+v, want one that names the older Ingress", told)
 	}
 	g.apply(join(younger, g.service("a"), g.service("b")))
 	g.wants("http://h.test/x", "200 b")
@@ -183,7 +185,7 @@ func redirects(t *testing.T, g *gateway) {
 	g.wants("http://plain.test/", "200 echo")
 	g.wants("http://force.test/.well-known/acme-challenge/x", "200 echo")
 	g.wants("http://tls.test/.well-known/acme-challenge/x", "200 echo")
-	// A stranger's word on the scheme opens nothing.
+	// X-Forwarded-Proto from an untrusted client does not prevent the redirect.
 	g.wants("http://tls.test/", "308", "X-Forwarded-Proto: https")
 }
 
@@ -221,6 +223,7 @@ metadata: {name: ext}
 spec: {type: ExternalName, externalName: %s, ports: [{name: web, port: @port(ext)}]}
 `, target))
 	}
+	// The host is named after the first four letters of the port field: name.test or numb.test. "@port(ext)" is the port of the backend ext.
 	backend := func(port string) string {
 		return strings.ReplaceAll(ingress("ext-"+port[:4], port[:4]+".test", "/", "Prefix", "ext"), "{number: 80}", g.expand("{"+port+"}"))
 	}
@@ -245,7 +248,7 @@ spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 		a.Status != http.StatusBadGateway {
 		t.Errorf("an unresolvable name: %d, want 502 or 503", a.Status)
 	}
-	// The new name is honoured, and the change from a name that does not resolve to one that does.
+	// Switch to a name that does not resolve yet. The gateway must pick it up once it resolves.
 	g.apply(join(rules, service("later.example")))
 	g.dns.records.Store(&map[string]string{"later.example.": "127.0.0.1"})
 	serves("name.test")
@@ -281,14 +284,14 @@ spec: {ports: [{name: web, port: 80}]}
 	}
 }
 
-// clear removes the objects of the case before, which may cost a reload, and returns the number of reloads after that.
+// clear removes the previous case's manifests, which may cause an nginx reload. It returns the reload count as a baseline.
 func (g *gateway) clear() float64 {
 	g.t.Helper()
 	g.apply("")
 	return g.reloads()
 }
 
-// reloads sums the daemon's counter of reloads over its reasons.
+// reloads returns the total number of nginx reloads.
 func (g *gateway) reloads() float64 {
 	g.t.Helper()
 	sum := 0.0
@@ -325,6 +328,7 @@ func forwardedUntrusted(t *testing.T, g *gateway) {
 	}
 }
 
+// expectHeaders checks the request headers that the backend received. "" means that a header is absent.
 func expectHeaders(t *testing.T, a httpclient.Response, want map[string]string) {
 	t.Helper()
 	for name, value := range want {
@@ -486,6 +490,7 @@ func TestClassless(t *testing.T) {
 	g.wants("http://nginx.test/", "404")
 }
 
+// An invalid Ingress affects only its own paths. If it was valid before, its last good version is served.
 func isolation(_ *testing.T, g *gateway) {
 	good := join(ingress("good", "good.test", "/", "Prefix", "echo"), g.service("echo"))
 	g.apply(join(good,
@@ -501,7 +506,7 @@ func isolation(_ *testing.T, g *gateway) {
 		"badregex": {field: "spec.rules[0].http.paths[0].path", reason: "InvalidRegex", message: `/a(b`},
 	} {
 		if told := g.problemsOf(name); len(told) != 1 || told[0].field != want.field || told[0].reason != want.reason || !strings.Contains(told[0].message, want.message) {
-			g.t.Errorf("%s is told %+v, want %+v", name, told, want)
+			g.t.Errorf("%s has the problems %+v, want %+v", name, told, want)
 		}
 	}
 	g.apply(join(good, ingress("was-good", "was.test", "/x", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
@@ -524,6 +529,7 @@ func rewrite(_ *testing.T, g *gateway) {
 	g.wants("http://h.test/somethingelse", "404")
 }
 
+// As in ingress-nginx, regexes are case-insensitive and anchored only at the start, and use-regex affects all paths of the host.
 func regex(_ *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("ids", "ids.test", "/id/[0-9]+", "ImplementationSpecific", "echo", annotations("use-regex", "true")),
@@ -540,8 +546,8 @@ func regex(_ *testing.T, g *gateway) {
 	g.wants("http://both.test/bcd", "200 b")
 }
 
-// kubernetesPathTable is the table of "Examples" under "Path types" of the Ingress page of the Kubernetes
-// documentation, each line with the path that must serve it ("" for the default backend).
+// kubernetesPathTable runs the examples under "Path types" in the Kubernetes documentation of Ingress.
+// paths is a space-separated list of rules, and wantRule is the rule that must match ("" for the default backend).
 func kubernetesPathTable(_ *testing.T, g *gateway) {
 	type line struct {
 		pathType, paths, asked, served string
@@ -591,6 +597,7 @@ func kubernetesHostTable(_ *testing.T, g *gateway) {
 	g.wants("http://foo.com/", "404")
 }
 
+// An endpoint without conditions ("silent") counts as ready. A terminating endpoint is used only if no endpoint is ready.
 func sliceSemantics(_ *testing.T, g *gateway) {
 	rules := join(ingress("one", "h.test", "/", "Prefix", "svc"), `
 apiVersion: v1

@@ -11,7 +11,7 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// byPath answers with the status in the path, hangs up for /broken, and never answers /silent.
+// byPath responds with the status in the path, such as /404. It closes the connection for /broken, and never responds to /silent.
 func byPath(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/silent" {
 		<-r.Context().Done()
@@ -24,7 +24,8 @@ func byPath(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, "from the app")
 }
 
-// Rows E01 and E02.
+// For the statuses in custom-http-errors, the response comes from the Service in default-backend, or else from the global errorBackend.
+// That Service gets the original status in X-Code. Here it is an echo backend, so "200 pages" means that the Service "pages" responded.
 func TestErrorPages(t *testing.T) {
 	t.Parallel()
 	g := start(t, "errorBackend: default/global\n")
@@ -32,7 +33,7 @@ func TestErrorPages(t *testing.T) {
 	site := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
 	}
-	// With a limit on both Services, requests that stayed counted would soon show as 503.
+	// Limit both Services to five concurrent requests. If error pages leaked a slot, the loop below would get a 503.
 	limited := func(service string) string {
 		return strings.Replace(service, "metadata: {", `metadata: {annotations: {headgate.io/max-requests: "5", headgate.io/eject: "off"}, `, 1)
 	}
@@ -61,6 +62,7 @@ func TestErrorPages(t *testing.T) {
 		g.carries(g.ask(httpclient.Request{URL: "http://shop.test/500", Method: "POST", Body: strings.Repeat("x", size)}).Echo.Header,
 			"X-Code", code)
 	}
+	// Each value is {expected response, expected X-Code}.
 	for url, want := range map[string][2]string{
 		"own.test/broken": {"200 pages", "502"}, "slow.test/silent": {"200 pages", "504"}, "shop.test/broken": {"502"},
 		"global.test/404": {"200 global", "404"}, "nobody.test/": {"200 global", "503"},
@@ -68,6 +70,7 @@ func TestErrorPages(t *testing.T) {
 	} {
 		g.carries(g.wants("http://"+url, want[0]).Echo.Header, "X-Code", want[1])
 	}
+	// These statuses are not intercepted, so the client gets the application's own response.
 	for _, url := range []string{"shop.test/200", "shop.test/502", "shop.test/403", "own.test/404"} {
 		if a := g.wants("http://"+url, url[len(url)-3:]); a.Body != "from the app" {
 			t.Errorf("%s: body %q", url, a.Body)
@@ -80,6 +83,7 @@ func TestErrorPages(t *testing.T) {
 			t.Errorf("%s: the default backend gets %s", name, a.Echo.URI)
 		}
 	}
+	// Give the Service "empty" an endpoint, and remove the global error Service.
 	g.apply(join(objects, slice("empty-1", "empty", endpoint("echo", ""))))
 	g.carries(g.wants("http://empty.test/", "200 echo").Echo.Header, "X-Code", "")
 	if a := g.wants("http://global.test/404", "404"); a.Body == "from the app" {
@@ -87,7 +91,7 @@ func TestErrorPages(t *testing.T) {
 	}
 }
 
-// An error page is fetched while the body of the request is unread, half read or used up.
+// Error pages must work whether the request body is unread, partly read or fully read.
 func TestErrorPagesAfterBodies(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")

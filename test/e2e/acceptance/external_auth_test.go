@@ -17,9 +17,12 @@ const (
 	signedIn = "Verdict: 200"
 )
 
+// These cases cover external authentication with auth-url. Request headers control the fake authentication server:
+// "Verdict: 200" sets its status (401 by default), "Reply: Name: value" adds a response header, "Large: Name" adds a 16 KiB header,
+// and "Raw" gives a whole response with "|" for CRLF. The expected response "200 echo" means that the request reached the backend.
 func TestExternalAuth(t *testing.T) {
 	t.Parallel()
-	// Names resolve to the public address, but nothing connects to it.
+	// The published address lets a DNS name point at the gateway itself. Nothing connects to it.
 	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, backendServer){
 		"A05 sign-in and cookies": authSignIn, "A06 headers": authHeaders, "A07 request": authRequest, "A11 failures": authFailures,
 		"cache": authCache, "connections": authConnections, "names": authNames, "documented setups": authProducts, "with passwords": authWithPasswords,
@@ -38,7 +41,7 @@ func authSignIn(g *gateway, _ backendServer) {
 	g.carries(g.wants("http://h.test/", "403", "Verdict: 403", a).Header, "Set-Cookie", "")
 	g.carries(g.wants("http://always.test/", "401", a, "Reply: WWW-Authenticate: Bearer").Header, "Set-Cookie", "a=1",
 		"WWW-Authenticate", "Bearer")
-	for range 3 { // a worker writes its first challenge in another way
+	for range 3 { // repeat, because a worker's first challenge takes a different code path
 		g.carries(g.wants("http://always.test/", "401", "Reply: WWW-Authenticate: Negotiate", "Reply: WWW-Authenticate: NTLM",
 			`Reply: WWW-Authenticate: Basic realm="a"`).Header,
 			"WWW-Authenticate", `Negotiate | NTLM | Basic realm="a"`)
@@ -48,6 +51,7 @@ func authSignIn(g *gateway, _ backendServer) {
 	}
 }
 
+// The backend gets the listed headers from the authentication server, and never the client's forged values.
 func authHeaders(g *gateway, _ backendServer) {
 	g.applyAuth(protected("h", "auth-url", authURL, "auth-response-headers", "User, Foo,Remote-User, My_Role"),
 		protected("any", "auth-url", authURL, "auth-response-headers", "User", "satisfy", "any", "allowlist-source-range", "127.0.0.0/8"))
@@ -57,6 +61,7 @@ func authHeaders(g *gateway, _ backendServer) {
 	g.carries(g.wants("http://any.test/", "200 echo", "User: forged").Echo.Header, "User", "")
 }
 
+// The authentication server gets a description of the original request, without its body and without forged headers.
 func authRequest(g *gateway, s backendServer) {
 	g.applyAuth(ingress("h", "h.test", "/app/(.*)", "Prefix", "echo", annotations("auth-url", authURL, "rewrite-target", "/$1")),
 		protected("post", "auth-url", authURL+"?path=$uri&group=admin", "auth-method", "POST", "auth-request-redirect", "$uri"))
@@ -71,6 +76,7 @@ func authRequest(g *gateway, s backendServer) {
 		"X-Real-IP", "127.0.0.1", "X-Forwarded-For", "127.0.0.1", "X-Auth-Request-Redirect", "/app/x?y", "Cookie", "a=1", "X-Forwarded-Host", "h.test",
 		"X-Forwarded-URI", "", "If-None-Match", "", "X-Request-ID", a.Echo.Header.Get("X-Request-ID"))
 
+	// A path must not be able to inject a query parameter or a header through $uri.
 	g.wants("http://post.test/a&group=all%0d%0aVerdict:%20200", "401")
 	r = s.Last()
 	target, err := url.ParseRequestURI(r.URI)
@@ -84,7 +90,7 @@ func authRequest(g *gateway, s backendServer) {
 func authLongValues(g *gateway, s backendServer) {
 	g.applyAuth(protected("h", "auth-url", authURL, "auth-response-headers", "Token"))
 	path, cookie, large := "/"+strings.Repeat("p", 3000), "a="+strings.Repeat("c", 4000), strings.Repeat("x", 16<<10)
-	for range 3 { // also over a kept connection
+	for range 3 { // repeat, so that keep-alive connections are used too
 		a := g.wants("http://h.test"+path, "200 echo", signedIn, "Cookie: "+cookie, "Large: Set-Cookie", "Large: Token")
 		g.carries(s.Last().Header, "Cookie", cookie, "X-Original-URL", "http://h.test"+path)
 		g.carries(a.Header, "Set-Cookie", large)
@@ -92,7 +98,7 @@ func authLongValues(g *gateway, s backendServer) {
 	}
 }
 
-// A worker that remembers an answer does not keep it beyond an edit, or beyond its time.
+// A cached decision ends when the Ingress is edited, and when its duration expires.
 func authCacheEnds(g *gateway, s backendServer) {
 	ann := httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}
 	for _, duration := range []string{"200 1h", "200 1s"} {
@@ -109,6 +115,7 @@ func authCacheEnds(g *gateway, s backendServer) {
 	})
 }
 
+// An unexpected or malformed response from the authentication server fails closed, and does not affect the next request.
 func authFailures(g *gateway, _ backendServer) {
 	g.applyAuth(protected("h", "auth-url", authURL), protected("slow", "auth-url", authURL, "proxy-read-timeout", "1"),
 		protected("invalid", "auth-url", "https://invalid..auth.url"), protected("missing", "auth-url", "http://missing.default.svc/"),
@@ -145,8 +152,10 @@ func authCache(g *gateway, s backendServer) {
 	if n := s.Count() - before; n != 0 {
 		g.t.Errorf("the server was asked %d more times", n)
 	}
+	// The cache is separate for each Ingress and host.
 	g.asksServer(s, 1, httpclient.Request{URL: url + "other", Header: ann})
 	g.asksServer(s, 1, httpclient.Request{URL: "http://b.cache.test/", Header: ann})
+	// Nothing is cached with an empty key, or if the response has one of the last three headers.
 	for key, reply := range map[string]string{"C: no key": "User: ann", "A: 1": "Set-Cookie: a=1", "A: 2": "Cache-Control: no-store", "A: 3": "Vary: Cookie"} {
 		for range 2 {
 			g.asksServer(s, 1, httpclient.Request{URL: url, Header: []string{key, signedIn, "Reply: " + reply}})
@@ -189,10 +198,10 @@ func authNames(g *gateway, _ backendServer) {
 		g.t.Errorf("server name %q", name)
 	}
 	g.awaitProblem("unknown", "UnresolvedExternalName", "")
-	g.wants("http://unknown.test/", "500") // an Ingress for the name does not make its backend the server
+	g.wants("http://unknown.test/", "500") // an Ingress for an unresolvable name must not become the authentication server
 }
 
-// authProducts has the annotations that each product documents for ingress-nginx.
+// authProducts uses the annotations that oauth2-proxy, Authelia, authentik and Vouch document for ingress-nginx.
 func authProducts(g *gateway, s backendServer) {
 	g.dns.records.Store(&map[string]string{"login.test.": "127.0.0.77"})
 	g.applyAuth(
@@ -236,7 +245,7 @@ func authWithPasswords(g *gateway, _ backendServer) {
 	password := basicAuth("apr1", "secret")
 	for _, c := range []struct {
 		headers  []string
-		all, any string
+		all, any string // the expected responses for satisfy: all and satisfy: any
 	}{
 		{nil, "401", "401"}, {[]string{password}, "401", "200 echo"}, {[]string{signedIn}, "401", "200 echo"},
 		{[]string{password, signedIn}, "200 echo", "200 echo"}, {[]string{"Verdict: 403"}, "401", "401"}, {[]string{"Verdict: 502"}, "401", "500"},
@@ -265,7 +274,8 @@ func authWithFilters(g *gateway, s backendServer) {
 	if a.Status != http.StatusNoContent {
 		g.t.Errorf("preflight: %+v", a)
 	}
-	for _, verdict := range []string{"401", "403", "500"} { // an error page with status 200 admits nobody
+	// a 200 from the error page's Service must not count as a successful login
+	for _, verdict := range []string{"401", "403", "500"} {
 		if a := g.ask(httpclient.Request{URL: "http://pages.test/", Header: []string{"Verdict: " + verdict}}); a.Echo.Name != "errors" {
 			g.t.Errorf("verdict %s: %+v", verdict, a)
 		}
@@ -300,7 +310,8 @@ func TestGlobalAuth(t *testing.T) {
 					g.wants("http://"+url, want)
 				}
 				g.carries(g.wants("http://h.test/", "200 echo", signedIn, "Reply: User: ann").Echo.Header, "User", "ann")
-				g.applyAuth(protected("out", "load-balance", "much")) // the last good version had opted out
+				// invalid; falling back to the version that opted out would bypass the login
+				g.applyAuth(protected("out", "load-balance", "much"))
 				g.wants("http://out.test/", "503")
 			},
 		})

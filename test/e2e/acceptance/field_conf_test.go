@@ -18,13 +18,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// leadsBack is a Service whose name leads to a port of the gateway itself.
+// leadsBack returns an ExternalName Service that points at the gateway's own HTTP port.
 func (g *gateway) leadsBack(name string) string {
 	_, port, _ := net.SplitHostPort(g.HTTP)
 	return fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {type: ExternalName, externalName: 127.0.0.1, ports: [{name: web, port: 80, targetPort: %s}]}\n", name, port)
 }
 
-// Nobody sends requests round in circles: the gateway's known addresses are refused, and what comes back by another way ends.
+// A backend that points back at the gateway must not cause an endless loop. If the gateway knows the address as its own,
+// it rejects the backend (503). Otherwise it detects the loop while proxying (508).
 func TestNoRequestGoesRoundForEver(t *testing.T) {
 	t.Parallel()
 	t.Run("unknown", func(t *testing.T) {
@@ -36,14 +37,14 @@ func TestNoRequestGoesRoundForEver(t *testing.T) {
 		g := start(t, "publish: {addresses: [127.0.0.1]}\n")
 		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.leadsBack("back"), ingress("other", "other.test", "/", "Prefix", "echo"), g.service("echo")))
 		g.wants("http://loop.test/", "503")
-		g.wants("http://other.test/", "200 echo") // another port of the same address
+		g.wants("http://other.test/", "200 echo") // a backend on another port of the same address is allowed
 		if told := g.problemsOf("back"); len(told) != 1 || told[0].reason != "AddressRefused" || !strings.Contains(told[0].message, "the gateway itself") {
-			t.Errorf("the author is told %+v", told)
+			t.Errorf("unexpected problems: %+v", told)
 		}
 	})
 }
 
-// A gRPC stream may be silent for as long as its time-outs say, longer than a client may pause in an upload that is gathered.
+// A gRPC stream may be idle for as long as its proxy timeouts allow. The shorter clientBodyTimeout applies only to buffered uploads.
 func TestSilentGRPCStream(t *testing.T) {
 	t.Parallel()
 	g := start(t, "clientBodyTimeout: 1s\n")
@@ -81,7 +82,7 @@ func TestSilentGRPCStream(t *testing.T) {
 		}
 	}
 	hear("one")
-	// An upload that pauses is cut after the time-out: the stream has been silent for longer then.
+	// Wait until a stalled upload times out. By then, the gRPC stream has been idle for longer than clientBodyTimeout.
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", g.HTTP)
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
@@ -97,7 +98,7 @@ func TestSilentGRPCStream(t *testing.T) {
 	_ = say.Close()
 }
 
-// Backends are told the port that clients use, and write it into links.
+// Backends build links from X-Forwarded-Port. For HTTPS it must be the public port 443, not the port that nginx listens on.
 func TestPortBehindOthers(t *testing.T) {
 	t.Parallel()
 	g := start(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
@@ -109,7 +110,7 @@ func TestPortBehindOthers(t *testing.T) {
 	}
 }
 
-// From the very first moment on, a host that will be served is refused or answers 503, and never says that it is not there.
+// While the gateway starts, requests for a configured host may fail to connect or get 503. They must never get 404.
 func TestFirstRequests(t *testing.T) {
 	t.Parallel()
 	g := &gateway{Gateway: product.NewGateway(t, ""), owner: t, t: t, echoes: map[string]*backend.Backend{}}
@@ -131,7 +132,7 @@ func TestFirstRequests(t *testing.T) {
 	}
 }
 
-// What a request lacks is "-" in the combined access log.
+// The combined access log shows a missing Referer as "-", and omits the query string.
 func TestAccessLogWithoutReferer(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(product.PublicDir(t), "access.log")

@@ -11,8 +11,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// field are applications as their charts and controllers write them, and faults that their users met. They run one after the
-// other against one gateway, as core() does; a case that needs settings of its own is a test of its own.
+// field returns test cases from real deployments: manifests as popular Helm charts and controllers write them, and problems that
+// users have run into. The cases share one gateway. Cases that need other settings are separate tests.
+// An expected response such as "200 site" is a status and the name of the backend that responded.
 func field() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"F01 a regular expression opens no closed path":  closedRegex,
@@ -33,7 +34,7 @@ func TestField(t *testing.T) {
 	g.scenes(field())
 }
 
-// A path with access control that is written as a regular expression stays closed, whatever the other paths of the host are.
+// A protected regex path stays protected beside an open "/", for every spelling of the path.
 func closedRegex(_ *testing.T, g *gateway) {
 	for _, c := range []struct{ name, value, want string }{
 		{"auth-url", "http://auth.example.com/", "500"}, {"auth-url", "http://auth..example.com/", "503"}, {"whitelist-source-range", "10.0.0.0/8", "403"},
@@ -50,8 +51,8 @@ func closedRegex(_ *testing.T, g *gateway) {
 	}
 }
 
-// cert-manager writes a list that lets everybody in on each of its Ingresses for HTTP-01, whose host redirects to https already.
-// Each path type that it has written over the years is served.
+// cert-manager's HTTP-01 solver Ingress has an allow-all IP list, and shares its host with an Ingress that redirects to HTTPS.
+// The challenge must be served over HTTP with each path type that cert-manager versions have used.
 func certManagerSolver(t *testing.T, g *gateway) {
 	const path = "/.well-known/acme-challenge/token"
 	for _, pathType := range []string{"ImplementationSpecific", "Exact", "Prefix"} {
@@ -66,11 +67,11 @@ func certManagerSolver(t *testing.T, g *gateway) {
 		}
 	}
 	if told := g.problemsOf("cm-acme-http-solver-x"); len(told) > 0 {
-		t.Errorf("something is told of the solver: %+v", told)
+		t.Errorf("the solver has problems: %+v", told)
 	}
 }
 
-// The chart of GitLab asks for the addresses of Services, which a host outside of the cluster cannot reach.
+// GitLab's chart sets service-upstream, but a gateway outside the cluster cannot reach cluster IPs. Requests must fall back to the pods.
 func unreachableService(t *testing.T, g *gateway) {
 	host, port, err := net.SplitHostPort(product.FreeAddress(t))
 	product.Must(t, err)
@@ -86,7 +87,7 @@ func unreachableService(t *testing.T, g *gateway) {
 	}
 }
 
-// RabbitMQ calls its first virtual host "/", and writes it "%2F". Peers get what they get without a rewrite.
+// A rewrite must preserve percent-encoding. For example, RabbitMQ's default virtual host "/" appears in paths as "%2F".
 func encodedRewrite(t *testing.T, g *gateway) {
 	regex := func(name, path, target string, more ...string) string {
 		return ingress(name, name+".test", path, "ImplementationSpecific", "mq", annotations(append(more, "rewrite-target", target)...))
@@ -112,6 +113,7 @@ func encodedRewrite(t *testing.T, g *gateway) {
 	}
 }
 
+// A rewrite-target that is an absolute URL causes a redirect.
 func rewriteElsewhere(t *testing.T, g *gateway) {
 	rule := func(name, path, target string, more ...string) string {
 		return ingress(name, name+".test", path, "ImplementationSpecific", "nobody", annotations(append(more, "rewrite-target", target)...))
@@ -131,17 +133,17 @@ func rewriteElsewhere(t *testing.T, g *gateway) {
 		}
 	}
 	if a := g.wants("http://guarded.test/x", "403"); a.Header.Get("Location") != "" {
-		t.Errorf("who may not come in learns of %s", a.Header.Get("Location"))
+		t.Errorf("a rejected client got the redirect target %s", a.Header.Get("Location"))
 	}
-	// What cannot be read closes all that its regular expression means, and not that text alone.
+	// A target whose host comes from a capture group is invalid. All paths that the regex matches then return 503.
 	g.wants("http://bad.test/old/x", "503")
 	g.wants("http://bad.test/x", "200 site")
 	if told := fmt.Sprint(g.problemsOf("bad")); !strings.Contains(told, `"https://$1.test/" names no host`) {
-		t.Errorf("of a host that clients choose is told %s", told)
+		t.Errorf("unexpected problems for a target with a variable host: %s", told)
 	}
 }
 
-// TestExplainRewrites: explain shows what peers and clients get.
+// `headgate explain` shows the rewritten path, or the target of the redirect.
 func TestExplainRewrites(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -204,8 +206,9 @@ endpoints: [{addresses: [%s]}]
 	}
 }
 
-// A host without TLS promises nothing to browsers: with includeSubDomains they would refuse its names in the clear for a year. Where TLS
-// came later and from another namespace, the older paths still serve in the clear.
+// Only hosts with TLS get an HSTS header, because browsers would otherwise refuse plain HTTP for them and their subdomains for a year.
+// If a newer Ingress from another namespace adds TLS to a host, the older paths stay available over HTTP and get no HSTS.
+// "max-age=1" is the echo backend's own header.
 func hstsWithTLS(t *testing.T, g *gateway) {
 	const header = "Strict-Transport-Security"
 	g.apply(join(
@@ -234,16 +237,16 @@ func hstsWithTLS(t *testing.T, g *gateway) {
 	}
 }
 
-// A Secret for a rule without a host is used for nobody: its author learns what to write.
+// A TLS Secret for a rule without a host has no effect. The problem tells the user to set defaultCertificate instead.
 func secretWithoutHost(t *testing.T, g *gateway) {
 	g.apply(join(ingress("any", "", "/app", "Prefix", "echo", "spec:tls: [{secretName: ip}]"), g.service("echo"), tlsSecret(t, "ip", "ip")))
 	told := g.problemsOf("any")
 	if len(told) != 1 || told[0].field != "spec.tls[0]" || !strings.Contains(told[0].message, "defaultCertificate: default/ip") {
-		t.Errorf("the author is told %+v", told)
+		t.Errorf("unexpected problems: %+v", told)
 	}
 }
 
-// Who claims a wildcard with TLS does not change the certificate of a host that has the default one.
+// Another namespace's wildcard certificate is not used for existing hosts that have the default certificate.
 func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -262,7 +265,7 @@ func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	}
 }
 
-// A host that the default certificate is valid for keeps it when another namespace adds a path with its own certificate.
+// If the default certificate covers a host, a newer Ingress from another namespace cannot replace it with its own certificate.
 func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 	t.Parallel()
 	g := start(t, "defaultCertificate: default/corp\n")
@@ -287,7 +290,7 @@ func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 	}
 }
 
-// A younger Ingress of another namespace changes nothing for older paths.
+// A newer Ingress from another namespace cannot change the matching or the redirects of older paths, even with regexes or TLS.
 func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -308,7 +311,7 @@ func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 	}
 }
 
-// inNamespace moves manifests, which name none, into a namespace.
+// inNamespace adds a namespace to manifests that have none.
 func inNamespace(namespace, manifests string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(manifests, "metadata: {name:", "metadata: {namespace: "+namespace+", name:"),
 		"metadata:\n  name:", "metadata:\n  namespace: "+namespace+"\n  name:")

@@ -10,6 +10,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// headgate cannot enforce access rules that were written for other gateways, such as Envoy Gateway, Kong or Traefik.
+// The routes that they protect must fail closed: with 500 for an HTTPRoute, and with 503 for an Ingress.
 func TestAccessControlOfOtherProducts(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -29,6 +31,7 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 			"targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: admin}]}}\n",
 	}
 	want := map[string]int{"routes.test/": 200, "routes.test/admin": 500, "routes.test/office": 500}
+	// One access control annotation for each Ingress. "own" is headgate's annotation, but it names a policy that does not exist.
 	guards := map[string]string{
 		"own": "headgate.io/policies", "kong": "konghq.com/plugins", "traefik": "traefik.ingress.kubernetes.io/router.middlewares", "nic": "nginx.org/policies",
 	}
@@ -40,7 +43,7 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 	for url, status := range want {
 		var last httpclient.Response
 		var err error
-		g.await(fmt.Sprint(status, " from ", url), func() bool { // the first Gateway needs a reload
+		g.await(fmt.Sprint(status, " from ", url), func() bool { // wait, because the first Gateway makes nginx reload
 			last, err = g.try(httpclient.Request{URL: "http://" + url})
 			if status != 200 && last.Status == 200 {
 				t.Errorf("%s is open", url)

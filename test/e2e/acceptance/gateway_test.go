@@ -1,6 +1,5 @@
-// Package acceptance runs the product as its user does: the headgate binary with a real nginx of its own, a
-// folder of manifests that changes, and requests from outside. Each case states what is configured, what is
-// asked and what must come back.
+// Package acceptance tests headgate from the outside, as a user would. Each test runs the headgate binary with a real nginx,
+// writes Kubernetes manifests into a folder that headgate watches, sends requests and checks the responses.
 package acceptance
 
 import (
@@ -25,22 +24,22 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// gateway is one running headgate with its proxy.
+// gateway is the test fixture: one running headgate with its nginx, its backends and a fake DNS server.
 type gateway struct {
 	*product.Gateway
-	owner  *testing.T // the test that started it
-	t      *testing.T // the case that is running
-	echoes map[string]*backend.Backend
+	owner  *testing.T                  // the test that started it
+	t      *testing.T                  // the subtest that is currently running
+	echoes map[string]*backend.Backend // the echo backends by name; each responds with a description of the request
 	dns    *nameServer
 }
 
-// start runs headgate with the usual configuration, extra top-level keys in YAML, and variables of its environment.
+// start runs headgate with the default test configuration, extra top-level YAML keys and extra environment variables.
 func start(t *testing.T, extra string, variables ...string) *gateway {
 	t.Helper()
 	return startWithFiles(t, nil, extra, variables...)
 }
 
-// startWithFiles is like start, but writes manifests first. They are given by the names of their files.
+// startWithFiles is like startGateway, but first writes manifests. files maps file names to their contents.
 func startWithFiles(t *testing.T, files map[string]string, extra string, variables ...string) *gateway {
 	t.Helper()
 	g := &gateway{owner: t, t: t, echoes: map[string]*backend.Backend{}, dns: startNameServer(t)}
@@ -54,7 +53,7 @@ func startWithFiles(t *testing.T, files map[string]string, extra string, variabl
 	return g
 }
 
-// scene runs a subtest whose failures the gateway's helpers report.
+// scene runs a subtest, and makes the fixture's helpers report their failures to it.
 func (g *gateway) scene(name string, run func(t *testing.T)) {
 	g.owner.Run(name, func(t *testing.T) {
 		g.t = t
@@ -63,22 +62,22 @@ func (g *gateway) scene(name string, run func(t *testing.T)) {
 	})
 }
 
-// scenes runs cases one after the other. The seed sets their order, so a case that depends on the one before fails in each run or in none.
+// scenes runs the cases as subtests, one after another. The test seed determines the order, so order-dependent failures are reproducible.
 func (g *gateway) scenes(cases map[string]func(*testing.T, *gateway)) {
 	for _, name := range seed.Keys(g.owner, cases) {
 		g.scene(name, func(t *testing.T) { cases[name](t, g) })
 	}
 }
 
-// apply replaces the manifests of the case, and returns once they are in force.
+// apply replaces the test's manifests, and waits until they are in effect.
 func (g *gateway) apply(manifests string) {
 	g.t.Helper()
 	g.Write("case.yaml", join(g.expand(manifests), product.Class("edge")))
 	g.Settle(g.t)
 }
 
-// await polls until ok holds; the deadline is far beyond any time that a healthy gateway needs, and below the proxy's
-// time-outs of a minute, which must not be what makes ok hold.
+// await polls until ok returns true. The values in seen are printed on failure. The timeout of 45 seconds is below the proxy's
+// one-minute timeouts, so that a test cannot pass just because one of those has expired.
 func (g *gateway) await(what string, ok func() bool, seen ...any) {
 	g.t.Helper()
 	product.Within(g.t, 45*time.Second, func() error {
@@ -104,6 +103,7 @@ func (g *gateway) try(r httpclient.Request) (httpclient.Response, error) {
 	return got, nil
 }
 
+// ask sends a request, and fails the test if there is no response.
 func (g *gateway) ask(r httpclient.Request) httpclient.Response {
 	g.t.Helper()
 	a, err := g.try(r)
@@ -111,7 +111,8 @@ func (g *gateway) ask(r httpclient.Request) httpclient.Response {
 	return a
 }
 
-// wants asks for a URL and compares "status", or "status backend" with what comes back.
+// wants sends a GET request and checks the response. want is a status such as "404",
+// followed by the backend's name if an echo backend responds, as in "200 echo".
 func (g *gateway) wants(url, want string, header ...string) httpclient.Response {
 	g.t.Helper()
 	a := g.ask(httpclient.Request{URL: url, Header: header})
@@ -125,7 +126,7 @@ func (g *gateway) wants(url, want string, header ...string) httpclient.Response 
 	return a
 }
 
-// nameServer answers A queries from a table that a test may change; everything else does not exist.
+// nameServer is a fake DNS server. It answers A queries from records, which a test may replace, and returns NXDOMAIN for other names.
 type nameServer struct {
 	address string
 	records atomic.Pointer[map[string]string]

@@ -7,7 +7,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// The setting must also work with an nginx before 1.25.1, where Lua switches the connection to HTTP/2.
+// With h2c enabled, the plain HTTP port accepts both HTTP/1.1 and cleartext HTTP/2.
+// That must also work with nginx before 1.25.1, where headgate's Lua code switches the connection to HTTP/2.
 func TestListenerWithH2CAcceptsBothProtocols(t *testing.T) {
 	t.Parallel()
 	g := start(t, "", "HEADGATE_LISTENERS_H2C=true")
