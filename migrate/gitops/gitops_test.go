@@ -15,7 +15,8 @@ import (
 	"headgate/migrate/products"
 )
 
-// read returns a line for each finding and each document of an archive.
+// readArchive reads the files of a txtar archive, and returns a line for each finding and each resulting object. An object's line
+// starts with "unreliable" if its build has failed, so that its routes fail closed, and otherwise with "object".
 func read(archive string) string {
 	files := &gitops.Files{Namespace: "default"}
 	for _, file := range txtar.Parse([]byte(archive)).Files {
@@ -37,7 +38,7 @@ func read(archive string) string {
 	return restore.Replace(out.String())
 }
 
-// expect checks that the result has each text. A text that begins with "!" must be absent.
+// expectOutput checks that the result of readArchive contains each text. A text that begins with "!" must be absent.
 func expect(t *testing.T, archive string, texts ...string) {
 	t.Helper()
 	got := read(archive)
@@ -109,6 +110,7 @@ resources: [route.yaml]
 `+route, "object IngressRoute shop/prod-web", "!IngressRoute default/")
 }
 
+// Each case breaks the base kustomization. The finding must give the reason, but never quote a secret.
 func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
 	for kustomization, reason := range map[string]string{
 		"patches: [{path: gone.yaml}]": "the input lacks gone.yaml",

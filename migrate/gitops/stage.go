@@ -34,9 +34,9 @@ var pathLike = regexp.MustCompile(`[\w.][\w./-]*`)
 
 // stage copies a kustomization and everything that it references into a file system in memory.
 //
-// Kustomize has no option that turns remote bases off: it downloads every path that looks like a URL, and runs git. So no path of the
-// user's reaches it. The copy of each folder is called /k0, /k1 and so on, each file in it gets a name such as f7, and the references
-// are rewritten to these names. A reference that is not a file of the input or its repository is reported instead.
+// Kustomize has no option to turn remote bases off: it downloads every path that looks like a URL, and runs git. So it must never see
+// a path that the user wrote. The folders are copied as /k0, /k1 and so on, each file gets a name such as f7, and all references are
+// rewritten to these names. A reference to anything outside the input and its repository is reported instead.
 type stage struct {
 	*Files
 	*build
@@ -44,7 +44,7 @@ type stage struct {
 	// folders are the copies, in the order of their numbers.
 	folders []*stagedFolder
 	written int
-	// inputs are the objects as they were written, and kinds has their kinds.
+	// inputs holds the objects before Kustomize has changed them, and kinds is the set of their kinds.
 	inputs []object
 	kinds  map[string]bool
 	// incomplete is set once resources were left out, such as those of a remote base or a chart.
@@ -57,9 +57,9 @@ type stage struct {
 type stagedFolder struct {
 	// folder and file are the absolute paths of the original and its kustomization. Without a kustomization, both are the folder.
 	folder, file string
-	// name is that of the copy, such as k3.
+	// name is the name of the copy, such as k3.
 	name string
-	// namespace is the one that the outermost kustomization sets.
+	// namespace is the namespace that the outermost kustomization sets.
 	namespace string
 	parent    *stagedFolder
 }
@@ -72,7 +72,7 @@ func (s *stage) fail(file, format string, args ...any) {
 	}
 }
 
-// read returns a file of the build. Flux substitutes variables in the result of the build, and other tools in the files.
+// readFile reads a file, and records that the build uses it. It substitutes variables, except for Flux, which does that after the build.
 func (s *stage) read(file string) ([]byte, bool) {
 	content, found := s.load(file)
 	if !found {
@@ -116,7 +116,7 @@ func whyMissing(name string) string {
 	if !remote.MatchString(name) {
 		return fmt.Sprintf("the input lacks %s", name)
 	}
-	name, _, _ = strings.Cut(name, "?") // the query and the user may hold a token
+	name, _, _ = strings.Cut(name, "?") // The query and the user info may contain a token.
 	return fmt.Sprintf("%s is remote, and migrate downloads nothing", name[strings.LastIndexByte(name, '@')+1:])
 }
 
@@ -155,7 +155,7 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	return at
 }
 
-// kustomization reads that of a folder. If there is none or it is invalid, the result lists the folder's files.
+// readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's files.
 func (s *stage) kustomization(at *stagedFolder) (*types.Kustomization, role) {
 	if at.file == at.folder {
 		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, discovered
@@ -174,8 +174,8 @@ func (s *stage) kustomization(at *stagedFolder) (*types.Kustomization, role) {
 	return k, listed
 }
 
-// guessBases returns the files and kustomizations that the text of an invalid kustomization mentions, such as ../base. They must fail
-// closed with it. Otherwise a base would be built by itself, without the patch that restricts access.
+// guessBases returns the files and folders that the text of an invalid kustomization mentions, such as ../base. Their routes must fail
+// closed too. Otherwise a base would be built on its own, without a patch that might restrict access.
 func (f *Files) guessBases(folder string, invalid []byte) (bases []string) {
 	for _, word := range pathLike.FindAll(invalid, -1) {
 		name := resolve(folder, string(word))
@@ -201,7 +201,7 @@ func merge(k *types.Kustomization, additions types.Kustomization) {
 	maps.Copy(k.CommonAnnotations, additions.CommonAnnotations)
 }
 
-// resources copies the files and folders of the field resources. The build continues without a missing one.
+// copyResources copies the files and folders listed under "resources". A missing one is reported, and the build continues without it.
 func (s *stage) resources(at *stagedFolder, k *types.Kustomization, as role) {
 	names := k.Resources
 	k.Resources = nil
@@ -261,7 +261,7 @@ func (s *stage) object(at *stagedFolder, file, origin string, manifest framework
 	return append([]byte("---\n"), text...)
 }
 
-// addInput returns the value of the object's sourceAnnotation.
+// addInput records an object, and returns its index, for use in the sourceAnnotation.
 func (s *stage) addInput(o object) string {
 	s.kinds[o.kind] = true
 	s.inputs = append(s.inputs, o)

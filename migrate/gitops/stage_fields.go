@@ -15,7 +15,10 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// generators copies the files of configMapGenerator and secretGenerator.
+// Kustomize runs on an in-memory copy of the user's files, so that it can neither download anything nor read other files. The
+// functions here copy the files that each field of a kustomization references, and rewrite the references.
+//
+// copyGenerators copies the files of configMapGenerator and secretGenerator.
 func (s *stage) generators(at *stagedFolder, k *types.Kustomization) {
 	for i := range k.ConfigMapGenerator {
 		s.generator(at, "ConfigMap", &k.ConfigMapGenerator[i].GeneratorArgs)
@@ -145,7 +148,7 @@ func (s *stage) plugins(at *stagedFolder, k *types.Kustomization) {
 		}
 		k.Transformers[i] = name
 	}
-	k.Validators = nil // they cannot change an object
+	k.Validators = nil // Validators cannot change an object, so skip them.
 }
 
 // copyPlugins copies one entry, and returns the name of the copy. It also returns the kind of a plugin that cannot be run, or "".

@@ -13,8 +13,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// InlineValues moves the Helm values that releases take from files and ConfigMaps into their manifests. References that it cannot follow
-// stay. Call it when the input is whole, also that of a cluster.
+// InlineValues copies the Helm values that releases reference in files and ConfigMaps into the releases themselves. References that it
+// cannot resolve stay in place. Call it after all objects are in the input, including those from a cluster.
 func (f *Files) InlineValues(in *framework.Input) {
 	for _, o := range in.Objects("HelmRelease") {
 		spec, _ := o.Key("spec").Peek().(framework.Map)
@@ -31,7 +31,8 @@ func (f *Files) InlineValues(in *framework.Input) {
 	}
 }
 
-// inline merges the texts behind the list holder[from] into holder[to], as Helm does. Later ones win, and the holder's own over all.
+// inlineValues resolves the references in spec[refsKey], and merges their values into spec[valuesKey] as Helm does: later references
+// override earlier ones, and the inline values override them all. Unresolved references stay in the list.
 func inline(holder framework.Map, from, to string, find func(ref any) []byte) {
 	refs, _ := holder[from].([]any)
 	if len(refs) == 0 {
@@ -55,6 +56,7 @@ func inline(holder framework.Map, from, to string, find func(ref any) []byte) {
 		}
 	}
 	own := report.Compact(holder[to])
+	// Argo CD also accepts the inline values as a YAML string.
 	if text, is := holder["values"].(string); is && holder[to] == nil {
 		own = text
 	}
@@ -63,7 +65,8 @@ func inline(holder framework.Map, from, to string, find func(ref any) []byte) {
 	}
 }
 
-// valueFile finds Argo CD's $SOURCE/PATH, which begins at the root of the repository. Other paths are within the chart.
+// valueFile reads a values file that Argo CD references as $SOURCE/PATH. PATH is relative to the repository's root, so each parent
+// folder of file is tried. Other references point into the chart, and return nil.
 func (f *Files) valueFile(file string, ref any) []byte {
 	text, _ := ref.(string)
 	_, wanted, _ := strings.Cut(text, "/")
@@ -75,7 +78,7 @@ func (f *Files) valueFile(file string, ref any) []byte {
 	return nil
 }
 
-// valuesInConfigMap finds an entry of Flux's valuesFrom beside its release, or else anywhere in the input.
+// valuesInConfigMap resolves an entry of Flux's valuesFrom. It prefers a ConfigMap from the same build or folder as the release.
 func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object, entry any) []byte {
 	var ref struct{ Kind, Name, ValuesKey, TargetPath string }
 	if json.Unmarshal([]byte(report.Compact(entry)), &ref) != nil || ref.Kind != "ConfigMap" || ref.TargetPath != "" {

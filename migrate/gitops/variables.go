@@ -11,7 +11,8 @@ import (
 )
 
 var (
-	// variable finds ${NAME} and ${NAME:=default}, whose default may be another variable. $${NAME} stands for itself.
+	// variable matches ${NAME} and ${NAME:=default}, whose default may be another variable. $${NAME} is an escaped, literal ${NAME}. The
+	// other patterns guess the type of a variable from its name.
 	variable  = regexp.MustCompile(`\$?\$\{(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*))?\}`)
 	ofAddress = regexp.MustCompile(`(?i)(^|_)(IPS?|IPV4|VIP|ADDR|ADDRESS)(_|$)`)
 	ofNetwork = regexp.MustCompile(`(?i)CIDR|SUBNET|(^|_)(NETWORK|RANGE)S?(_|$)`)
@@ -19,8 +20,9 @@ var (
 	ofPort    = regexp.MustCompile(`(?i)(^|_)PORT$`)
 )
 
-// standInFor gives a variable a value that no file has, and that is valid where its name suggests that it stands.
-// It returns "" if the text is probably not a variable, such as a group of a regular expression.
+// standInFor returns a placeholder for a variable without a value, so that the manifests can be validated. The placeholder occurs in
+// no input file, and has the type that the name suggests, such as an IP address for LB_IP. It returns "" if the text is probably not a
+// variable, such as the regex group ${1}.
 func (f *Files) standInFor(name string) string {
 	if name[0] <= '9' || !f.flux && (f.KeepVariables || name != strings.ToUpper(name)) {
 		return ""
@@ -35,7 +37,8 @@ func (f *Files) standInFor(name string) string {
 	return f.standIns[name]
 }
 
-// standIn has a fixed width, so that none is the beginning of another. The addresses are those for benchmarks (RFC 2544).
+// standIn returns placeholder number n. Placeholders have a fixed width, so that none is a prefix of another. The addresses come from
+// the benchmarking range of RFC 2544.
 func standIn(name string, n int) string {
 	switch {
 	case ofEmail.MatchString(name):
@@ -50,6 +53,8 @@ func standIn(name string, n int) string {
 	return fmt.Sprintf("xvar%04dx", n)
 }
 
+// substitute replaces each variable by its value, its default or a placeholder. The user's values take precedence over those of the
+// deployment, and those over the values from ConfigMaps.
 func (f *Files) substitute(content []byte, own map[string]string) []byte {
 	return variable.ReplaceAllFunc(content, func(whole []byte) []byte {
 		parts := variable.FindSubmatch(whole)
@@ -83,7 +88,7 @@ func (f *Files) noteStandIns(text string) {
 	}
 }
 
-// variablesForStandIns replaces each stand-in by its variable.
+// variablesForStandIns returns a replacer that turns each placeholder back into its ${NAME}.
 func (f *Files) variablesForStandIns() *strings.Replacer {
 	var pairs []string
 	for _, name := range sortedKeys(f.standIns) {
@@ -92,6 +97,7 @@ func (f *Files) variablesForStandIns() *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
+// restorer reports the variables that stay in the output, and returns the replacer that restores them.
 func (f *Files) restorer() *strings.Replacer {
 	if len(f.used) > 0 {
 		f.say(report.Alike, "variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",

@@ -14,11 +14,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// translated lists the annotations that this package handles. It reports their untranslatable values itself.
+// translated matches the ingress-nginx annotations that this package converts. Their converters report unsupported values themselves.
 var translated = regexp.MustCompile(`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
 	`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +
 	`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
 
+// reportUntranslated reports the annotations of an Ingress that the conversion to Gateway API loses, and the errors in the Ingress.
 func (t *translation) listUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 	for full := range in.Annotations {
 		switch prefix, name, _ := strings.Cut(full, "/"); prefix {
@@ -41,6 +42,7 @@ func (t *translation) listUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 	}
 }
 
+// adviceFor suggests a manual replacement for an annotation.
 func advice(name string) string {
 	switch name {
 	case "acme":
@@ -67,7 +69,7 @@ func advice(name string) string {
 	return "it is not converted; check whether an EdgePolicy can replace it"
 }
 
-// snippetOf returns the zero value for a path without snippets.
+// snippetOf returns the filter for a path's nginx snippet annotations, or the zero value if it has none.
 func snippetOf(p *claim.Path) snippetfilter.Filter {
 	f, _ := model.FilterOf[snippetfilter.Filter](p.Filters.List)
 	return f

@@ -15,7 +15,7 @@ import (
 	"headgate/migrate/framework"
 )
 
-// maxWeight is the limit of the CRD.
+// maxWeight is the largest backend weight that Gateway API allows.
 const maxWeight = 1_000_000
 
 func reference(service string, port uint16) gatewayv1.BackendObjectReference {
@@ -26,7 +26,7 @@ func (p path) speaks(protocols ...model.Protocol) bool {
 	return p.Settings.Proxying != nil && slices.Contains(protocols, p.Settings.Proxying.Protocol)
 }
 
-// port gives name and number of the backend's port, as far as they are known.
+// backendPort returns the name and number of a backend's port. One of them may be missing if the Service is not in the input.
 func (t *translation) port(p path) snapshot.ServicePort {
 	b := p.Backend
 	if service := t.services[snapshot.Key{Namespace: p.of.Meta.Namespace, Name: b.Service}]; service != nil {
@@ -45,6 +45,7 @@ func (t *translation) port(p path) snapshot.ServicePort {
 	return snapshot.ServicePort{Name: b.PortName, Number: b.PortNumber}
 }
 
+// convertBackend converts the backend of an Ingress path. If that is impossible, it returns the reason, and the rule must fail closed.
 func (t *translation) backend(p path) (ref gatewayv1.HTTPBackendRef, closed string) {
 	port := t.port(p)
 	switch {
@@ -59,7 +60,7 @@ func (t *translation) backend(p path) (ref gatewayv1.HTTPBackendRef, closed stri
 	return ref, ""
 }
 
-// secure writes the policy for a backend that speaks TLS.
+// addBackendTLSPolicy adds a BackendTLSPolicy for an HTTPS or GRPCS backend, once per Service port.
 func (t *translation) secure(p path) {
 	namespace, service, port := p.of.Meta.Namespace, p.Backend.Service, t.port(p).Name
 	key := namespace + "/" + service + "/" + port
@@ -103,12 +104,14 @@ func (t *translation) session(p path) *gatewayv1.SessionPersistence {
 	return s
 }
 
+// isCanaryOf reports whether p is a convertible canary of the main path. A canary with its own access control is not converted.
 func (p path) canaryOf(main path) bool {
 	c := p.of
 	return p.sameMatch(main) && c.Meta.Namespace == main.of.Meta.Namespace && !c.Canary.Guarded && !c.Canary.Restricted && c.Invalid == ""
 }
 
-// withCanaries gives the rule its weights, and puts a rule before it for each header or cookie.
+// withCanaries converts the canary Ingresses of a path. A canary by weight becomes a weighted backend of the main rule. A canary by
+// header or cookie becomes a separate rule in front of it.
 func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
 	var rules []gatewayv1.HTTPRouteRule
 	own := slices.Clone(main.BackendRefs)

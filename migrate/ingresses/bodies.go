@@ -7,8 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// noteRequestBodies lists the two defaults for request bodies that an Ingress has and a route lacks. The notes name no Ingress, so
-// each is listed once. An annotation for either setting is listed as not translated instead.
+// noteRequestBodies warns that an HTTPRoute lacks two defaults of an Ingress: request buffering and a body size limit. The notes do
+// not name the Ingress, so each appears only once in the report. If an annotation sets either value, it is reported as not translated.
 func (t *translation) noteRequestBodies(p path) {
 	own := cmp.Or(p.Settings.Proxying, &claim.Proxying{})
 	buffers := *cmp.Or(own.RequestBuffering, new(true)) && !(model.Profile{Protocol: own.Protocol}).Streams()

@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// set splits a header value. The CRDs refuse duplicates, and other entries beside "*".
+// splitList splits a comma-separated header value for a CORS filter. Gateway API rejects duplicates, and any other entry next to "*".
 func set[T ~string](text string) []T {
 	var all []T
 	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
@@ -27,6 +27,7 @@ func set[T ~string](text string) []T {
 	return all
 }
 
+// convertCORS converts the CORS annotations of an Ingress path into an HTTPRoute filter.
 func (t *translation) cors(p path) []gatewayv1.HTTPRouteFilter {
 	c, found := model.FilterOf[cors.Filter](p.Filters.List)
 	if !found {
@@ -35,7 +36,8 @@ func (t *translation) cors(p path) []gatewayv1.HTTPRouteFilter {
 	f := &gatewayv1.HTTPCORSFilter{
 		AllowMethods: set[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(c.Methods)), MaxAge: int32(min(max(1, c.MaxAge), math.MaxInt32)),
 		AllowHeaders: set[gatewayv1.HTTPHeaderName](c.Headers), ExposeHeaders: set[gatewayv1.HTTPHeaderName](c.Expose),
-		// Browsers refuse the "*" of an Ingress with credentials. A filter would name each origin, and so admit them all.
+		// An Ingress sends a literal "*", which browsers reject for requests with credentials. The filter would echo each origin instead,
+		// and so allow credentials from all of them.
 		AllowCredentials: unlessZero(c.Credentials && !slices.Contains(c.Origins, "*")),
 	}
 	for _, origin := range set[string](strings.Join(c.Origins, ",")) {

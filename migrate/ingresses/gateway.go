@@ -14,9 +14,10 @@ import (
 	verdict "headgate/migrate/report"
 )
 
+// label returns the hostname in a form that can be part of an object's name.
 func (h *host) label() string { return gateways.Label(string(h.name)) }
 
-// convert has the frame write the Gateway, the routes and the policies.
+// convert turns the parsed Ingresses (claims) into a Gateway, routes and policies, using migrate/framework.
 func (t *translation) convert(claims []*claim.Claim) {
 	products := []framework.Product{{
 		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix}, ReadsSourceRanges: true,
@@ -28,7 +29,7 @@ func (t *translation) convert(claims []*claim.Claim) {
 			}
 		},
 	}}
-	// The daemon's reader has read the fields, and listUntranslated accounts for them. The frame needs only the names.
+	// The Ingresses are already parsed, and their untranslated fields are reported. The framework needs only their names.
 	in := framework.NewInput(products)
 	for _, c := range claims {
 		manifest := framework.Map{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": framework.Map{"name": c.Meta.Name}}
@@ -48,7 +49,7 @@ func (t *translation) convert(claims []*claim.Claim) {
 		"to try the routes, give the Gateway an address of its own: on an address of the Ingresses, they go first until they are deleted")
 }
 
-// source returns the frame's object for an Ingress.
+// source returns the framework's object for an Ingress.
 func (t *translation) source(c *claim.Claim) *framework.Object {
 	return t.out.Find("Ingress", c.Meta.Namespace, c.Meta.Name)
 }
@@ -56,8 +57,8 @@ func (t *translation) source(c *claim.Claim) *framework.Object {
 // closedField is the parent of the fields that closeRule makes up.
 const closedField = "closedRules"
 
-// closeRule returns a field that makes the rule that is made from it fail closed. A rule may have no field of its own in the Ingress,
-// such as the rule of a server-alias, so each one gets a new field.
+// closeRule returns a made-up input field with a finding. A rule that lists it in From fails closed. A real field cannot be used,
+// because some rules have none in the Ingress, such as the rule for a server-alias.
 func (t *translation) closeRule(c *claim.Claim, why string) framework.Field {
 	t.closedRules++
 	field := t.source(c).Key(closedField).Key("rule" + strconv.Itoa(t.closedRules))
@@ -65,7 +66,7 @@ func (t *translation) closeRule(c *claim.Claim, why string) framework.Field {
 	return field
 }
 
-// listFindings adds what the frame itself has found to the lists.
+// listFindings copies the framework's own findings into the result.
 func (t *translation) listFindings(result *framework.Result) {
 	for source, v := range result.Verdicts {
 		for _, f := range v.Findings {

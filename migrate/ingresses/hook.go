@@ -9,8 +9,9 @@ import (
 	"headgate/migrate/framework"
 )
 
-// Convert adds a route for each host of an Ingress of another product, and hands each to hook, which reads the annotations.
-// From[0] of a rule is the field of its path, or spec.defaultBackend.
+// Convert converts the spec of an Ingress that belongs to another product, such as Traefik. It adds a route for each host, and passes
+// it to hook, in which that product's converter applies its annotations. In each rule, From[0] is the Ingress's path, or
+// spec.defaultBackend.
 func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.Route)) {
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}}
 	o.Key("spec").Decode(&in.Spec)
@@ -45,7 +46,7 @@ func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.
 	}
 }
 
-// plainRule gives nil for a path that no request has.
+// plainRule converts one path without its annotations. It returns nil if no request can match the path, such as "/a//b".
 func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p path) *framework.Rule {
 	at := o.Get("spec.defaultBackend")
 	backend := o.Get("spec.defaultBackend")

@@ -11,26 +11,27 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// host is what all Ingresses say about one name.
+// host combines the paths and settings that all Ingresses define for one hostname.
 type host struct {
 	name     model.HostName
 	paths    []path // the oldest Ingress first
 	canaries []path
-	// tls is the Ingress that asks for TLS, or nil; secret has no name for the default certificate.
+	// tls is the Ingress that enables TLS, or nil. secret is its certificate; an empty name means the default certificate.
 	tls    *claim.Claim
 	secret snapshot.Key
-	// closed says why all paths are closed.
+	// closed is the reason why all converted rules of the host must fail closed, or "".
 	closed string
-	// passed is the path whose backend gets the TLS connections, or nil.
+	// passthrough is the path whose backend gets the host's TLS connections (ssl-passthrough), or nil.
 	passed *path
 }
 
+// path is one path together with its parsed Ingress.
 type path struct {
 	*claim.Path
 	of *claim.Claim
 }
 
-// hosts gives the hosts and aliases of the claims, sorted by name.
+// collectHosts groups the paths of the Ingresses by hostname, including aliases. The result is sorted by name.
 func (t *translation) hosts(claims []*claim.Claim) []*host {
 	all := map[model.HostName]*host{}
 	each := func(visit func(*claim.Claim, *claim.Host, *host)) {
@@ -47,11 +48,12 @@ func (t *translation) hosts(claims []*claim.Claim) []*host {
 		if c.Listener.ClientCertificates != nil {
 			h.closed = "its host asks for client certificates"
 		}
-		t.addPath(h, path{c.Root, c})
+		t.addPath(h, path{c.Root, c}) // the redirect of app-root, if any
 		for i := range from.Paths {
 			t.addPath(h, path{&from.Paths[i], c})
 		}
 	})
+	// Default backends come last, because they lose to any explicit path.
 	each(func(c *claim.Claim, from *claim.Host, h *host) { t.addPath(h, path{from.Fallback, c}) })
 	for _, h := range all {
 		t.applyToHost(h)
@@ -76,7 +78,8 @@ func (t *translation) addPath(h *host, p path) {
 		h.paths = append(h.paths, p)
 	case !p.IsFallback():
 		report(&t.Notes, p.of, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[at].of.Key())
-		if p.of.Meta.Created.Equal(h.paths[at].of.Meta.Created) && guard(p.of, p.Path) != "" { // files rarely say which is older
+		// Files rarely have creation times, so the winner is unknown.
+		if p.of.Meta.Created.Equal(h.paths[at].of.Meta.Created) && guard(p.of, p.Path) != "" {
 			h.closed = "two Ingresses have the same path of its host, and one restricts it"
 		}
 	}
@@ -126,6 +129,7 @@ func (t *translation) applyToHost(h *host) {
 	}
 }
 
+// aliasHost returns a copy of the host under an alias, or a host that redirects to it (from-to-www-redirect).
 func (h *host) alias(c *claim.Claim, a claim.Alias) *host {
 	other := *h
 	other.name = a.Name

@@ -1,6 +1,6 @@
 // Package ingresses translates Ingresses into Gateway API objects and EdgePolicies, for `headgate migrate ingress`. It reads them as the
 // daemon does, and writes the result through migrate/framework. It lists whatever it cannot translate. A path with access control never
-// becomes an open rule. The package does no I/O.
+// becomes an unprotected rule. The package does no I/O.
 package ingresses
 
 import (
@@ -22,9 +22,9 @@ import (
 
 // Options say what to read and what to write.
 type Options struct {
-	// Source reads the annotations. It does not select Ingresses.
+	// Source parses the annotations. Its class settings are not used to select Ingresses.
 	Source ingress.Source
-	// Class lists the classes to select, with commas. With "", all Ingresses must have the same.
+	// Class is a comma-separated list of the Ingress classes to convert. If it is "", all Ingresses must have the same class.
 	Class        string
 	Gateway      snapshot.Key
 	GatewayClass string
@@ -33,10 +33,10 @@ type Options struct {
 // NoClass stands for the class of an Ingress that names none.
 const NoClass = "-"
 
-// Migration is the result.
+// Migration is the result of Translate.
 type Migration struct {
 	Objects []Object `json:"objects"`
-	// Closed says which rules return 500, Lost what else is not translated, and Notes what behaves a little differently.
+	// Closed lists the rules that return 500. Lost lists the other features that were not translated. Notes lists small differences.
 	Closed []string `json:"closed"`
 	Lost   []string `json:"lost"`
 	Notes  []string `json:"notes"`
@@ -85,7 +85,7 @@ type translation struct {
 	Migration
 	Options
 	services map[snapshot.Key]*snapshot.Service
-	// secured has the ports of Services that have a BackendTLSPolicy.
+	// backendsWithTLS holds the Service ports that already have a BackendTLSPolicy.
 	secured map[string]bool
 	// access has the access control of each Ingress.
 	access map[*claim.Claim]*access
@@ -95,7 +95,7 @@ type translation struct {
 	closedRules int
 }
 
-// Translate needs the Services of the snapshot only for the numbers and names of their ports.
+// Translate converts the Ingresses of a snapshot. It uses the snapshot's Services only to look up port names and numbers.
 func Translate(s *snapshot.Snapshot, o Options) (*Migration, error) {
 	t := &translation{
 		Migration: Migration{Closed: []string{}, Lost: []string{}, Notes: []string{}},
@@ -116,10 +116,10 @@ func Translate(s *snapshot.Snapshot, o Options) (*Migration, error) {
 	return &t.Migration, nil
 }
 
-// read gives the claims of the selected Ingresses, the oldest first.
+// readIngresses selects the Ingresses by class, and returns their parsed form (claims), oldest first.
 func (t *translation) read(s *snapshot.Snapshot) ([]*claim.Claim, error) {
 	for _, f := range s.Faults {
-		if !f.Warning { // it may be the Ingress that protects a path
+		if !f.Warning { // The unreadable file might hold an Ingress that protects a path.
 			return nil, fmt.Errorf("%s: %s", f.Origin, f.Message)
 		}
 	}

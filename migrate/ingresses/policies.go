@@ -13,7 +13,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// access is the part of an Ingress that becomes EdgePolicies: source ranges, basic authentication, rate limits and named policies.
+// access holds the annotations of an Ingress that become EdgePolicies: source ranges, basic authentication, rate limits and references
+// to existing policies.
 type access struct {
 	// checks and limits are the specs of two EdgePolicies, and may be empty. They are separate because limit-allowlist must exempt
 	// a client only from the limits.
@@ -22,7 +23,7 @@ type access struct {
 	named []string
 	// converted are the annotations that the fields above replace, without their prefix.
 	converted []string
-	// rest is what the Ingress would be without those annotations.
+	// rest is the Ingress, parsed again without those annotations.
 	rest *claim.Claim
 }
 
@@ -99,6 +100,7 @@ func (a *access) readNamed(c *claim.Claim) {
 	}
 }
 
+// readBasicAuth converts basic authentication, but only with an htpasswd file in the same namespace and without "satisfy: any".
 func (a *access) readPassword(c *claim.Claim, p *claim.Path) {
 	f, _ := model.FilterOf[basicauth.Filter](p.Filters.List)
 	password := f.Password
@@ -139,9 +141,10 @@ func (a *access) readLimits(p *claim.Path) {
 	}
 }
 
-// unconverted returns the reason why a path has access control besides its EdgePolicies, or "".
+// whyUnconverted describes the access control of a path that its EdgePolicies do not cover, or returns "".
 func (a *access) unconverted(p path) string {
-	if !snippetOf(p.Path).Optional() { // whether a snippet matters may depend on the converted annotations
+	// Check the original path, because removing annotations can change how a snippet is classified.
+	if !snippetOf(p.Path).Optional() {
 		return "a snippet may control access"
 	}
 	rest := pathsOf(a.rest)
@@ -152,7 +155,7 @@ func (a *access) unconverted(p path) string {
 	return guard(a.rest, rest[at])
 }
 
-// annotations returns those of the Ingress's routes.
+// routeAnnotations returns the annotation with which the converted routes reference the same policies as the Ingress.
 func (a *access) annotations() map[string]string {
 	if len(a.named) == 0 {
 		return nil

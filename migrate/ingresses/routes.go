@@ -19,7 +19,7 @@ type route struct {
 	of        *claim.Claim
 	onlyHTTPS bool
 	rules     []*framework.Rule
-	redirects []*framework.Rule
+	redirects []*framework.Rule // the HTTPS redirects for port 80, used if onlyHTTPS is set
 }
 
 // addRoutes adds the routes of a host. secure is the listener that serves it on port 443, or nil.
@@ -82,7 +82,7 @@ func (t *translation) routesOf(h *host) []*route {
 		}
 		_, answers := model.FilterOf[redirect.Filter](p.Filters.List)
 		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !answers
-		// The rules of a path stay together: their order counts.
+		// Keep the rules of a path and its canaries in one route, because their order matters.
 		at := slices.IndexFunc(routes, func(r *route) bool {
 			return r.of == p.of && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= framework.MaxRules
 		})
@@ -100,7 +100,8 @@ func (t *translation) routesOf(h *host) []*route {
 	return routes
 }
 
-// fitsGRPC reports whether GRPCRoutes can express all rules of a host. Other implementations may not let them share one with HTTPRoutes.
+// fitsGRPC reports whether GRPCRoutes can express all rules of a host. It is all or nothing, because other Gateway API implementations
+// may not let GRPCRoutes and HTTPRoutes share a hostname.
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	fits := !slices.ContainsFunc(h.paths, func(p path) bool { return !p.speaks(model.ProtocolGRPC, model.ProtocolGRPCS) })
 	for _, r := range routes {

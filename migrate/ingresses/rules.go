@@ -19,10 +19,12 @@ import (
 const requestURI = "${request_uri}"
 
 var (
-	// prefixPattern finds the regular expressions that people write for a prefix, such as /api(/|$)(.*).
+	// prefixPattern matches the regexes that are commonly written for a prefix, such as /api(/|$)(.*). Group 1 is the prefix, and group 2
+	// the rest.
 	prefixPattern = regexp.MustCompile(`^((?:/[\w.~-]+)*)(/?|\(/\|\$\)\(\.\*\)|/\??\(\.\*\)|\(/?\.\*\)|/?\.\*)$`)
-	// unmatchable paths are refused by the CRD, and no request has them once it is normalised.
+	// unmatchable matches paths with "//", "." or "..". Gateway API rejects them, and no normalized request has them.
 	unmatchable = regexp.MustCompile(`//|/\.\.?(/|$)`)
+	// redirectURL splits a redirect target into scheme, host, port and path.
 	redirectURL = regexp.MustCompile(`^(?:(?:(https?)|\$\{scheme\})://(?:([a-z0-9.-]+)|\$\{host\})(?::(\d{1,5}))?)?(\$\{request_uri\}|/[^$?#]*|)$`)
 )
 
@@ -30,8 +32,8 @@ func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/
 
 func encoded(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
-// rules translates a path. Its own rule is the last, behind those of canaries.
-func (t *translation) rules(h *host, p path) (rules []*framework.Rule) {
+// convertPath converts an Ingress path into HTTPRoute rules. The rules for its canaries come first, and its own rule last.
+func (t *translation) rules(h *host, p path) []*framework.Rule {
 	match := t.match(p)
 	if *match.Type != gatewayv1.PathMatchRegularExpression && unmatchable.MatchString(*match.Value) {
 		report(&t.Notes, p.of, "path %s is left out: no request matches it", p.Value)
@@ -41,7 +43,7 @@ func (t *translation) rules(h *host, p path) (rules []*framework.Rule) {
 	var closed string
 	var policies []*framework.Policy
 	if to, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
-		closed = t.redirect(p, to, &rule) // it comes before access control
+		closed = t.redirect(p, to, &rule) // An Ingress redirects before it checks access.
 	} else {
 		closed = cmp.Or(t.access[p.of].unconverted(p), h.closed, t.forward(h, p, &rule))
 		policies = t.policies(p.of)
@@ -50,10 +52,11 @@ func (t *translation) rules(h *host, p path) (rules []*framework.Rule) {
 		report(&t.Closed, p.of, "%s%s: %s", string(h.name), p.Value, closed)
 		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{t.closeRule(p.of, closed)}}}
 	}
-	for _, one := range t.withCanaries(h, p, rule) {
-		rules = append(rules, &framework.Rule{HTTPRouteRule: one, Policies: policies})
+	var converted []*framework.Rule
+	for _, variant := range t.withCanaries(h, p, rule) {
+		converted = append(converted, &framework.Rule{HTTPRouteRule: variant, Policies: policies})
 	}
-	return rules
+	return converted
 }
 
 func (t *translation) match(p path) *gatewayv1.HTTPPathMatch {
@@ -73,13 +76,13 @@ func (t *translation) match(p path) *gatewayv1.HTTPPathMatch {
 	return &gatewayv1.HTTPPathMatch{Type: &kind, Value: &value}
 }
 
-// redirect adds the filter to a rule, or says why it cannot.
+// addRedirect adds a RequestRedirect filter to a rule. If that is impossible, it returns the reason, and the rule must fail closed.
 func (t *translation) redirect(p path, r redirect.Filter, rule *gatewayv1.HTTPRouteRule) (closed string) {
 	parts := redirectURL.FindStringSubmatch(string(r.To))
 	if parts == nil || !slices.Contains([]int{301, 302, 303, 307, 308}, r.Status) {
 		return "a RequestRedirect cannot have the status, query or variables of its redirect"
 	}
-	port, _ := strconv.ParseUint(parts[3], 10, 16) // 0 without one
+	port, _ := strconv.ParseUint(parts[3], 10, 16) // 0 if the URL has no port
 	f := &gatewayv1.HTTPRequestRedirectFilter{
 		Scheme: unlessZero(parts[1]), Hostname: unlessZero(gatewayv1.PreciseHostname(parts[2])), Port: unlessZero(gatewayv1.PortNumber(port)), StatusCode: &r.Status,
 	}
@@ -91,13 +94,13 @@ func (t *translation) redirect(p path, r redirect.Filter, rule *gatewayv1.HTTPRo
 	return ""
 }
 
-// forward adds the backend and the filters on the way to it, and says why the rule must be closed.
+// addBackend adds the backend and the request filters to a rule. It returns a reason if the rule must fail closed.
 func (t *translation) forward(h *host, p path, rule *gatewayv1.HTTPRouteRule) (closed string) {
 	backend, closed := t.backend(p)
 	if closed != "" {
 		return closed
 	}
-	if h.passed == nil { // a policy would also apply to the TLSRoute
+	if h.passed == nil { // A BackendTLSPolicy would also apply to the passthrough TLSRoute.
 		t.secure(p)
 	}
 	t.noteRequestBodies(p)
@@ -125,7 +128,8 @@ func (t *translation) forward(h *host, p path, rule *gatewayv1.HTTPRouteRule) (c
 	return closed
 }
 
-// newPath translates rewrite-target, or gives nil.
+// convertRewrite converts rewrite-target. It returns nil unless the target is a fixed path, or replaces a prefix, as "/v2/$2" does for
+// the path "/api(/|$)(.*)".
 func newPath(p path) *gatewayv1.HTTPPathModifier {
 	target := p.Filters.Rewrite
 	if target.Origin != "" || strings.Contains(target.Text, "?") {
@@ -139,7 +143,7 @@ func newPath(p path) *gatewayv1.HTTPPathModifier {
 	if parts == nil || group != strconv.Itoa(strings.Count(parts[2], "(")) {
 		return nil
 	}
-	// Either the group or the target must bring the slash.
+	// The slash after the prefix must be either in the captured group or at the end of the target's fixed part.
 	if inGroup := parts[2] == "(.*)" || parts[2] == "(/.*)"; !inGroup && !strings.HasSuffix(start, "/") {
 		return nil
 	}
