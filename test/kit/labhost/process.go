@@ -15,13 +15,13 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Process is a child with a process group of its own. It is killed when the test ends.
+// Process is a program that runs on a simulated host, in its own process group. It is killed when the test ends.
 type Process struct {
 	cmd      *exec.Cmd
 	log      string
-	logStart int           // earlier processes of the same name have written the file up to here
-	ended    chan struct{} // closed once it has ended
-	// children are those that it had when it was last signalled.
+	logStart int           // the offset at which this process's output starts; earlier processes may share the file
+	ended    chan struct{} // closed when the process has exited
+	// children are the PIDs of the child processes at the time of the last Signal.
 	children []int
 }
 
@@ -61,7 +61,7 @@ func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 	return p
 }
 
-// Running reports whether it lives.
+// Running reports whether the process has not exited yet.
 func (p *Process) Running() bool {
 	select {
 	case <-p.ended:
@@ -91,7 +91,7 @@ func (h *Host) LogOf(name string) string {
 	return (&Process{log: filepath.Join(h.LogDir, name+".log")}).Log()
 }
 
-// Tail returns as many of a log's last lines as a failed test should print.
+// Tail returns the last 60 lines of a log, for the output of a failed test.
 func Tail(log string) string {
 	const lines = 60
 	all := strings.Split(strings.TrimSpace(log), "\n")
@@ -113,7 +113,7 @@ func (p *Process) Stop(signal syscall.Signal) error {
 	}
 }
 
-// Signal sends a signal to the whole group.
+// Signal sends a signal to the whole process group.
 func (p *Process) Signal(t testing.TB, sig syscall.Signal) {
 	t.Helper()
 	p.children = Children(p.cmd.Process.Pid)
@@ -122,14 +122,14 @@ func (p *Process) Signal(t testing.TB, sig syscall.Signal) {
 	}
 }
 
-// Freeze stops a process group where it stands and waits until it has stopped.
+// Freeze suspends the process group with SIGSTOP, and waits until the signal has taken effect.
 func (p *Process) Freeze(t testing.TB) {
 	t.Helper()
 	p.Signal(t, syscall.SIGSTOP)
 	netns.Eventually(t, waitTimeout, p.cmd.Path+" is frozen", func() bool { return state(p.PID()) == 'T' })
 }
 
-// Wait waits for the end, and for that of the children that it had when it was last signalled.
+// Wait waits until the process has exited, along with the children that it had at the last Signal.
 func (p *Process) Wait(t testing.TB) {
 	t.Helper()
 	select {
@@ -145,10 +145,10 @@ func (p *Process) Wait(t testing.TB) {
 // Ended reports whether the process with this ID has ended.
 func Ended(pid int) bool { return state(pid) == gone }
 
-// gone is the state of a process that has ended: a zombie, whoever is to reap it, holds nothing any more.
+// zombieState is the state of a process that has exited. A zombie holds no resources, so we do not wait until it is reaped.
 const gone = 'Z'
 
-// state is the letter of a process's state (proc_pid_stat(5)); gone for none.
+// processState returns the state letter of a process (proc_pid_stat(5)), or zombieState if the process does not exist.
 func state(pid int) byte { return cmp.Or(process.ByPID(pid).State(), gone) }
 
 // Children is [netns.Children] for a process that may have ended.
@@ -157,5 +157,5 @@ func Children(pid int) []int {
 	return children
 }
 
-// PID is that of the process, which leads the group.
+// PID returns the process ID, which is also the ID of the process group.
 func (p *Process) PID() int { return p.cmd.Process.Pid }

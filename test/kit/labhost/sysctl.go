@@ -19,7 +19,8 @@ net.ipv4.conf.*.rp_filter = 0
 net.ipv4.conf.*.accept_redirects = 1
 `
 
-// applyEdgeSysctls must run inside the host's namespace. Interfaces that are added later take their settings from "default".
+// applyEdgeSysctls gives a simulated gateway host the sysctl settings of a real installation. It must run inside the host's namespace.
+// Interfaces that are added later inherit the "default" settings.
 func applyEdgeSysctls() error {
 	packaged, err := readFromRepository(packagedSysctls)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(netns.Isolate(m.Run)) }
 
-// A booting node has no route to its own pods yet, so it redirects their packets to its default router. An edge host that obeyed would
-// not reach those pods for five minutes. The ordinary host shows that the node really sends redirects.
+// A booting Kubernetes node has no route to its own pods yet, so it sends ICMP redirects to its default router. A gateway (edge) host
+// that obeyed them would not reach those pods for five minutes. The "ordinary" host is the control: it proves that redirects are sent.
 func TestAnEdgeHostIgnoresICMPRedirects(t *testing.T) {
 	edge := labhost.NewEdge(t, "edge")
 	ordinary := labhost.New(t, "ordinary")

@@ -11,7 +11,7 @@ import (
 type Block struct {
 	Language string
 	Text     string // without the indentation of the fence
-	Line     int    // of the opening fence
+	Line     int    // the line number of the opening fence
 	Section  string // the anchor of the last second-level heading above the block
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/maxmind/mmdbwriter/mmdbtype"
 )
 
-// Layout makes the record of a country.
+// Layout builds the database record for a country code. Vendors use different record formats.
 type Layout func(code string) mmdbtype.Map
 
 // Nested is the Layout of MaxMind and DB-IP.
@@ -23,7 +23,7 @@ func Flat(code string) mmdbtype.Map {
 	return mmdbtype.Map{"country": mmdbtype.String("a name"), "country_code": mmdbtype.String(code)}
 }
 
-// Database has the countries of some networks, which must not overlap.
+// Database returns the bytes of a database file. countries maps CIDRs, which must not overlap, to country codes.
 func Database(t testing.TB, layout Layout, countries map[string]string) []byte {
 	t.Helper()
 	tree, err := mmdbwriter.New(mmdbwriter.Options{DatabaseType: "Test-Country", IncludeReservedNetworks: true})

@@ -53,7 +53,7 @@ func OrSkip(tb testing.TB, checks ...error) {
 	}
 }
 
-// PackageSkipped begins the line that OrSkipPackage prints.
+// PackageSkipped is the prefix of the line that OrSkipPackage prints.
 const PackageSkipped = "all tests of this package are skipped: "
 
 // OrSkipPackage is OrSkip for TestMain, where no test exists yet. To skip, it ends the process.
@@ -71,11 +71,11 @@ func OrSkipPackage(checks ...error) {
 	os.Exit(0)
 }
 
-// SetupTimeout begins the message of SetupTimedOut.
+// SetupTimeout is the prefix of the failure message of SetupTimedOut.
 const SetupTimeout = "setup timed out: "
 
-// SetupTimedOut fails a test whose surroundings did not come up in time, such as a booted host or the API server. The system tier
-// reruns such a test once. Never use it for a wait on headgate itself: that would hide a fault of the product.
+// SetupTimedOut fails a test whose environment, such as the API server, did not start in time. The runner of the system tests retries
+// such a test once. Never use it when waiting for headgate itself, because a retry would hide a bug in the product.
 func SetupTimedOut(tb testing.TB, cause error) {
 	tb.Helper()
 	if tb.Failed() {

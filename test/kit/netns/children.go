@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Children lists the processes that the main thread of pid has started and has not waited for (proc(5), children). That is all of
-// them for nginx, which forks in one thread.
+// Children lists the unreaped child processes of the main thread of pid (see "children" in proc(5)).
+// For nginx the list is complete, because nginx forks only from its main thread.
 func Children(pid int) ([]int, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", pid))
 	if err != nil {

@@ -22,7 +22,7 @@ const insideVariable = "HEADGATE_TEST_NETNS"
 // userNamespaceVariable marks the test binary that inUserNamespace has started.
 const userNamespaceVariable = "HEADGATE_TEST_USERNS"
 
-// Isolated is a check for package needs. It returns an error if Isolate could not make a namespace.
+// Isolated returns an error if Isolate could not create a namespace. Pass it to needs.OrSkip.
 func Isolated() error {
 	if !Inside() {
 		return errors.New("the test needs a network namespace: run it as root, or allow unprivileged user namespaces")

@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// ChildRuns is what a child of KillAfter says in a line of its own when it begins.
+// ChildRuns is the line that the child process of KillAfter must print when it begins its work.
 const ChildRuns = "runs"
 
-// KillAfter runs the test's own binary once more, inside the namespace and with one more variable in its environment, for which
-// TestMain must look. It kills the child, with -9, a while after that began; a child that ended by itself fails the test, and
-// what it said then is reported.
+// KillAfter simulates a crash. It starts the test binary again inside the namespace, with the environment variable set to value.
+// TestMain must detect that variable, print ChildRuns, and run the code under test. After the delay, KillAfter kills the child with
+// SIGKILL.
+// Any further output means that the child ended by itself, which fails the test.
 func (n *Namespace) KillAfter(t testing.TB, variable, value string, after time.Duration) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
@@ -28,9 +29,9 @@ func (n *Namespace) KillAfter(t testing.TB, variable, value string, after time.D
 	}
 	told := bufio.NewReader(out)
 	if line, err := told.ReadString('\n'); line != ChildRuns+"\n" {
-		t.Fatalf("the child told %q, %v", line, err)
+		t.Fatalf("the child printed %q, %v", line, err)
 	}
-	// The moment is what such tests are about.
+	// This sleep is deliberate, because it chooses the moment of the crash.
 	time.Sleep(after)
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)

@@ -16,10 +16,10 @@ import (
 // End is one end of a veth pair: an interface to be made in a namespace.
 type End struct {
 	Namespace *Namespace
-	Interface string // at most 15 bytes, as the kernel has it
+	Interface string // the kernel allows at most 15 bytes
 }
 
-// Veth joins two namespaces by a cable and sets both ends up.
+// Veth connects two namespaces with a veth pair, and sets both ends up.
 func Veth(t testing.TB, a, b End) {
 	t.Helper()
 	attributes := netlink.NewLinkAttrs()
@@ -48,7 +48,7 @@ func NewLAN(t testing.TB) *LAN {
 	t.Helper()
 	l := &LAN{namespace: New(t), ports: map[End]string{}}
 	l.namespace.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1")
-	// A switch does not filter. These settings exist only with the module br_netfilter.
+	// Like a real switch, the bridge must not pass frames to netfilter. These settings exist only if br_netfilter is loaded.
 	for _, tables := range []string{"iptables", "ip6tables", "arptables"} {
 		_ = l.namespace.Do(func() error { return os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+tables, []byte("0"), 0o600) })
 	}
@@ -62,7 +62,7 @@ func NewLAN(t testing.TB) *LAN {
 	return l
 }
 
-// Join gives the namespace an interface on the LAN, up and with the addresses.
+// Join creates an interface in the namespace, connects it to the LAN, sets it up and assigns the addresses.
 func (l *LAN) Join(t testing.TB, n *Namespace, iface string, addresses ...netip.Prefix) {
 	t.Helper()
 	l.mu.Lock()
@@ -79,8 +79,7 @@ func (l *LAN) Join(t testing.TB, n *Namespace, iface string, addresses ...netip.
 	}
 }
 
-// Cut makes the LAN drop all frames from and to the interface, while its carrier stays: nobody is notified.
-// It asserts that the kernel took it.
+// Cut makes the LAN silently drop all frames from and to the interface. The interface keeps its carrier, so the host is not notified.
 func (l *LAN) Cut(t testing.TB, n *Namespace, iface string) {
 	t.Helper()
 	l.setState(t, End{n, iface}, portDisabled)
@@ -121,6 +120,7 @@ const (
 	portForwarding = 3
 )
 
+// setState sets the state of a bridge port, and reads it back to verify that the kernel has applied it.
 func (l *LAN) setState(t testing.TB, e End, state byte) {
 	t.Helper()
 	index := l.namespace.Link(t, l.port(t, e)).Attrs().Index
@@ -138,7 +138,7 @@ func (l *LAN) setState(t testing.TB, e End, state byte) {
 	}
 }
 
-// setPortState is what bridge link set dev PORT state N does.
+// setPortState is the equivalent of `bridge link set dev PORT state N`.
 func setPortState(index int, state byte) error {
 	request := nl.NewNetlinkRequest(unix.RTM_SETLINK, unix.NLM_F_ACK)
 	message := nl.NewIfInfomsg(unix.AF_BRIDGE)

@@ -1,6 +1,6 @@
-// Package netns makes small networks for tests: anonymous network namespaces, veth pairs, a LAN that can
-// be cut, and a switch that loses and delays. Everything is gone when the test ends, also after a crash,
-// because no namespace has a name on disk. Tests alone run it; it touches no network but those it made.
+// Package netns builds small networks for tests: network namespaces, veth pairs, a LAN that can be cut, and a switch that drops and
+// delays frames. The namespaces have no name on disk, so they disappear when the test ends, even after a crash.
+// The package never changes a network that it did not create.
 //
 // A socket belongs to the namespace of the thread that opened it, for ever. So it is enough to open sockets
 // inside [Namespace.Do]; they may be used from any goroutine afterwards.
@@ -43,9 +43,9 @@ type Namespace struct {
 	link   *netlink.Handle
 }
 
-// New makes a namespace with its loopback up. Duplicate address detection is off (net.ipv6.conf.*.dad_transmits
-// and accept_dad are 0), so that IPv6 addresses serve at once; [Namespace.Sysctl] turns it on again before an
-// interface is made. It skips the test as [Require] does, and closes the namespace when the test ends.
+// New creates a namespace with its loopback up, and closes it when the test ends. It skips the test as [Require] does.
+// IPv6 duplicate address detection is off, so that addresses are usable at once. A test that needs it must turn it on with
+// [Namespace.Sysctl] before creating an interface.
 func New(t testing.TB) *Namespace {
 	t.Helper()
 	Require(t)
@@ -70,7 +70,7 @@ func New(t testing.TB) *Namespace {
 	return n
 }
 
-// unshare makes a namespace on a thread that ends with it: the goroutine never unlocks.
+// unshare creates a namespace on a dedicated thread. The goroutine never unlocks that thread, so Go discards it afterwards.
 func unshare() (kernel.NsHandle, error) {
 	type result struct {
 		handle kernel.NsHandle
@@ -114,7 +114,7 @@ func (n *Namespace) Do(f func() error) error {
 	return <-done
 }
 
-// Start starts the process inside the namespace. Ending it is the caller's.
+// Start starts a process inside the namespace. The caller must stop it.
 func (n *Namespace) Start(cmd *exec.Cmd) error { return n.Do(cmd.Start) }
 
 // Dial opens a connection from inside the namespace. The address must not need a DNS lookup.
@@ -220,7 +220,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// Addresses lists the interface's addresses but for link-local ones, in the kernel's order.
+// Addresses lists the interface's addresses, except link-local addresses, in the kernel's order.
 func (n *Namespace) Addresses(t testing.TB, iface string) []netip.Prefix {
 	t.Helper()
 	link := n.Link(t, iface)
@@ -242,13 +242,13 @@ func (n *Namespace) Addresses(t testing.TB, iface string) []netip.Prefix {
 	return prefixes
 }
 
-// HardwareAddr is the interface's own.
+// HardwareAddr returns the MAC address of an interface.
 func (n *Namespace) HardwareAddr(t testing.TB, iface string) net.HardwareAddr {
 	t.Helper()
 	return n.Link(t, iface).Attrs().HardwareAddr
 }
 
-// Neighbour is whom the namespace's neighbour cache (ARP, NDP) names for ip, nil if nobody.
+// Neighbour returns the MAC address that the neighbour cache (ARP or NDP) has for ip, or nil.
 func (n *Namespace) Neighbour(t testing.TB, iface string, ip netip.Addr) net.HardwareAddr {
 	t.Helper()
 	index := n.Link(t, iface).Attrs().Index
@@ -276,9 +276,8 @@ func (n *Namespace) AddRoute(t testing.TB, iface string, dst netip.Prefix, gatew
 	}
 }
 
-// Eventually waits until the condition holds and fails the test after the limit. The kernel notifies nobody
-// when a neighbour entry changes or an address expires, so it asks each millisecond. A condition that runs a command
-// belongs in product.Until, whose pauses grow.
+// Eventually waits until the condition holds, and fails the test after the timeout. It polls every millisecond, because it is meant for
+// kernel state such as neighbour entries. For a condition that runs a command, use product.Until, which backs off.
 func Eventually(t testing.TB, limit time.Duration, what string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(limit); !condition(); {

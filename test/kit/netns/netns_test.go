@@ -18,7 +18,7 @@ var (
 	right6 = netip.MustParsePrefix("2001:db8::2/64")
 )
 
-// exchange sends one datagram from a to b and says whether it came within the limit.
+// datagramArrives sends one UDP datagram to an address of the receiver, and reports whether it arrives within the timeout.
 func exchange(t *testing.T, a, b *netns.Namespace, to netip.Addr, limit time.Duration) bool {
 	t.Helper()
 	var in net.PacketConn

@@ -17,8 +17,7 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// Fault is what happens to the frames that go one way, from one interface to another. The zero value
-// is a good cable.
+// Fault describes how a Switch disturbs the frames from one interface to another. The zero value forwards them unchanged.
 type Fault struct {
 	Cut       bool          // nothing passes
 	Loss      float64       // share of the frames that is lost, 0 to 1
@@ -26,8 +25,8 @@ type Fault struct {
 	Delay     time.Duration // each frame is this late; frames keep their order
 }
 
-// Switch is an Ethernet in the test's own process, made of TAP interfaces. It floods every frame to all
-// interfaces, and does to each direction what [Switch.Set] says. Slower than a [LAN]: for faults only.
+// Switch is an Ethernet switch that runs in the test process, using TAP interfaces. It floods every frame to all interfaces,
+// and applies the faults from [Switch.Set]. It is slower than a [LAN], so use it only to inject faults.
 type Switch struct {
 	mu     sync.Mutex // guards what follows
 	ports  map[End]*port
@@ -48,7 +47,7 @@ func NewSwitch(t testing.TB, seed uint64) *Switch {
 	return s
 }
 
-// Join gives the namespace a TAP interface on the switch, up and with the addresses.
+// Join creates a TAP interface in the namespace, connects it to the switch, sets it up and assigns the addresses.
 func (s *Switch) Join(t testing.TB, n *Namespace, iface string, addresses ...netip.Prefix) {
 	t.Helper()
 	var tap *os.File
@@ -72,7 +71,7 @@ func (s *Switch) Join(t testing.TB, n *Namespace, iface string, addresses ...net
 	s.wait.Go(p.write)
 }
 
-// Set changes what happens to frames from one interface to another, that way alone.
+// Set sets the fault for frames from one interface to another. The opposite direction is not affected.
 func (s *Switch) Set(from, to End, f Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,7 +91,7 @@ func openTAP(iface string) (*os.File, error) {
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
-	// Only now: the poller takes no tun file that has no interface yet.
+	// Wrap the descriptor only after TUNSETIFF, because Go's poller rejects a tun file without an interface.
 	return os.NewFile(uintptr(fd), "tap"), nil
 }
 
@@ -145,7 +144,7 @@ func (s *Switch) close() {
 // port is one interface and the frames that wait for it.
 type port struct {
 	tap    *os.File
-	wake   chan struct{} // capacity 1: one token is enough to look again
+	wake   chan struct{} // wakes the writer; capacity 1, so that several signals merge
 	closed chan struct{}
 
 	mu    sync.Mutex // guards queue and count
@@ -185,7 +184,7 @@ func (p *port) write() {
 	}
 }
 
-// due takes the next frame whose time has come; without one it says how long to wait.
+// due removes and returns the next frame that is due. If there is none, it returns nil and the time to wait.
 func (p *port) due() ([]byte, time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -200,11 +199,11 @@ func (p *port) due() ([]byte, time.Duration) {
 
 type late struct {
 	at     time.Time
-	number uint64 // keeps the order of frames of one instant
+	number uint64 // orders frames that are due at the same time
 	frame  []byte
 }
 
-// frames is a heap by time.
+// frameHeap is a min-heap of frames by their delivery time.
 type frames []late
 
 func (f frames) Len() int { return len(f) }
@@ -216,10 +215,10 @@ func (f frames) Less(i, j int) bool {
 }
 func (f frames) Swap(i, j int) { f[i], f[j] = f[j], f[i] }
 
-// Push is heap.Interface's.
+// Push implements heap.Interface.
 func (f *frames) Push(x any) { *f = append(*f, x.(late)) }
 
-// Pop is heap.Interface's.
+// Pop implements heap.Interface.
 func (f *frames) Pop() any {
 	old := *f
 	last := old[len(old)-1]

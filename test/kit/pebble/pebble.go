@@ -24,9 +24,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-var silent = log.New(io.Discard, "", 0) //nolint:forbidigo,gochecknoglobals // pebble takes no other
+var silent = log.New(io.Discard, "", 0) //nolint:forbidigo,gochecknoglobals // pebble requires a *log.Logger
 
-// Hurry keeps pebble from pausing before each check, and from reusing one. Call it before the tests run.
+// DisableDelays stops pebble from sleeping before each validation and from reusing authorizations, and makes it reject only 1 % of
+// good nonces. Call it before the tests run.
 func Hurry() {
 	for name, value := range map[string]string{"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "1"} {
 		_ = os.Setenv(name, value) // the names are valid
@@ -38,16 +39,17 @@ func SkipChallenges() {
 	_ = os.Setenv("PEBBLE_VA_ALWAYS_VALID", "1") // the name is valid
 }
 
-// CA checks names on the ports 80 and 443.
+// CA is an ACME server. It validates challenges on the ports 80 and 443.
 type CA struct {
 	// Handler may be replaced before Serve.
 	Handler http.Handler
-	// Roots verify what it issues.
+	// Roots has the root certificate of the certificates that the CA issues.
 	Roots *x509.CertPool
 	Store *db.MemoryStore
 }
 
-// New has the profile "short" if lifetime is not 0. It then demands an external account.
+// New creates a CA that resolves names through nameServer. If lifetime is not 0, the CA also offers the certificate profile "short"
+// with that lifetime, and requires external account binding.
 func New(nameServer string, lifetime time.Duration) *CA {
 	c := &CA{Roots: x509.NewCertPool(), Store: db.NewMemoryStore()}
 	profiles := map[string]ca.Profile{"default": {}}
@@ -79,7 +81,8 @@ func oneAtATime(pebble http.Handler) http.Handler {
 	})
 }
 
-// Serve returns the values of acme.ca and of the file acme.caFile.
+// Serve serves the CA over HTTPS. It returns the directory URL, for headgate's setting acme.ca, and the root of the server's
+// TLS certificate, for acme.caFile.
 func (c *CA) Serve(t testing.TB, l net.Listener) (directory string, rootPEM []byte) {
 	t.Helper()
 	host, _, err := net.SplitHostPort(l.Addr().String())
@@ -95,8 +98,7 @@ func (c *CA) Serve(t testing.TB, l net.Listener) (directory string, rootPEM []by
 	return server.URL + wfe.DirectoryPath, product.CertificatePEM(root)
 }
 
-// ServeNames starts pebble's challenge server as a name server in which every name leads to one IPv4 address. Through the
-// result, a test can add further records.
+// ServeNames starts a DNS server on nameServer that resolves every name to defaultIPv4. A test can add records through the result.
 func ServeNames(t *testing.T, nameServer, leadsTo string) *challtestsrv.ChallSrv {
 	t.Helper()
 	server, err := challtestsrv.New(challtestsrv.Config{DNSAddrs: []string{nameServer}, Log: silent})

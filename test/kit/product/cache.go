@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// LookAt makes the result of the running test depend on what the binary is built from, and on the folders of the
-// repository that are named besides: before go test takes a result from its cache it looks at the files that the test
-// opened or asked for, and it does not see those of a go build that the test starts. It must be called within a test:
-// what TestMain does before m.Run is not noted.
+// DependOnSources makes `go test` discard the test's cached result when headgate's sources, or the given folders, change.
+//
+// The test cache tracks only the files that the test process itself opens or stats, so it misses the inputs of a `go build` subprocess.
+// This function stats them all. Call it within a test, because file accesses in TestMain before m.Run are not tracked.
 func LookAt(tb testing.TB, folders ...string) {
 	tb.Helper()
 	root, err := root()
@@ -29,7 +29,7 @@ func LookAt(tb testing.TB, folders ...string) {
 	}
 }
 
-// root is the nearest folder, from the test's own upwards, with a go.mod.
+// moduleRoot returns the nearest folder with a go.mod, searching upwards from the working directory.
 func root() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -47,7 +47,7 @@ func root() (string, error) {
 	}
 }
 
-// look asks for every file of a tree, and lists every folder.
+// statTree stats every file and lists every folder below path.
 func look(path string) error {
 	return filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {

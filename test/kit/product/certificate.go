@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// Issue makes a certificate for hosts. Without hosts it is an authority, and without an issuer it signs itself.
+// Issue creates a test certificate for the hosts. Without hosts it is a CA certificate, and with a nil issuer it is self-signed.
 func Issue(tb testing.TB, issuer *tls.Certificate, commonName string, hosts ...string) *tls.Certificate {
 	tb.Helper()
 	return Sign(tb, issuer, nil, &x509.Certificate{Subject: pkix.Name{CommonName: commonName}, DNSNames: hosts, IsCA: len(hosts) == 0})
 }
 
-// Sign is Issue for any template. A nil key means a new ECDSA key. A template without times is valid for a year.
+// Sign is like Issue, but takes a template. A nil key means a new ECDSA key. A template without times is valid for a year.
 func Sign(tb testing.TB, issuer *tls.Certificate, key crypto.Signer, template *x509.Certificate) *tls.Certificate {
 	tb.Helper()
 	var err error
@@ -60,7 +60,7 @@ func CertificatePEM(certificates ...*tls.Certificate) (text []byte) {
 func KeyDER(c *tls.Certificate) []byte {
 	der, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
 	if err != nil {
-		panic(err) // Sign has signed with this type of key
+		panic(err) // unreachable for the key types that Sign accepts
 	}
 	return der
 }

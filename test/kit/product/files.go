@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// PublicDir is a folder of the test that nginx's workers, who are another user, can reach. Its path is short enough for unix
-// sockets, whatever the name of the test.
+// PublicDir returns a temporary folder that nginx's workers can access, although they run as another user.
+// Unlike t.TempDir, its path does not contain the test's name, so it is short enough for Unix sockets.
 func PublicDir(tb testing.TB) string {
 	tb.Helper()
 	dir, err := os.MkdirTemp("", "headgate-") //nolint:usetesting // see above
@@ -17,7 +17,7 @@ func PublicDir(tb testing.TB) string {
 	return dir
 }
 
-// Replace writes a file as an editor does: whole, and by a rename.
+// Replace writes a file atomically, by renaming a temporary file.
 func Replace(tb testing.TB, path, text string) {
 	tb.Helper()
 	next := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".next")

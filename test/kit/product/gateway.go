@@ -14,31 +14,31 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// Gateway is one daemon with the proxy that it keeps, on addresses of its own, over a folder of manifests. Methods that wait take
-// the test that is to fail, which may be a subtest.
+// Gateway is a headgate daemon under test, together with the nginx (proxy) that it manages. It listens on its own ports, and reads
+// its objects from a folder of manifests. Methods that wait take the test to fail, which may be a subtest.
 type Gateway struct {
-	Dir         string // all its files
-	Manifests   string // the folder that it reads; empty at first
+	Dir         string // the temporary folder with all files of the gateway
+	Manifests   string // the folder of manifests; empty at first
 	RuntimeDir  string
 	StateDir    string
 	Config      string // headgate.yaml
 	HTTP, HTTPS string // "127.0.0.1:port"
-	Metrics     string // likewise
+	Metrics     string // "127.0.0.1:port"
 
-	// Binary and Env are those of the daemon and of commands. A test may change them before Start.
+	// Binary and Env are used to run the daemon and all commands. A test may change them before Start.
 	Binary string
 	Env    []string
-	// ProxyIsKilled stops the search for complaints in the proxy's error log, where each killed worker leaves an alert.
+	// ProxyIsKilled skips the final check of nginx's error log. Set it if the test kills workers, because nginx logs an alert for each.
 	ProxyIsKilled bool
 
 	Cmd *exec.Cmd // the daemon; nil while none runs
-	Log *Log      // what all its daemons have written
+	Log *Log      // the daemon's output, across restarts
 
 	tb testing.TB
 }
 
-// NewGateway writes the configuration, as Configure does. Nothing runs yet. At the end of the test the daemon is stopped, and
-// judged as by Run.
+// NewGateway writes the configuration, as Configure does, but starts nothing. When the test ends, it stops the daemon,
+// and fails the test if the logs show a crash or another serious error.
 func NewGateway(tb testing.TB, settings string) *Gateway {
 	tb.Helper()
 	LookAt(tb)
@@ -72,10 +72,10 @@ func (g *Gateway) Scrape(ctx context.Context, header ...string) httpclient.Respo
 	return httpclient.Client{Gzip: true}.Get(ctx, "http://"+g.Metrics+"/metrics", header...)
 }
 
-// Path returns that of a file below Dir.
+// Path returns the path of a file in Dir.
 func (g *Gateway) Path(name string) string { return filepath.Join(g.Dir, name) }
 
-// Configure writes a small configuration. settings are top-level keys in YAML, which replace those of the same name.
+// Configure writes headgate.yaml with test defaults. settings are top-level YAML keys, which replace the defaults of the same name.
 func (g *Gateway) Configure(settings string) {
 	g.tb.Helper()
 	var text strings.Builder
@@ -157,14 +157,14 @@ func (g *Gateway) Status(tb testing.TB) admin.Status {
 	return g.Await(tb, "the daemon answers", func(admin.Status) bool { return true })
 }
 
-// Await returns the first status for which holds is true.
+// Await polls the daemon's status until the condition holds, and returns that status. what describes the wait in a failure message.
 func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) bool) admin.Status {
 	tb.Helper()
 	return g.await(tb, what, admin.Ask, holds)
 }
 
-// Settle waits until all that was written before is in force in every worker, by the barrier of `headgate status --wait`. Unlike
-// that command it accepts a degraded status, which many tests cause on purpose, and waits for no VIP process that is not running.
+// Settle waits until every nginx worker serves all changes that were written before, like `headgate status --wait`. Unlike that command,
+// it accepts a degraded status, which many tests cause on purpose. It also does not wait for a VIP process that is not running.
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
 	once := func(ctx context.Context, runtimeDir string) (admin.Status, error) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Install puts the command `headgate` into a folder, for scripts that call it hundreds of times. TestMain must have asked for
-// RacedHeadgate.
+// Install puts the command `headgate` into a folder, for scripts that call it hundreds of times.
+// TestMain must have passed RacedHeadgate to Isolate.
 //
 // Under `go test -race`, only the commands that keep running or work concurrently get the race detector. It adds more than half a second
 // to the start of each process, and the packages behind the other commands are tested with it on their own.

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// Log is what a process writes while a test reads it. The zero value is empty and ready.
+// Log collects the output of a process, and can be read while the process is writing. The zero value is ready to use.
 type Log struct {
 	mu   sync.Mutex // guards text
 	text bytes.Buffer
@@ -21,17 +21,17 @@ func (l *Log) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
-// String gives all of it so far.
+// String returns the output so far.
 func (l *Log) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
 }
 
-// tail returns as much of a log as a failed test prints.
+// tail returns the end of a log, for the output of a failed test.
 func tail(text string) string { return text[max(0, len(text)-16_000):] }
 
-// Complaints gives the lines of ErrorLogs that neither a request nor an object may cause.
+// SeriousErrors returns the lines of ErrorLogs that indicate a bug, such as alerts and Lua errors. No input may ever cause them.
 func Complaints(dir string) string {
 	var bad strings.Builder
 	for line := range strings.Lines(ErrorLogs(dir)) {
@@ -42,16 +42,16 @@ func Complaints(dir string) string {
 	return bad.String()
 }
 
-// ErrorLogs gives all that proxies with their files below dir have reported so far.
+// ErrorLogs returns the contents of all nginx error logs below dir.
 func ErrorLogs(dir string) string {
 	var all strings.Builder
 	_ = filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || !strings.Contains(entry.Name(), "error") || filepath.Ext(path) == ".lua" {
-			return nil //nolint:nilerr // likewise for a folder
+			return nil //nolint:nilerr // a folder may disappear while nginx stops
 		}
 		text, err := os.ReadFile(path) //nolint:gosec // the test's own folder
 		if err != nil {
-			return nil //nolint:nilerr // a log that vanishes with the proxy has nothing to say
+			return nil //nolint:nilerr // a log may disappear while nginx stops
 		}
 		all.Write(text)
 		return nil
@@ -60,11 +60,11 @@ func ErrorLogs(dir string) string {
 }
 
 func complains(line string) bool {
-	// nginx's word for a handshake that OpenSSL refused for a reason that nginx has no name for.
+	// nginx logs a failed TLS handshake as critical if it does not know OpenSSL's error code, even if the client caused it.
 	if strings.Contains(line, "[crit]") && strings.Contains(line, "SSL_do_handshake() failed") {
 		return false
 	}
-	// A master that stops removes its sockets, which a worker in the middle of its self-test (spare_try.lua) learns only afterwards.
+	// A stopping nginx master removes its sockets, which can interrupt a worker's startup self-test (spare_try.lua).
 	if strings.Contains(line, "/retry.sock failed (2: ") {
 		return false
 	}

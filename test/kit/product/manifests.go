@@ -27,7 +27,7 @@ func RawTLSSecret(name string, chain, key []byte) string {
 		name, encode(chain), encode(key))
 }
 
-// Service is a Service with one port and no selector. Only Name is required.
+// Service describes a Kubernetes Service with one port and no selector. Only Name is required.
 type Service struct {
 	Name, Namespace string
 	Port            int    // 0 means 80

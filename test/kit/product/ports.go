@@ -9,17 +9,17 @@ import (
 	"testing"
 )
 
-// The ports of FreeAddress lie below those that the kernel gives to clients (net.ipv4.ip_local_port_range), which one of them
-// would take before whoever was given the address listens on it, and above the fixed ones of the quickstart.
+// FreeAddress uses the ports 20000 to 31999. They are below the kernel's ephemeral range (net.ipv4.ip_local_port_range), so no outgoing
+// connection can take a port before the test listens on it. They are also above the fixed ports of the quickstart guide.
 const firstPort, ports = 20_000, 12_000
 
-// FreeAddress gives an address of loopback whose port is free. Until the test ends no other call gets it, in any process.
+// FreeAddress returns a loopback address with a free port. The port is reserved until the test ends, even against other test processes.
 func FreeAddress(tb testing.TB) string {
 	tb.Helper()
 	for {
 		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(ports))) //nolint:gosec // not a secret
 
-		// An abstract socket is a lock within the network namespace, and ends with its process.
+		// An abstract Unix socket serves as the lock. It is unique within the network namespace, and is released when the process exits.
 		lock, err := net.Listen("unix", "@headgate-test-"+address) //nolint:noctx // returns at once
 		if err == nil {
 			tb.Cleanup(func() { _ = lock.Close() })
@@ -35,7 +35,7 @@ func FreeAddress(tb testing.TB) string {
 }
 
 func tryListen(address string) error {
-	// A child that is forked meanwhile would keep the port until its exec.
+	// Block forks for a moment. A forked child would inherit the socket, and would keep the port busy until its exec.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	l, err := net.Listen("tcp", address) //nolint:noctx // returns at once

@@ -12,9 +12,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Run starts a daemon or a proxy whose files lie below dir, and gives what it writes. At the end of the test it is stopped
-// as systemd does it; the test fails when it does not stop cleanly, or when it or its proxy logged what neither a request
-// nor an object may cause.
+// Run starts a daemon or an nginx whose files are below dir, and returns its output. When the test ends, the process gets SIGTERM.
+// The test fails if the process does not exit cleanly, or if the logs show a crash or another serious error.
 func Run(tb testing.TB, cmd *exec.Cmd, dir string) *Log {
 	tb.Helper()
 	return RunWith(tb, (*exec.Cmd).Start, cmd, dir)
@@ -27,7 +26,7 @@ func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir stri
 	return log
 }
 
-// RunUntilStopped is RunWith for a process that the test may stop before its end.
+// RunUntilStopped is like RunWith, but also returns a function that stops the process early.
 func RunUntilStopped(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir string) (log *Log, stop func()) {
 	tb.Helper()
 	log = &Log{}
@@ -57,7 +56,7 @@ func end(tb testing.TB, cmd *exec.Cmd) {
 func judgeProxy(tb testing.TB, dir string) {
 	tb.Helper()
 	if lines := Complaints(dir); lines != "" {
-		tb.Errorf("the proxy's error log holds what no input may cause:\n%s", tail(lines))
+		tb.Errorf("the proxy's error log has serious errors:\n%s", tail(lines))
 	}
 }
 

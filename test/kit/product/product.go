@@ -16,7 +16,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// These are programs for Isolate. Any other name is that of a folder in test/programs with a build.sh.
+// The names of the headgate binary for Isolate. Any other name refers to a folder in test/programs that has a build.sh.
 const (
 	// Headgate is the binary as it is shipped, or the one that HEADGATE_TEST_BINARY names.
 	Headgate = "headgate"
@@ -26,14 +26,14 @@ const (
 
 const binaryVariable = "HEADGATE_TEST_BINARY"
 
-// Binary returns the path of headgate. TestMain must have asked for it.
+// Binary returns the path of headgate. TestMain must have built it through Isolate or Main.
 func Binary() string { return os.Getenv(binaryVariable) }
 
 // Use sets Binary, for a program that has no TestMain.
 func Use(path string) error { return os.Setenv(binaryVariable, path) }
 
-// Isolate is for TestMain, and returns its exit code. It builds the programs while modules can still be fetched, and then calls
-// run as [netns.Isolate] does.
+// Isolate builds the programs while the network is still available, and then runs the tests in a new network namespace
+// (see [netns.Isolate]). Call it from TestMain; it returns the exit code.
 func Isolate(run func() int, programs ...string) int {
 	if netns.Inside() {
 		return run()
@@ -41,7 +41,8 @@ func Isolate(run func() int, programs ...string) int {
 	return with(programs, func() int { return netns.Isolate(run) })
 }
 
-// Main is TestMain for tests that make their own networks or need that of the machine. It sets path to Binary, and does not return.
+// Main builds headgate, stores its location in *path, runs the tests and exits. Unlike Isolate, it stays in the host's network,
+// which suits tests that need that network or that create their own namespaces.
 func Main(m *testing.M, path *string) {
 	os.Exit(with([]string{Headgate}, func() int {
 		*path = Binary()
@@ -70,7 +71,7 @@ func with(programs []string, run func() int) int {
 	return run()
 }
 
-// provide builds a program if need be. If it is headgate, it is built at path.
+// ensureProgram builds a program if necessary. path is used only for headgate itself.
 func provide(name, path string) (err error) {
 	switch {
 	case name != Headgate && name != RacedHeadgate:
@@ -84,12 +85,12 @@ func provide(name, path string) (err error) {
 		path = Binary()
 	}
 	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" {
-		err = errors.Join(err, os.Setenv("HEADGATE_PROXY_BINARY", proxy)) // proxy.binary of every configuration
+		err = errors.Join(err, os.Setenv("HEADGATE_PROXY_BINARY", proxy)) // overrides proxy.binary in every configuration
 	}
 	return errors.Join(err, os.Setenv(binaryVariable, path))
 }
 
-// Build builds the binary with the flags of `make build`: tests run what is shipped, and nothing is compiled a second time.
+// Build builds headgate with the flags of `make build`, so that tests run the shipped binary and reuse the build cache.
 func Build(path string) error { return GoBuild(path, "headgate/cmd/headgate") }
 
 // GoBuild builds a program of this module at path, with the settings that all make targets share.

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Proxy is the nginx under test: the one that HEADGATE_TEST_PROXY names, or Debian's.
+// Proxy returns the path of the nginx under test: HEADGATE_TEST_PROXY, or else Debian's nginx.
 func Proxy() string { return cmp.Or(os.Getenv("HEADGATE_TEST_PROXY"), "/usr/sbin/nginx") }
 
 // ProxyVariables are the environment variables that make headgate use the proxy under test. Without HEADGATE_TEST_PROXY
@@ -19,7 +19,7 @@ func ProxyVariables() []string {
 	return []string{"HEADGATE_PROXY_BINARY=" + Proxy()}
 }
 
-// Environment is that of the test, with ProxyVariables as the only variables that configure headgate.
+// Environment returns the test's environment without any HEADGATE_* variables, except for ProxyVariables.
 func Environment() []string {
 	others := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "HEADGATE_") })
 	return append(others, ProxyVariables()...)
