@@ -11,17 +11,21 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts Kong's consumers and the plugins key-auth, basic-auth, acl and ip-restriction into a rule's EdgePolicy (r.spec).
+// Reading a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close
+// also makes the affected routes fail closed.
+//
 // consumer is a KongConsumer with its credentials.
 type consumer struct {
 	*framework.Object
-	// name is its username, unless that cannot be the key of a Secret.
+	// name is the username, or "NAMESPACE_NAME" if the username is not usable as a key of a Secret.
 	name    string
-	keys    []framework.Value
+	keys    []framework.Value // API keys
 	groups  []string
-	signers []signer
-	// lost are the Secrets of the jwt credentials that cannot be used.
+	signers []signer // JWT credentials
+	// lost names the Secrets of the JWT credentials that headgate cannot use.
 	lost []string
-	// logins are lines of htpasswd. alias is set if one has another name than the consumer.
+	// logins are htpasswd lines. hasAlias is set if a login's user name differs from the consumer's name.
 	logins []framework.Value
 	alias  bool
 }
@@ -30,7 +34,7 @@ const usernameHeader = "X-Consumer-Username"
 
 var secretKey = regexp.MustCompile(`^\w[-.\w]{0,200}$`)
 
-// consumersOf reads those of a class. Kong ignores all others.
+// consumersOf returns the consumers of an ingress class. A Kong installation ignores the consumers of other classes.
 func (c *converter) consumersOf(class string) []*consumer {
 	if all, known := c.consumers[class]; known {
 		return all
@@ -49,7 +53,8 @@ func (c *converter) consumersOf(class string) []*consumer {
 			o.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
 		}
 		for _, field := range o.Key("credentials").Items() {
-			if !c.readCredential(user, field) { // it may name a group that is denied
+			// Drop the whole consumer, because the unreadable credential may put it into a denied group.
+			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				o.Key("credentials").Use()
 				user.keys = nil
@@ -64,7 +69,8 @@ func (c *converter) consumersOf(class string) []*consumer {
 	return all
 }
 
-// readCredential reports whether the Secret is usable. The type decides, because the key of a jwt credential is public.
+// readCredential adds a credential to a consumer, and reports whether its Secret is usable. It goes by the credential's type, not by
+// its fields: a JWT credential also has a field "key", but that is public and must not become an API key.
 func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	secret := field.Text()
 	data, known := c.SecretData(user.Namespace, secret)
@@ -92,7 +98,7 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	}
 }
 
-// admits applies the rule's acl, if it has one.
+// admits reports whether the rule's acl plugin allows a consumer. Without that plugin, all consumers are allowed.
 func (r *rule) admits(user *consumer) bool {
 	if r.plugins[acl] == nil {
 		return true
@@ -104,9 +110,9 @@ func (r *rule) admits(user *consumer) bool {
 	return !slices.ContainsFunc(deny, member) && (slices.ContainsFunc(allow, member) || allow == nil && deny != nil)
 }
 
-// admitGroups only checks the plugin. Those that authenticate apply it.
+// admitGroups only validates the acl plugin. The converters of the authentication plugins apply it.
 func (r *rule) admitGroups(config framework.Field) {
-	r.admits(&consumer{})
+	r.admits(&consumer{}) // marks allow and deny as read
 	if hide := config.Key("hide_groups_header"); !hide.Bool() {
 		hide.Differs("backends do not get X-Consumer-Groups")
 	}
@@ -115,12 +121,12 @@ func (r *rule) admitGroups(config framework.Field) {
 	}
 }
 
-// methods counts the plugins that find the consumer.
+// methods counts the rule's authentication plugins.
 func (r *rule) methods() int {
 	return len(slices.DeleteFunc([]string{keyAuth, basicAuth, jwt}, func(kind string) bool { return r.plugins[kind] == nil }))
 }
 
-// consumersWith returns those that have a credential for the rule's method, and applies their own plugins.
+// consumersWith returns the consumers that have a certain type of credential, and converts their own plugins.
 func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) {
 	if r.class == "" {
 		r.close(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time", strings.Join(r.classes, ", "))
@@ -139,7 +145,8 @@ func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) 
 	return all
 }
 
-// readPreflight needs no conversion beside cors, whose filter answers preflights before any check.
+// readPreflight reports run_on_preflight: false as a difference. With the cors plugin there is no difference, because the CORS filter
+// responds to preflights before any authentication.
 func (r *rule) readPreflight(config framework.Field) {
 	if field := config.Key("run_on_preflight"); field.Exists() && !field.Bool() && r.plugins["cors"] == nil {
 		field.Differs("requests with the method OPTIONS need credentials, too; write except in the EdgePolicy")
@@ -188,7 +195,8 @@ func (r *rule) askKey(config framework.Field) {
 	}
 }
 
-// askPassword puts only those users into the Secret whom the acl admits, because their names are values of Secrets.
+// askPassword converts basic-auth. The generated Secret has only the users that the acl allows. An allow rule cannot be used, because
+// it would reveal user names that come from Secrets.
 func (r *rule) askPassword(config framework.Field) {
 	var logins []framework.Value
 	alias := false
@@ -232,7 +240,8 @@ func (r *rule) consumerClaim() string {
 	return "sub"
 }
 
-// identifies closes the rule unless it has one way to admit somebody. Backends trust Kong's headers, so no client may send them.
+// identifies reports whether the rule has exactly one authentication plugin and at least one allowed consumer. Otherwise the rule
+// fails closed. It also removes Kong's identity headers from requests, because backends trust them.
 func (r *rule) identifies(admitted int) bool {
 	switch {
 	case r.class == "": // it is closed
@@ -242,7 +251,7 @@ func (r *rule) identifies(admitted int) bool {
 		r.close(r.at, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster", r.class)
 	default:
 		for name := range strings.FieldsSeq("X-Consumer-ID X-Consumer-Custom-ID X-Consumer-Groups X-Credential-Identifier X-Anonymous-Consumer X-Authenticated-Groups") {
-			if name != "X-Credential-Identifier" || r.plugins[jwt] == nil { // forward sets it
+			if name != "X-Credential-Identifier" || r.plugins[jwt] == nil { // with jwt, the policy sets this header itself
 				framework.SetHeader(r.RequestHeaders(), name, "")
 			}
 		}
@@ -252,7 +261,8 @@ func (r *rule) identifies(admitted int) bool {
 	return false
 }
 
-// applyOwnPlugins takes those of a consumer. One that a route or a Service names, too, holds only there.
+// applyOwnPlugins converts the plugins that are attached to a consumer. If a plugin is also attached to some routes or Services, Kong
+// applies it only on those.
 func (r *rule) applyOwnPlugins(user *consumer) {
 	field := user.Annotation(prefix + "plugins")
 	for _, o := range r.pluginsOf(user.Object) {

@@ -8,7 +8,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// guardGateways makes gateway-wide checks of the load balancer's source ranges, and of the global plugins that may refuse clients.
+// guardGateways records the access checks that Kong applies to all routes: the load balancer's source ranges and the global plugins.
+// Routes that are added after the migration need these checks too. A Check without a Policy is one that cannot be put on the Gateway.
 func (c *converter) guardGateways(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
 		class := cmp.Or(cmp.Or(c.classes...), usualClass)
@@ -22,10 +23,10 @@ func (c *converter) guardGateways(rules []*rule) {
 	}
 }
 
-// guardByPlugins converts the global plugins once more, for a route that does not exist yet. The rules of the input keep their own
-// policies, which combine these plugins with those of the route, such as a global key-auth with the route's acl.
+// guardByPlugins converts the global plugins for a placeholder route, which stands for any future route. The existing rules keep their
+// own policies, because those combine global and route plugins, such as a global key-auth with the route's acl.
 func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
-	// The findings on the later route itself are not reported, because this object is not in the input.
+	// Findings about the placeholder are not reported, because it is not part of the input.
 	source := framework.NewObject("", framework.Map{}, "")
 	later := &rule{
 		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(in.Scope.Classes...), at: source.Field,
@@ -37,11 +38,12 @@ func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
 	}
 	later.choose(later.at, global)
 	later.applyPlugins()
+	// a plugin could not be converted
 	if at := slices.IndexFunc(global, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
 		in.Guard(&framework.Check{From: global[at].Field})
 		return
 	}
-	// A redirect is a filter, and a route's own respond would replace that of its Gateway.
+	// These cannot be enforced on a Gateway: a redirect is a filter of a rule, and a route's own `respond` would override the Gateway's.
 	if source.Closes() || later.plugins["redirect"] != nil || later.spec["respond"] != nil {
 		in.Guard(&framework.Check{From: global[0].Field})
 		return
@@ -51,9 +53,10 @@ func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
 		return
 	}
 	check := &framework.Check{From: global[0].Field}
-	for _, o := range global { // each call returns the same policy, and ties the findings on one more plugin to it
+	for _, o := range global { // Every call returns the same policy, and links one more plugin to it.
 		check.Policy = c.PolicyIn("", o.Field, "kong-global", later.spec)
 	}
+	// List the existing rules whose own policies already contain all these plugins.
 	for _, r := range rules {
 		replaced := func(kind string) bool { return r.plugins[kind] != later.plugins[kind] }
 		if !slices.ContainsFunc(slices.Collect(maps.Keys(later.plugins)), replaced) {

@@ -11,15 +11,18 @@ import (
 	"headgate/migrate/report"
 )
 
-// guardingDirective finds the settings that put a directive into nginx.conf which may refuse clients of the proxy.
+// This file reads the settings of Kong installations from their workloads and Helm values. Field.Differs adds a warning to the
+// migration report. CloseAll makes all routes fail closed, and is used for a global access restriction that cannot be converted.
+//
+// guardingDirective matches the settings that inject an nginx directive which may reject clients.
 var guardingDirective = regexp.MustCompile(`^nginx_(http|proxy|location|stream|sproxy)_(include|allow|deny|return|auth_|ssl_verify_client|.*_by_lua)`)
 
-// harmlessSetting matches the settings of kong.conf that are converted, or that do not decide who is admitted.
+// harmlessSetting matches the settings of kong.conf that are converted, or that cannot restrict access.
 var harmlessSetting = regexp.MustCompile(`^(trusted_ips$|real_ip_|database$|pg_|cluster_|admin_|portal|vitals|tracing_|dns_|lua_|` +
 	`license_|konnect_|upstream_keepalive|nginx_(worker|daemon|main_worker|events)|worker_|mem_cache|prefix$|role$|port_maps$|plugins$|` +
 	`headers$|router_flavor$|anonymous_reports$|kic$|password$|ssl_cert)|_(listen|log)$|log_level$|buffer|timeout`)
 
-// harmlessOption is the same for the options of the controller, by the names of its flags.
+// harmlessOption matches the controller's flags that cannot restrict access.
 var harmlessOption = regexp.MustCompile(`^(kong-admin|admission-webhook|election-|publish-|log-|konnect-|gateway-discovery|` +
 	`gateway-api-controller-name|metrics-|health-|update-status|proxy-(sync|timeout)|apiserver-|dump-|` +
 	`(feature-gates|anonymous-reports|profiling|sync-period|kubeconfig)$)`)
@@ -48,7 +51,8 @@ func (c *converter) readControllers() {
 	}
 	for _, values := range c.Values() {
 		controller := values.Key("ingressController")
-		if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() { // the chart "ingress"
+		// the Helm chart "ingress" nests the values
+		if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
 			controller = wrapped
 		}
 		options := framework.Flags(controller.Key("args"))
@@ -75,7 +79,7 @@ func (c *converter) addController(from framework.Field, options framework.Settin
 	c.ListUnknown(from, options, harmlessOption)
 }
 
-// readInstallations looks for what restricts all routes, in the pods of the proxy and in the values of its chart.
+// readInstallations looks for restrictions that apply to all routes, in the proxy's pods and in its Helm values.
 func (c *converter) readInstallations() {
 	for _, o := range append(c.Objects("Deployment"), c.Objects("DaemonSet")...) {
 		pod := o.Get("spec.template")
@@ -94,7 +98,7 @@ func (c *converter) readInstallations() {
 			}
 		}
 	}
-	if c.Runs() {
+	if c.Runs() { // the running workloads are known, so the Helm values are not needed
 		return
 	}
 	for _, values := range c.Values() {
@@ -115,7 +119,8 @@ func (c *converter) readInstallations() {
 	}
 }
 
-// readSettings takes those of kong.conf. One whose value comes from elsewhere is there without a text.
+// readSettings converts the settings of kong.conf. A setting that is read from elsewhere, as with valueFrom, is present with an empty
+// value.
 func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
 	rest := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -143,7 +148,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 	c.trustsProxy = true
 }
 
-// readSourceRanges takes the proxy's Service, or the values that describe it.
+// readSourceRanges converts loadBalancerSourceRanges of the proxy's Service, or of its Helm values, into a policy.
 func (c *converter) readSourceRanges(service framework.Field) {
 	for _, ranges := range framework.SourceRangesIn(service) {
 		if c.trustsProxy || len(c.sourceRanges) > 0 {

@@ -1,4 +1,6 @@
-// Package kong converts the plugins, consumers and annotations of the Kong Ingress Controller. It does no I/O.
+// Package kong converts the plugins, consumers and annotations of the Kong Ingress Controller into Gateway API objects and
+// EdgePolicies, for `headgate migrate kong`. A route whose access control cannot be converted is "closed": it rejects all requests
+// until somebody fixes it. The package does no I/O.
 package kong
 
 import (
@@ -18,12 +20,12 @@ const (
 
 	kindPlugin, kindClusterPlugin, kindConsumer, kindGroup = "KongPlugin", "KongClusterPlugin", "KongConsumer", "KongConsumerGroup"
 
-	// Kong reads these annotations only on routes, and those only on Services.
+	// Kong reads routeAnnotations only on Ingresses and routes, and serviceAnnotations only on Services.
 	routeAnnotations   = "strip-path preserve-host protocols https-redirect-status-code methods snis host-aliases regex-priority regex-prefix rewrite request-buffering"
 	serviceAnnotations = "path protocol host-header client-cert connect-timeout read-timeout write-timeout retries upstream-policy"
 )
 
-// Product describes the controller.
+// Product tells the migration framework how to recognize and convert Kong.
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Kong", Command: "kong",
@@ -44,20 +46,21 @@ func Product() framework.Product {
 	}
 }
 
-// converter is the work on all installations of Kong.
+// converter holds the state while all Kong installations of the input are converted.
 type converter struct {
 	*framework.Conversion
-	// attached has the plugins that a route or its Service names, by class.
+	// attached lists, for each ingress class, the plugins that any route or Service references.
 	attached map[string][]*framework.Object
-	// consumers are by class, and are read when a route needs them.
+	// consumers caches the consumers of each ingress class.
 	consumers map[string][]*consumer
-	// counters has the first route for each limit, by the plugin and the Service that names it.
+	// counters maps each rate limit counter (a plugin, and the Service that references it) to the first route that uses it.
 	counters map[[2]*framework.Object]*framework.Object
-	// classes are those of the installations, as far as the input shows them.
+	// classes lists the ingress classes of the installations.
 	classes []string
-	// sourceRanges is the policy for the load balancer's list, if it has one.
+	// sourceRanges holds the policy for loadBalancerSourceRanges, if there is one.
 	sourceRanges []*framework.Policy
-	// With trustsProxy, headgate learns the addresses of clients from a proxy, as Kong does. With seesOnlyProxy, only Kong does.
+	// Kong may get client IPs from a proxy in front of it. trustsProxy means that this setting was converted. seesOnlyProxy means that it
+	// was not, so headgate would see the proxy's IP.
 	trustsProxy, seesOnlyProxy bool
 }
 
@@ -66,7 +69,8 @@ func convert(conversion *framework.Conversion) {
 		Conversion: conversion, attached: map[string][]*framework.Object{}, consumers: map[string][]*consumer{}, counters: map[[2]*framework.Object]*framework.Object{},
 	}
 	for _, g := range c.Gateways() {
-		for _, name := range []string{"gateway-unmanaged", "publish-service"} { // the controller's own records
+		// the controller writes these itself, so they need no conversion
+		for _, name := range []string{"gateway-unmanaged", "publish-service"} {
 			g.Source.Annotation(prefix + name).AcceptText()
 		}
 	}
@@ -94,7 +98,7 @@ func convert(conversion *framework.Conversion) {
 	c.guardGateways(rules)
 }
 
-// findClasses goes by the IngressClasses, else by the Ingresses, else by the consumers.
+// findClasses collects Kong's ingress classes from the IngressClass objects, or else from the Ingresses, or else from the consumers.
 func (c *converter) findClasses() {
 	for _, o := range c.Objects("IngressClass") {
 		if strings.Contains(peek(o.Get("spec.controller")), prefix) {
@@ -113,7 +117,8 @@ func (c *converter) findClasses() {
 	}
 }
 
-// classOf gives "" for a route that names none of several classes. Those of Gateway API never do.
+// classOf returns a route's ingress class. It returns "" if there are several classes and the route names none, as with any Gateway
+// API route.
 func (c *converter) classOf(r *framework.Route) string {
 	if own := framework.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
 		return own
@@ -121,7 +126,7 @@ func (c *converter) classOf(r *framework.Route) string {
 	return cmp.Or(cmp.Or(c.classes...), usualClass)
 }
 
-// prepare converts what holds for a whole route. Each class gets a Gateway of its own, because one of them may be private.
+// prepare converts the settings that apply to a whole route. Each class gets its own Gateway, because one of them may be private.
 func (c *converter) prepare(r *framework.Route) {
 	class, label := c.classOf(r), ""
 	if len(c.classes) > 1 && class != usualClass {
@@ -143,9 +148,9 @@ func (c *converter) prepare(r *framework.Route) {
 	}
 }
 
-// noteIgnored takes the annotations that Kong does not read on an object of this kind.
+// noteIgnored reports the listed annotations as skipped, because Kong does not read them on this kind of object.
 func noteIgnored(o *framework.Object, names string) {
-	o.Annotation(prefix + "tags").Use() // they label the entities of the admin API
+	o.Annotation(prefix + "tags").Use() // tags only label entities in Kong's admin API
 	for name := range strings.FieldsSeq(names) {
 		if field := o.Annotation(prefix + name); field.Exists() {
 			field.Note("Kong ignores it on this kind of object, so it is left out")
@@ -156,6 +161,7 @@ func noteIgnored(o *framework.Object, names string) {
 // list splits an annotation at its commas.
 func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
+// table returns the rows of the manual's table of conversions.
 func table() []framework.Row {
 	return []framework.Row{
 		{From: "`plugins` on Ingresses, routes and Services; `ExtensionRef` filters; global KongClusterPlugins", To: "an EdgePolicy and filters for each rule", Note: "Of each type the most specific plugin counts. One that is missing or unknown, that Kong may not load, or that has `configFrom`, `configPatches` or `ordering` closes"},

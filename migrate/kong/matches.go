@@ -12,21 +12,23 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file reproduces Kong's matching of paths, methods, headers and hosts with Gateway API matches. Field.Close reports a match that
+// cannot be converted, and makes its rule fail closed.
 var (
-	// patternSyntax leaves out the dot, which people mean as itself.
+	// patternSyntax matches regex metacharacters. The dot is excluded, because in a path it is usually meant literally.
 	patternSyntax = regexp.MustCompile(`[*+?()[\]{}|\\^$]`)
 	hostName      = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$`)
 )
 
-// startsWith is the match for one of Kong's regular expressions, which it anchors only at the start.
+// startsWith converts one of Kong's path regexes, which are anchored only at the start.
 func startsWith(pattern string) *gatewayv1.HTTPPathMatch {
 	return framework.Regex("(?:" + pattern + ")(?s).*").Path
 }
 
-// contains is the same for the value of a header.
+// contains converts one of Kong's header regexes, which are not anchored.
 func contains(pattern string) string { return ".*(?:" + pattern + ").*" }
 
-// marker is what a path begins with if it is a regular expression.
+// marker returns the prefix that marks an Ingress path as a regular expression.
 func marker(ingress *framework.Object) string {
 	if field := ingress.Annotation(prefix + "regex-prefix"); field.Exists() {
 		return field.Text()
@@ -42,7 +44,7 @@ func matchIngress(r *framework.Route) {
 	for _, rule := range r.Rules {
 		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
 		if at := rule.From[0]; *match.Path.Type == gatewayv1.PathMatchPathPrefix && at.Key("pathType").Text() != "Prefix" {
-			rule.StringPrefix, _ = url.PathUnescape(at.Key("path").Text()) // no request has a path that cannot be decoded
+			rule.StringPrefix, _ = url.PathUnescape(at.Key("path").Text()) // an undecodable path matches no request anyway
 		}
 		rule.Matches = nil
 		for _, method := range methods {
@@ -55,7 +57,8 @@ func matchIngress(r *framework.Route) {
 	}
 }
 
-// pathMatch follows the controller, which makes an Exact or Prefix path a part of a regular expression without quoting it.
+// pathMatch converts the path of an Ingress rule. Kong's controller inserts Exact and Prefix paths into a regex without escaping them,
+// so metacharacters take effect there too.
 func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	at := rule.From[0]
 	plain := rule.Matches[0].Path
@@ -83,10 +86,12 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	return &gatewayv1.HTTPPathMatch{Type: plain.Type, Value: new(percentEncoded.ReplaceAllString(*plain.Value, "%$1"))}
 }
 
-// percentEncoded finds what was encoded a second time. Kong's paths are encoded already.
+// percentEncoded matches an escape that was encoded twice, such as %2520. The generic conversion encodes paths, but Kong's are already
+// encoded.
 var percentEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 
-// closeLostPatterns adds a closed rule for each regular expression that was left out because no plain path can look like it.
+// closeLostPatterns handles regex paths that the generic Ingress conversion has dropped as invalid, such as one with "/../". It adds a
+// rule that fails closed for each, so that their requests do not fall through to another rule.
 func closeLostPatterns(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, at := range entry.Get("http.paths").Items() {
@@ -99,7 +104,8 @@ func closeLostPatterns(r *framework.Route, marker string) {
 	}
 }
 
-// methodsOf gives nil for all methods. An API server would refuse the whole route for one that Gateway API lacks.
+// methodsOf returns the methods of the annotation, or nil for all methods. A method that Gateway API does not know fails closed,
+// because the API server would reject the whole route.
 func methodsOf(ingress *framework.Object) []string {
 	field := ingress.Annotation(prefix + "methods")
 	methods := list(strings.ToUpper(field.Text()))
@@ -112,7 +118,7 @@ func methodsOf(ingress *framework.Object) []string {
 	return methods
 }
 
-// headerMatches admits any of the values of a header, in any case.
+// headerMatches converts the headers.* annotations. A header matches if it has any of the listed values, ignoring case.
 func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
 	separator := cmp.Or(o.Annotation(prefix+"headers-separator").Text(), ",")
 	for _, name := range o.Annotations(prefix + "headers.") {
@@ -136,7 +142,7 @@ func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
 	return all
 }
 
-// widenPatterns makes the regular expressions of an HTTPRoute match what they match in Kong.
+// widenPatterns rewrites the regexes of an HTTPRoute, because headgate anchors them at both ends and Kong does not.
 func widenPatterns(r *framework.Route) {
 	for _, rule := range r.Rules {
 		for i, m := range rule.Matches {
@@ -152,7 +158,7 @@ func widenPatterns(r *framework.Route) {
 	}
 }
 
-// addAliases also limits a route without a host to its aliases, as Kong does.
+// addAliases adds the host-aliases to a route's hostnames. As in Kong, a route without a host then matches only its aliases.
 func addAliases(r *framework.Route) {
 	field := r.Source.Annotation(prefix + "host-aliases")
 	for _, alias := range list(strings.ToLower(field.Text())) {

@@ -9,25 +9,27 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file decides which Kong plugins apply to a rule, and calls the converter for each. Reading a framework.Field, or calling Use,
+// marks it as converted. Note and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
 const (
 	keyAuth, basicAuth, jwt, acl, rateLimiting = "key-auth", "basic-auth", "jwt", "acl", "rate-limiting"
 
 	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, or its ReferenceGrant if it is in another namespace; add them"
 )
 
-// onlyTunes reports whether a type of plugin restricts no access.
+// onlyTunes reports whether a type of plugin cannot restrict access, so that a route is safe to serve without it.
 func onlyTunes(kind string) bool {
 	return slices.Contains(strings.Fields(`rate-limiting cors proxy-cache correlation-id prometheus opentelemetry zipkin datadog statsd
 		file-log http-log tcp-log udp-log syslog loggly`), kind)
 }
 
-// peek reads a text, and marks nothing.
+// peek returns a field's string value without marking the field as converted.
 func peek(field framework.Field) string {
 	text, _ := field.Peek().(string)
 	return text
 }
 
-// findPlugin takes NAME or NAMESPACE:NAME, and returns nil for one that is missing or not granted.
+// findPlugin looks up a plugin by NAME or NAMESPACE:NAME. It returns nil if the plugin is missing or lacks a ReferenceGrant.
 func (c *converter) findPlugin(from *framework.Object, name string) *framework.Object {
 	namespace := from.Namespace
 	if other, rest, is := strings.Cut(name, ":"); is {
@@ -40,7 +42,7 @@ func (c *converter) findPlugin(from *framework.Object, name string) *framework.O
 	return cmp.Or(c.Find(kindPlugin, namespace, name), c.Find(kindClusterPlugin, "", name))
 }
 
-// pluginsOf has nil for each plugin that is missing. It marks nothing.
+// pluginsOf returns the plugins in an object's annotation, with nil for each missing plugin. It does not mark the annotation as converted.
 func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
 	for _, name := range list(peek(o.Annotation(prefix + "plugins"))) {
 		all = append(all, c.findPlugin(o, name))
@@ -54,7 +56,7 @@ func (r *rule) isForeign(o *framework.Object) bool {
 	return class != "" && r.class != "" && class != r.class
 }
 
-// globalPlugins returns those that apply to all routes of the rule's installation.
+// globalPlugins returns the plugins that apply to all routes of the rule's installation.
 func (r *rule) globalPlugins() []*framework.Object {
 	return slices.DeleteFunc(r.Objects(kindClusterPlugin), func(o *framework.Object) bool {
 		return o.Labels["global"] != "true" || r.isForeign(o)
@@ -68,7 +70,7 @@ func mayRestrict(plugin *framework.Object) bool {
 		kind != "request-size-limiting"
 }
 
-// choosePlugins lets those of the route replace those of the Service, and these the global ones.
+// choosePlugins selects one plugin of each type. As in Kong, the route's plugins override the Service's, which override the global ones.
 func (r *rule) choosePlugins() {
 	r.plugins = map[string]*framework.Object{}
 	r.choose(r.at, r.globalPlugins())
@@ -91,7 +93,7 @@ func (r *rule) choosePlugins() {
 	}
 }
 
-// choose takes plugins of the same rank.
+// choose adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
 func (r *rule) choose(field framework.Field, plugins []*framework.Object) {
 	chosen := map[string]*framework.Object{}
 	for _, o := range plugins {
@@ -129,7 +131,7 @@ func (r *rule) applyPlugins() {
 		"request-transformer": r.transformRequest, "response-transformer": r.transformResponse,
 	}
 	kinds := slices.Sorted(maps.Keys(r.plugins))
-	if at := slices.Index(kinds, "redirect"); at >= 0 { // it removes what others have made
+	if at := slices.Index(kinds, "redirect"); at >= 0 { // convert it last, because it removes filters that other plugins add
 		kinds = append(slices.Delete(kinds, at, at+1), "redirect")
 	}
 	for _, kind := range kinds {
@@ -151,7 +153,7 @@ func (r *rule) applyPlugins() {
 	}
 }
 
-// listRest reports the settings of a plugin that were not read. What stays unread outside its config closes.
+// listRest reports the settings in a plugin's config that its converter has not read. Unread fields outside of config fail closed.
 func listRest(o *framework.Object) {
 	o.Key("instance_name").AcceptText()
 	if field := o.Key("protocols"); field.Exists() && (!slices.Contains(field.Texts(), "http") || !slices.Contains(field.Texts(), "https")) {

@@ -11,22 +11,23 @@ import (
 	"headgate/migrate/framework"
 )
 
-// selector is a match of a rule, for one host on one listener.
+// selector is one match of a rule, for one hostname on one listener. This file compares selectors to find requests that Kong and
+// Gateway API would route differently. rule.accessKey is equal for rules with the same access control, and "" for a rule without any.
 type selector struct {
 	*rule
-	// gateway is nil for a route on new listeners. installation is its class, or else that of the route.
+	// gateway is nil for a converted Ingress. installation is the Gateway's class, or else the Ingress's.
 	gateway                      *framework.Gateway
 	installation, listener, host string
 	kind                         gatewayv1.PathMatchType
-	// stem is what all of its paths begin with, and length that of the path as it is written.
+	// stem is the literal prefix of all paths that it matches.
 	stem, method              string
-	length, headers, priority int
-	// lost counts the conditions that are not converted, and so close the rule.
+	length, headers, priority int // the length of the written path; the number of header conditions; regex-priority
+	// lost counts the conditions that could not be converted. Such a rule fails closed.
 	lost int
 }
 
-// keepPrecedence keeps requests from falling to a rule with other checks. Kong has one router for all Ingresses, routes and listeners,
-// and ranks matches otherwise than Gateway API.
+// keepPrecedence makes a rule fail closed if it would get requests that Kong sends to a rule with different access checks. This can
+// happen because Kong has one router for all Ingresses, routes and listeners, and ranks matches differently than Gateway API.
 func keepPrecedence(rules []*rule) {
 	var all []selector
 	for _, r := range rules {
@@ -51,7 +52,8 @@ func keepPrecedence(rules []*rule) {
 	}
 }
 
-// refuseStem takes the one path that a prefix which ends in a slash gains, if Kong gives that path to a rule with other checks.
+// refuseStem handles a prefix such as /a/, which in Gateway API also matches /a. If Kong sends /a to a rule with different access
+// checks, an extra rule responds to /a with 404.
 func (s selector) refuseStem(all []selector) {
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.stem == "/" || !slices.ContainsFunc(all, func(other selector) bool {
 		return other.checks != "" && other.checks != s.checks && other.overlaps(s) && other.stem != s.stem && other.reaches(s.stem)
@@ -97,7 +99,7 @@ func (r *rule) places() (all []selector) {
 		hosts = []string{""}
 	}
 	for _, host := range hosts {
-		if len(r.route.On) > 0 { // shareTLS gives them the same listeners
+		if len(r.route.On) > 0 { // all converted Ingresses of a host have the same listeners
 			all = append(all, selector{installation: r.class, host: host})
 		}
 		for i, ref := range r.route.Parents {
@@ -122,26 +124,27 @@ func (r *rule) places() (all []selector) {
 	return all
 }
 
-// covers reports whether a host name, a wildcard or "" matches all that another one does.
+// covers reports whether wider (a hostname, a wildcard or "") matches every name that host matches.
 func covers(wider, host string) bool {
 	return wider == "" || wider == host || wider[0] == '*' && strings.HasSuffix(host, wider[1:])
 }
 
-// sharesHost reports whether the requests of a route may fall to another one.
+// sharesHost reports whether the other route covers a hostname of r, so that r's requests could fall through to it.
 func sharesHost(r, other *framework.Route) bool {
 	return len(other.Hostnames) == 0 || slices.ContainsFunc(other.Hostnames, func(wider string) bool {
 		return slices.ContainsFunc(r.Hostnames, func(host string) bool { return covers(wider, host) })
 	})
 }
 
-// overlaps reports whether Kong may get a request that matches both. A Gateway may be of the installation of any Ingress.
+// overlaps reports whether a request in Kong may match both selectors. It is unknown which installation serves a Gateway's routes, so
+// they may overlap with any Ingress.
 func (s selector) overlaps(other selector) bool {
 	return (s.installation == other.installation || (s.gateway == nil) != (other.gateway == nil)) &&
 		(covers(s.host, other.host) || covers(other.host, s.host)) && (s.method == other.method || s.method == "" || other.method == "") &&
 		(s.reaches(other.stem) || other.reaches(s.stem))
 }
 
-// reaches reports whether it may match a path.
+// reaches reports whether the selector may match a path.
 func (s selector) reaches(path string) bool {
 	switch {
 	case s.kind == gatewayv1.PathMatchExact:
@@ -152,8 +155,9 @@ func (s selector) reaches(path string) bool {
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.stem, "/")+"/")
 }
 
-// rankInKong is that of its default router. The more kinds of conditions a match has, the earlier it goes. An exact path is a regular
-// expression, and so is that part of a prefix which matches the prefix itself.
+// rankInKong returns the selector's sort key in Kong's default router; the higher key wins. The criteria are: the number of kinds of
+// conditions, a host without wildcard, the number of headers, being a regex, regex-priority, and the prefix length. Kong implements an
+// exact path as a regex, and also uses a regex to let the prefix /a match /a itself.
 func (s selector) rankInKong(rival selector) []int {
 	host := s.host
 	pattern := 0
@@ -172,7 +176,7 @@ func (s selector) rankInKong(rival selector) []int {
 	return []int{min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.lost, plainHost, s.headers, pattern, priority, length}
 }
 
-// rank is that of headgate.
+// rank returns the selector's sort key in headgate; the higher key wins.
 func (s selector) rank() []int {
 	host := len(s.host)
 	if s.host != "" && s.host[0] != '*' {
@@ -182,7 +186,8 @@ func (s selector) rank() []int {
 	return []int{host, slices.Index(order, s.kind), s.length, min(1, len(s.method)), s.headers}
 }
 
-// replaces reports whether it is the same match as guarded, and gets its requests on the listener of open.
+// replaces reports whether s is the same match as guarded, is on the same listener as open, and outranks open. The protected requests
+// then still go to the right rule.
 func (s selector) replaces(guarded, open selector) bool {
 	return s.rule == guarded.rule && s.kind == guarded.kind && s.stem == guarded.stem && s.method == guarded.method &&
 		s.gateway == open.gateway && s.listener == open.listener && (covers(s.host, guarded.host) || covers(s.host, open.host)) &&

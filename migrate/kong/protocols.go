@@ -11,10 +11,12 @@ import (
 
 const found, upgradeRequired = 302, 426
 
-// shareTLS serves an Ingress over https if another is served there for its host, as Kong does. That one would get its requests otherwise.
+// shareTLS adds an HTTPS listener to each converted Ingress whose host another Ingress serves over HTTPS. Kong serves all Ingresses on
+// both protocols, so without this, the other Ingress would get the HTTPS requests. r.On lists a route's listeners, and has one entry
+// for a route with only HTTP.
 func shareTLS(routes []*framework.Route) {
 	secure := slices.DeleteFunc(slices.Clone(routes), func(r *framework.Route) bool { return len(r.On) == 0 || len(r.On) == 1 && httpsStatus(r) == 0 })
-	for i := 0; i < len(secure); i++ { // it grows, because a route may have several hosts
+	for i := 0; i < len(secure); i++ { // the list grows, because each added route may cover further hosts
 		for _, r := range routes {
 			if len(r.On) == 1 && r.On[0].Gateway == secure[i].On[0].Gateway && (r == secure[i] || sharesHost(r, secure[i])) {
 				https := framework.HTTPS("", "")
@@ -31,7 +33,8 @@ func shareTLS(routes []*framework.Route) {
 	}
 }
 
-// httpsStatus returns what a route returns over http if it demands https, or else 0. Kong serves a route for http over https, too.
+// httpsStatus returns the status for plain HTTP requests if a route requires HTTPS, and otherwise 0. There is no opposite case,
+// because Kong serves an HTTP-only route over HTTPS too.
 func httpsStatus(r *framework.Route) int {
 	names := list(r.Source.Annotation(prefix + "protocols").Text())
 	status := upgradeRequired
@@ -48,7 +51,8 @@ func httpsStatus(r *framework.Route) int {
 	return status
 }
 
-// requireHTTPS takes a route that demands https off its other listeners, and adds one there that says so.
+// requireHTTPS removes an HTTPS-only route from its HTTP listeners. It adds a second route there that redirects to HTTPS or responds
+// with 426. Where that is not possible, field.Close makes the route fail closed.
 func (c *converter) requireHTTPS(r *framework.Route) {
 	if !r.HTTP() {
 		return

@@ -14,27 +14,32 @@ import (
 	"headgate/migrate/report"
 )
 
-// rule is what Kong calls a route, with its service.
+// rule is a Gateway API rule while it is being converted. It corresponds to a route in Kong, together with its service.
+//
+// Reading a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close
+// also makes the affected routes fail closed.
 type rule struct {
 	*converter
 	*framework.Rule
 	route *framework.Route
-	// class is that of its installation, or "" if that is unknown.
+	// class is the ingress class of the rule's Kong installation, or "" if it is unknown.
 	class string
-	// at takes the findings that are about this rule alone.
+	// at is the input field on which findings about this rule are reported.
 	at framework.Field
-	// service is the first backend that the input has, or nil.
+	// service is the first backend Service that exists in the input, or nil.
 	service *framework.Object
-	// plugins has the one that counts of each type, named all that the route and its Service name, and own those of the route.
+	// plugins has the effective plugin of each type. referenced lists all plugins of the route and its Service, and routePlugins only the
+	// route's.
 	plugins    map[string]*framework.Object
 	named, own []*framework.Object
-	// spec is the rule's EdgePolicy, and proxy a block of it.
+	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
-	// checks is the same for rules that admit the same clients.
+	// checks is equal for rules with the same access control.
 	checks string
 }
 
-// rulesOf records which plugins the rules name, because that decides where those of consumers hold.
+// rulesOf creates the rules of a route. It also records which plugins they reference, because that decides where the plugins of
+// consumers apply.
 func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
@@ -83,7 +88,7 @@ func (r *rule) ofService(name string) framework.Field {
 	return r.service.Annotation(prefix + name)
 }
 
-// close is for what restricts access and cannot be converted.
+// close makes the rule fail closed, because a field may restrict access and cannot be converted.
 func (r *rule) close(field framework.Field, format string, args ...any) {
 	r.checks += fmt.Sprint(field.Object(), field.Path())
 	r.From = append(r.From, field)
@@ -100,7 +105,8 @@ func (r *rule) convert() {
 		}
 		return
 	}
-	for _, name := range []string{prefix + "snis", prefix + "override", "plugins.konghq.com", group} { // the frame closes them
+	// these stay unread, so the rule fails closed
+	for _, name := range []string{prefix + "snis", prefix + "override", "plugins.konghq.com", group} {
 		if r.route.Source.Annotation(name).Exists() || r.service != nil && r.service.Annotation(name).Exists() {
 			r.checks += r.route.Source.String()
 		}
@@ -114,7 +120,8 @@ func (r *rule) convert() {
 	source := r.route.Source
 	namespace := source.Namespace
 	name := source.Name
-	if r.spec["authenticate"] != nil { // the credentials of all namespaces must not be readable in this one
+	// The credentials come from all namespaces, so keep the policy and its Secret out of the route's namespace.
+	if r.spec["authenticate"] != nil {
 		namespace, name = r.Gateway("").Namespace, namespace+"-"+name
 	}
 	if len(r.spec) > 0 {
@@ -122,7 +129,7 @@ func (r *rule) convert() {
 	}
 }
 
-// findService demands the same annotations of all backends, because they become settings of the rule.
+// findService sets r.service. All backends must have the same Kong annotations, because these become settings of the whole rule.
 func (r *rule) findService() {
 	var settings []string
 	for _, b := range r.BackendRefs {
@@ -134,7 +141,7 @@ func (r *rule) findService() {
 			noteIgnored(service, routeAnnotations)
 			for _, name := range service.Annotations(prefix) {
 				own += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
-				if service != r.service { // the first one answers for it
+				if service != r.service { // only the first Service's annotations are converted
 					service.Annotation(name).Use()
 				}
 			}
@@ -146,7 +153,8 @@ func (r *rule) findService() {
 	}
 }
 
-// reportMissingService handles a Service that the files lack, as when a chart creates it. Its annotations may name plugins.
+// reportMissingService handles a Service that is not in the input, for example because a Helm chart creates it. Its annotations might
+// reference plugins.
 func (r *rule) reportMissingService(namespace, name string) {
 	const remedy = "add the Service to the input, or read the cluster"
 	for _, release := range r.ReleasesIn(namespace) {
@@ -165,6 +173,7 @@ func (r *rule) reportMissingService(namespace, name string) {
 	}
 }
 
+// rewritePath converts the annotations strip-path and path into a URLRewrite filter.
 func (r *rule) rewritePath() {
 	strip := r.annotation("strip-path").Bool()
 	base := strings.TrimSuffix(r.ofService("path").Text(), "/")

@@ -9,15 +9,18 @@ import (
 	"headgate/migrate/framework"
 )
 
-// signer is a jwt credential.
+// This file converts Kong's jwt plugin into a rule's EdgePolicy (r.spec). Field.Note and Field.Differs add a line to the migration
+// report, and Close also makes the affected routes fail closed.
+//
+// signer is a consumer's JWT credential.
 type signer struct {
 	issuer string
-	// file is the name under which a policy wants the key.
+	// file is the key's name in the generated Secret. Its extension tells the policy the type of the key.
 	file string
 	key  framework.Value
 }
 
-// readSigner reports whether headgate accepts the key.
+// readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, key framework.Value) (signer, bool) {
 	s := signer{issuer: data["key"], file: "key.pem", key: key}
 	s.key.Key = "rsa_public_key"
@@ -30,7 +33,8 @@ func readSigner(data map[string]string, key framework.Value) (signer, bool) {
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
 }
 
-// askToken gives each credential that the acl admits a method of its own, so that no consumer can sign for another.
+// askToken creates one authentication method for each credential that the acl plugin allows. Each issuer then has only its own key, so
+// no consumer can sign tokens for another.
 func (r *rule) askToken(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
@@ -80,10 +84,10 @@ func (r *rule) askToken(config framework.Field) {
 	r.spec["authenticate"], r.spec["forward"] = methods, forward
 }
 
-// maxMethods is the limit of the block authenticate.
+// maxMethods is the maximum number of methods in a policy's `authenticate` block.
 const maxMethods = 16
 
-// tokenPlaces returns the values for jwt.from.
+// tokenPlaces returns the headers and cookies that may hold the token, in the syntax of jwt.from.
 func tokenPlaces(config framework.Field) []string {
 	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() {
 		field.Differs("a token in the query is not read, so such requests get 401")

@@ -16,7 +16,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// limitRate lists the counters that several routes share in Kong: that of a global plugin, and that of a Service.
+// This file converts Kong's traffic plugins into filters and into a rule's EdgePolicy (r.spec). Each converter takes the plugin's
+// `config`. Field.Note and Field.Differs add a line to the migration report, and Close also makes the affected routes fail closed.
+//
+// convertRateLimit converts rate-limiting. In Kong, routes share the counter of a global plugin or of a Service's plugin. The
+// converted routes count separately, which is reported.
 func (r *rule) limitRate(config framework.Field) {
 	if !slices.Contains(r.own, config.Object()) {
 		counter := [2]*framework.Object{config.Object()}
@@ -44,7 +48,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
 		common["scope"] = "group"
 	}
-	for _, name := range config.Keys() { // the hosts count without a store
+	for _, name := range config.Keys() { // headgate's hosts share their counts without Redis
 		if strings.HasPrefix(name, "redis") || name == "fault_tolerant" || name == "sync_rate" {
 			config.Key(name).Use()
 		}
@@ -115,7 +119,7 @@ func (r *rule) limitSize(config framework.Field) {
 	r.proxy["maxBodySize"] = units.Size(size)
 }
 
-// message is the block respond for one of Kong's own answers.
+// message returns a `respond` block with Kong's JSON error format.
 func message(status int, text string) framework.Map {
 	return framework.Map{"status": status, "body": report.Compact(framework.Map{"message": text}), "contentType": "application/json"}
 }
@@ -164,7 +168,8 @@ func (r *rule) transformRequest(config framework.Field) {
 
 func (r *rule) transformResponse(config framework.Field) { transform(config, r.ResponseHeaders, nil) }
 
-// transform reads the changes of headers. Kong adds only a header that is missing, and replaces only one that is there. setHost may be nil.
+// transform converts the header changes of a transformer plugin. Kong's "add" applies only if the header is missing, and "replace"
+// only if it is present, but a Gateway API filter always sets it. setHost is nil for responses.
 func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
 	named := func(verb, name string) bool {
 		return slices.ContainsFunc(config.Get(verb+".headers").Texts(), func(entry string) bool {

@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// portable returns the peers without what stays in the cluster or is about its nodes. bgp says what to do about that.
+// portable returns copies of MetalLB's BGP peers without their passwords and node selectors, which cannot be carried over to
+// headgate.yaml. convertPeer tells the user about both.
 func portable(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 	for _, p := range peers {
 		bare := *p
@@ -21,7 +22,8 @@ func portable(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 	return list
 }
 
-// bgp writes that section, or returns nil if no pool is announced by BGP.
+// bgp returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP. Settings that cannot be converted are
+// reported with m.reportLost.
 func (m *Migration) bgp(read ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
 	if len(read.Peering.Advertisements) == 0 {
 		return nil
@@ -97,8 +99,8 @@ func (m *Migration) peer(p bgpconfig.Peer, in *snapshot.BGPPeer, usualASN int) c
 	return out
 }
 
-// advertisement also reports whether any peer hears it. If none does, it keeps their names, which headgate.yaml refuses: without names it
-// would be for all peers.
+// advertisement converts an advertisement, and reports whether any converted peer receives it. If none does, the unknown peer names
+// are kept, so that headgate.yaml is rejected. An empty list would announce the pool to all peers.
 func advertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, heard bool) {
 	pool := pools[slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })]
 	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: texts(a.Communities), Peers: a.Peers}
