@@ -17,7 +17,7 @@ func configMapOf(name, data string) string {
 	return fmt.Sprintf("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%s}\n", name, data)
 }
 
-// serving makes the backend of a Service something other than an echo.
+// serving starts a backend with a custom handler, and returns the manifests of its Service. serve is http.Serve or fcgi.Serve.
 func (g *gateway) serving(name string, serve func(net.Listener, http.Handler) error, handler http.HandlerFunc) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(g.t, err)
@@ -29,7 +29,8 @@ func (g *gateway) serving(name string, serve func(net.Listener, http.Handler) er
 
 func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-// Rows C01 and C02.
+// CORS headers are added to every response, including errors and redirects, but only for allowed origins.
+// Each Ingress serves <name>.test, and the expected response "200 echo" means status 200 from the echo backend.
 func TestCORS(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -62,6 +63,7 @@ func TestCORS(t *testing.T) {
 		g.carries(g.wants("http://list.test/", "200 echo", "Origin: "+origin).Header, ac+"Allow-Origin", origin, "Vary", "Origin",
 			ac+"Allow-Credentials", "", ac+"Allow-Methods", "GET", ac+"Allow-Headers", "X-A", ac+"Expose-Headers", "*, X-B", ac+"Max-Age", "0")
 	}
+	// A preflight from any other origin gets no CORS headers, and is passed to the backend.
 	for _, origin := range []string{"https://b.com", "http://a.com", "https://a.com.x.test", "https://c.com", "https://x.y.c.com", "https://*.c.com", "null"} {
 		a := g.ask(httpclient.Request{URL: "http://list.test/", Method: "OPTIONS", Header: []string{"Origin: " + origin}})
 		g.carries(a.Header, ac+"Allow-Origin", "", "Vary", "Origin")
@@ -79,7 +81,8 @@ func TestCORS(t *testing.T) {
 	}
 }
 
-// Rows W14 and W16, and the other annotations that change headers.
+// This test covers the annotations that change headers: x-forwarded-prefix, custom-headers, cookie and redirect rewriting,
+// and FastCGI parameters. In expected headers, "" means absent, and " | " separates several values.
 func TestHeaderAnnotations(t *testing.T) {
 	t.Parallel()
 	g := start(t, "allowedResponseHeaders: [my-custom-header, X, X_Y, Strict-Transport-Security]\nsharedConfigMaps: [edge/shared]\n")
@@ -124,6 +127,7 @@ func TestHeaderAnnotations(t *testing.T) {
 
 	g.apply(join(objects, configMapOf("headers", "X: changed")))
 	g.carries(g.wants("https://custom.test/", "200 echo").Header, "My-Custom-Header", "", "X", "changed")
+	// Delete the ConfigMap "headers". A missing ConfigMap or a header that is not allowed gives 503.
 	g.apply(objects)
 	g.carries(g.wants("http://private.test/", "200 echo").Header, "X", "")
 	g.reportsOnce("private", "InvalidConfigMap", "sharedConfigMaps")

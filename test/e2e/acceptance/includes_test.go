@@ -12,7 +12,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// ownDirectives is a gateway with a plain route, and one with filters.
+// ownDirectives is a gateway whose proxy.includeDir is dir. The administrator's nginx directives in that folder are added to nginx.conf.
 type ownDirectives struct {
 	*gateway
 	dir string
@@ -24,7 +24,7 @@ func (o ownDirectives) write(name, text string) {
 	product.Must(o.t, os.WriteFile(path, []byte(text), 0o644))
 }
 
-// reload returns what the command prints. It must refuse something exactly if the exit code is 1.
+// reload runs `headgate reload` and returns its output. The command must fail if and only if it reports a refused file.
 func (o ownDirectives) reload() string {
 	o.t.Helper()
 	out, err := o.Command("reload").CombinedOutput()
@@ -34,7 +34,8 @@ func (o ownDirectives) reload() string {
 	return strings.ReplaceAll(string(out), o.dir+"/", "")
 }
 
-// serves checks that the directives hold, and that headgate's own headers are still there.
+// serves checks that the included directives apply with the given value of $site, on a plain route and on a route with a filter.
+// It also checks that they have not displaced headgate's own request headers.
 func (o ownDirectives) serves(site string) {
 	o.t.Helper()
 	for _, host := range []string{"plain.test", "cors.test"} {
@@ -58,7 +59,7 @@ func TestOwnDirectives(t *testing.T) {
 	o.apply(routes)
 	o.write("http/tuning.conf", "http2_chunk_size 4k;\nssl_conf_command Ciphersuites TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256;\n")
 	o.write("main/priority.conf", "worker_shutdown_timeout 1h;\n")
-	o.write("http/site.conf", "\ufeffmap $host $site { default one; }\r\n")
+	o.write("http/site.conf", "\ufeffmap $host $site { default one; }\r\n") // with a byte order mark and CRLF
 	o.write("server/site.conf", "add_header X-Site $site always;\nclient_body_buffer_size 16k;\n")
 	o.write("location/site.conf", "proxy_set_header X-Edge $site;\nif ($http_user_agent = crawler) { return 403; }\n")
 	if out := o.reload(); out != "in force: proxy.includeDir\n" {
@@ -72,7 +73,8 @@ func TestOwnDirectives(t *testing.T) {
 		return conn.ConnectionState().CipherSuite == tls.TLS_CHACHA20_POLY1305_SHA256
 	})
 
-	// Mistakes block neither the other files nor a route that needs a reload, and the last good versions outlast a restart.
+	// A typo in one file must block neither the other files nor a new route that needs a reload.
+	// The file's last good version stays in use, even after a restart.
 	o.write("http/site.conf", "map $host $site { default two; }\n")
 	o.write("server/site.conf", "add_header X-Site $site always;\nclient_body_bufer_size 16k;\n")
 	out := o.reload()

@@ -13,8 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// newEcho returns a backend that is not started yet. It sends an HSTS header of its own, so that tests can see whether the gateway
-// replaces that header.
+// newEcho returns an echo backend, which responds with a description of the request. The backend is not started yet.
+// It sends its own HSTS header, so that tests can see whether the gateway replaces that header.
 func newEcho(name string) *backend.Backend {
 	return &backend.Backend{Name: name, Header: http.Header{"Strict-Transport-Security": {"max-age=1"}}}
 }
@@ -35,7 +35,7 @@ type backendServer struct {
 	*httptest.Server
 }
 
-// expand replaces "echo NAME" placeholders: @address(NAME) and @port(NAME), starting backends as they are named.
+// expand replaces @address(NAME) and @port(NAME) with the IP address and port of the echo backend NAME.
 func (g *gateway) expand(manifests string) string {
 	return regexp.MustCompile(`@(address|port)\(([A-Za-z0-9-]+)\)`).ReplaceAllStringFunc(manifests, func(m string) string {
 		kind, name, _ := strings.Cut(strings.TrimSuffix(m[1:], ")"), "(")
@@ -47,6 +47,7 @@ func (g *gateway) expand(manifests string) string {
 	})
 }
 
+// echo returns the backend with the given name, and starts an echo backend if there is none.
 func (g *gateway) echo(name string) *backend.Backend {
 	if g.echoes[name] == nil {
 		g.echoes[name] = newEcho(name).Start(g.owner)
@@ -54,13 +55,13 @@ func (g *gateway) echo(name string) *backend.Backend {
 	return g.echoes[name]
 }
 
-// service is a Service NAME:80 with one EndpointSlice at the echo of that name.
+// service returns the manifests of a Service with port 80, and of an EndpointSlice that points at the backend of the same name.
 func (g *gateway) service(name string) string {
 	return "\n" + product.Service{Name: name, PortName: "web", PortFields: "targetPort: http",
 		Spec: "clusterIP: 10.96.0.10"}.At(g.echo(name).Address)
 }
 
-// slice is an EndpointSlice of a Service; every endpoint brings its own ports in this suite's one-backend slices.
+// slice returns the manifest of an EndpointSlice. Each test backend has its own port, so each needs its own slice.
 func slice(name, service, endpoint string) string {
 	return fmt.Sprintf(`
 ---
@@ -71,7 +72,7 @@ addressType: IPv4
 %s`, name, service, endpoint)
 }
 
-// endpoint is the rest of a slice with one endpoint at the echo of that name; conditions is a YAML flow mapping or "".
+// endpoint returns the ports and endpoints fields of an EndpointSlice for one backend. conditions is "" or YAML such as "{ready: false}".
 func endpoint(backend, conditions string) string {
 	if conditions == "" {
 		conditions = "{}"
@@ -79,7 +80,8 @@ func endpoint(backend, conditions string) string {
 	return fmt.Sprintf("ports: [{name: web, port: @port(%[1]s), protocol: TCP}]\nendpoints: [{addresses: [\"@address(%[1]s)\"], conditions: %[2]s}]\n", backend, conditions)
 }
 
-// ingress is an Ingress with one rule; host "" leaves it out.
+// ingress returns the manifests of an Ingress with one rule, and of its IngressClass. With an empty host, the rule matches all hosts.
+// Each extra field is a line of YAML for the metadata or, if it starts with "spec:", for the spec.
 func ingress(name, host, path, pathType, service string, more ...string) string {
 	rule := "http"
 	if host != "" {
@@ -108,7 +110,7 @@ metadata:
 `, name, metadata, spec, rule, path, pathType, service) + product.Class("edge")
 }
 
-// join puts manifests together; the class that each ingress() brings along is kept once.
+// join combines manifests into one YAML stream. It drops duplicate documents, such as the IngressClass that each ingress() includes.
 func join(manifests ...string) string {
 	seen := map[string]bool{}
 	var all []string
@@ -123,6 +125,7 @@ func join(manifests ...string) string {
 	return strings.Join(all, "\n---\n") + "\n"
 }
 
+// annotations returns an extra field for ingress(). pairs holds the names (without prefix) and values of ingress-nginx annotations.
 func annotations(pairs ...string) string {
 	var b strings.Builder
 	b.WriteString("annotations: {")

@@ -14,6 +14,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// copyText summarizes a request for comparison. The body is reduced to its length and a hash.
 func copyText(method, host, client, body string) string {
 	return fmt.Sprintf("%s %s from %s, %d bytes %.4x", method, host, client, len(body), sha256.Sum256([]byte(body)))
 }
@@ -29,6 +30,7 @@ func (g *gateway) awaitCopy(b *backend.Backend, target, method, host, body strin
 	}
 }
 
+// With mirror-target, the gateway sends a copy of each request to a second backend ("shadow"), and ignores its response.
 func TestMirror(t *testing.T) {
 	t.Parallel()
 	stall := func(_ http.ResponseWriter, r *http.Request) {
@@ -102,7 +104,7 @@ func TestMirror(t *testing.T) {
 			post("http://"+host+".test/", "abc", 200)
 		}
 		g.awaitProblem("missing", "BackendNotFound", "not mirrored")
-		// Copies can only pile up if requests do not wait for them.
+		// The mirror never responds. Clients must not wait for it, so copies pile up until the gateway drops them.
 		g.await("copies are dropped", func() bool {
 			for range 50 {
 				g.wants("http://slow.test/", "200")

@@ -9,8 +9,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// scriptArgument is a query parameter with a script tag, which the OWASP Core Rule Set detects.
 const scriptArgument = "q=%3Cscript%3Ealert(1)%3C/script%3E"
 
+// needDebianModule skips the test unless the nginx module "ModSecurity" or "Brotli" is available.
 func needDebianModule(t *testing.T, name string) {
 	t.Helper()
 	if len(product.ProxyVariables()) > 0 {
@@ -32,6 +34,7 @@ func startInspecting(t *testing.T, config string) *gateway {
 	return g
 }
 
+// By default, ModSecurity only logs a finding, and the request still reaches the echo backend.
 func TestModSecurityDetects(t *testing.T) {
 	t.Parallel()
 	g := startInspecting(t, "")
@@ -62,7 +65,8 @@ func TestModSecurityBlocks(t *testing.T) {
 			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, a.Status, c.want)
 		}
 	}
-	for _, size := range []string{"48k", "64k"} { // the second reload unloads the module
+	// Turn ModSecurity off. Each new buffer size forces an nginx reload, and the second reload unloads the module.
+	for _, size := range []string{"48k", "64k"} {
 		g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", size))))
 		g.wants("http://crs.test/?"+scriptArgument, "200 echo")
 	}

@@ -23,7 +23,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// rpc answers as a gRPC server does: metadata, messages, trailers.
+// rpc imitates a gRPC server. It echoes the metadata and the message, and sends trailers.
 func rpc(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
 	w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
@@ -33,7 +33,7 @@ func rpc(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Grpc-Message", "well")
 }
 
-// startGRPC is a peer of HTTP/2 in the clear, or over TLS where there is a configuration for that.
+// startGRPC starts a fake gRPC backend. It uses cleartext HTTP/2 if tlsConfig is nil.
 func startGRPC(t *testing.T, name string, over *tls.Config) *backend.Backend {
 	t.Helper()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(rpc))
@@ -51,7 +51,7 @@ func startGRPC(t *testing.T, name string, over *tls.Config) *backend.Backend {
 	return &backend.Backend{Name: name, Address: server.Listener.Addr().String()}
 }
 
-// call makes one call of gRPC over h2 TLS.
+// call makes one gRPC call through the gateway, over HTTP/2 with TLS.
 func (g *gateway) call(host, message string) httpclient.Response {
 	return httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2}.Do(g.t.Context(), httpclient.Request{
 		Method: http.MethodPost, URL: "https://" + host + "/pkg.Service/Method", Body: message,
@@ -59,7 +59,7 @@ func (g *gateway) call(host, message string) httpclient.Response {
 	})
 }
 
-// Row S14: backend-protocol GRPC and GRPCS, a call over h2 TLS, with trailers and metadata.
+// With backend-protocol GRPC or GRPCS, messages, metadata and trailers pass through unchanged.
 func TestGRPCBackend(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -67,7 +67,7 @@ func TestGRPCBackend(t *testing.T) {
 	g.echoes["rpcs"] = startGRPC(t, "rpcs", &tls.Config{MinVersion: tls.VersionTLS12})
 	g.apply(join(g.service("rpc"), ingress("rpc", "rpc.test", "/", "Prefix", "rpc", annotations("backend-protocol", "GRPC")),
 		g.service("rpcs"), ingress("rpcs", "rpcs.test", "/", "Prefix", "rpcs", annotations("backend-protocol", "GRPCS"))))
-	const message = "\x00\x00\x00\x00\x05hello"
+	const message = "\x00\x00\x00\x00\x05hello" // a gRPC frame: a flag byte, a 32-bit length and the payload
 	for _, host := range []string{"rpc.test", "rpcs.test"} {
 		res := g.call(host, message).Must(t)
 		if res.Status != 200 || res.Body != message || res.Header.Get("X-Metadata") != "HTTP/2.0 mine trailers" ||
@@ -77,7 +77,8 @@ func TestGRPCBackend(t *testing.T) {
 	}
 }
 
-// scrape asks the daemon; a series is named by its family and labels, a histogram counts its observations.
+// scrape fetches the daemon's metrics. The keys of series look like "name label=value label=value".
+// The value of a histogram is its number of observations.
 func scrape(t *testing.T, address string) (text []byte, series map[string]float64) {
 	t.Helper()
 	client := httpclient.Client{Gzip: true, Timeout: 10 * time.Second}
@@ -100,8 +101,7 @@ func scrape(t *testing.T, address string) (text []byte, series map[string]float6
 	return text, series
 }
 
-// Row I08, under our names: after traffic the daemon tells requests by host, Ingress, service and status; hosts without
-// an Ingress have no labels of their own.
+// Requests are counted by host, Ingress, Service and status. All unknown hosts share one series, so that clients cannot create labels.
 func TestMetricsAfterTraffic(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(product.PublicDir(t), "access.log")
@@ -142,7 +142,8 @@ func TestMetricsAfterTraffic(t *testing.T) {
 	g.logged(log, "shop.test", 3)
 }
 
-// logged waits until the access log has so many lines of a host, and none of what must not be in it.
+// logged waits until the access log has n lines for a host. It checks that all lines are JSON,
+// and that they contain neither the query's token nor the host whose logging is off.
 func (g *gateway) logged(path, host string, n int) {
 	g.t.Helper()
 	var text []byte

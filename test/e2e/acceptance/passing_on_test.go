@@ -12,7 +12,7 @@ import (
 	"headgate/test/kit/backend"
 )
 
-// eitherScheme accepts connections with and without TLS on one port.
+// eitherScheme is a listener that accepts both TLS and plain connections. It tells them apart by their first byte.
 type eitherScheme struct {
 	net.Listener
 	config *tls.Config
@@ -38,6 +38,8 @@ func (l eitherScheme) Accept() (net.Conn, error) {
 	return peeked, nil
 }
 
+// With backend-protocol AUTO_HTTP, the gateway uses TLS to the backend if and only if the client used TLS.
+// The backend reports "<used TLS> <request URI>" in the header Seen.
 func TestAutoHTTP(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -50,7 +52,7 @@ func TestAutoHTTP(t *testing.T) {
 	g.echoes["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
 	g.apply(join(g.service("both"),
 		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both", annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
-	for range 4 { // also over kept connections
+	for range 4 { // repeat, so that keep-alive connections are used too
 		for _, target := range []string{"/a?b", "/a%2Fb?c"} {
 			for scheme, want := range map[string]string{"http": "false ", "https": "true "} {
 				if got := g.wants(scheme+"://a.test/x"+target, "200").Header.Get("Seen"); got != want+target {
@@ -61,6 +63,7 @@ func TestAutoHTTP(t *testing.T) {
 	}
 }
 
+// The client's trace headers reach the backend only if opentelemetry-trust-incoming-span is true.
 func TestTraceContext(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")

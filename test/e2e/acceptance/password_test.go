@@ -26,7 +26,8 @@ func basicAuth(user, password string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+password))
 }
 
-// Rows A01 and A03.
+// This test covers basic authentication: hash formats, both Secret formats, the combination with IP lists, and changes of the Secret.
+// The expected response "200 echo" means status 200 from the echo backend.
 func TestBasicAuth(t *testing.T) {
 	t.Parallel()
 	g := start(t, trusting)
@@ -47,7 +48,7 @@ func TestBasicAuth(t *testing.T) {
 	g.carries(g.wants("http://basic.test/", "401").Header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
 	for line := range strings.Lines(passwordFile) {
 		user, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
-		for range 2 { // the second time from the cache
+		for range 2 { // the second result comes from the cache
 			g.carries(g.wants("http://basic.test/", "200 echo", basicAuth(user, "secret")).Echo.Header, "Authorization", "")
 			for _, wrong := range []string{"wrong", "", "secret\x00x", hash} {
 				g.wants("http://basic.test/", "401", basicAuth(user, wrong))
@@ -63,6 +64,7 @@ func TestBasicAuth(t *testing.T) {
 	g.wants("http://basic.test/.well-known/acme-challenge/y", "401")
 
 	inside, outside := from("10.0.0.1"), from("11.0.0.1")
+	// The four expected responses are for a client inside 10.0.0.0/8 without and with a password, and then for a client outside it.
 	for host, want := range map[string][4]string{
 		"all":  {"401", "200 echo", "403", "403"},
 		"any":  {"200 echo", "200 echo", "401", "200 echo"},
@@ -87,7 +89,8 @@ func TestBasicAuth(t *testing.T) {
 	}
 }
 
-// A version with a mistake is replaced by the last good one only if that admits nobody more.
+// An invalid Ingress falls back to its last good version only if that allows no client whom the new version would reject.
+// "401" means that the old version is served, and "503" that the Ingress fails closed. "load-balance much" makes each new version invalid.
 func TestLastGoodVersionAndAuth(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -130,6 +133,7 @@ func TestDigestAuth(t *testing.T) {
 			nonce, uri, count, sum(sum("ann", "Staff", password), nonce, count, "x", "auth", sum("GET", uri)))
 	}
 	nonce := found[1]
+	// Nonce counts may arrive out of order, but each is valid only once.
 	g.wants(url, "200 echo", digest("secret", nonce, "00000002"))
 	g.wants(url, "200 echo", digest("secret", nonce, "00000001"))
 	g.wants("http://digest.test/other", "401", digest("secret", nonce, "00000003"))

@@ -5,12 +5,12 @@ import (
 	"testing"
 )
 
-// annotated is an Ingress for all paths of NAME.test that leads to the Service echo.
+// annotated returns an Ingress that routes <name>.test to the Service echo. pairs holds annotation names and values.
 func annotated(name string, pairs ...string) string {
 	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
 }
 
-// carries checks headers of a message, given as names and values. Several lines are joined with " | "; "" means none.
+// carries checks headers against pairs of names and values. Several values are joined with " | ", and "" means that the header is absent.
 func (g *gateway) carries(header interface{ Values(string) []string }, pairs ...string) {
 	g.t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
@@ -29,7 +29,7 @@ func (g *gateway) reportsOnce(name, reason, words string) {
 	})
 }
 
-// Rows W02, W03, W05, W06 and W17.
+// This test covers the annotations that cause redirects, such as app-root, permanent-redirect and from-to-www-redirect.
 func TestRedirectAnnotations(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -56,6 +56,7 @@ func TestRedirectAnnotations(t *testing.T) {
 		annotated("port", "force-ssl-redirect", "true", "use-port-in-redirects", "true"),
 		annotated("push", "http2-push-preload", "true"),
 	))
+	// Each value is {status, Location}. "200 echo" means that the request reached the backend instead.
 	for url, want := range map[string][2]string{
 		"http://root.test/?a=b":              {"302", "http://root.test/foo"},
 		"https://root.test:8443/":            {"302", "https://root.test:8443/foo"},
@@ -105,9 +106,10 @@ func TestServerAlias(t *testing.T) {
 	g.wants("http://store.test/", "308")
 	g.reportsOnce("shop", "InvalidAnnotation", "the entry is ignored")
 
-	// What another Ingress closes on the host is closed on the alias.
+	// Another Ingress's restriction on the host also applies on the alias.
 	g.apply(join(shop, ingress("admin", "shop.test", "/admin", "Prefix", "echo", annotations("allowlist-source-range", "192.0.2.0/24"))))
 	g.wants("https://store.test/admin", "403")
+	// An Ingress with a rule for the alias's name takes that name over.
 	g.apply(join(shop, ingress("store", "store.test", "/", "Prefix", "other")))
 	g.wants("https://store.test/", "200 other")
 	g.apply(shop)

@@ -9,7 +9,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The cases of this file are objects that work with ingress-nginx, and its answers.
+// The cases in this file use unusual configurations that work with ingress-nginx, and expect the same responses. TestCore runs most of
+// them.
+// An expected response such as "200 two" is a status and the name of the backend that responded.
+//
+// In this first case, cluster DNS names in ExternalName Services and in auth-url lead to the named Service, without the cluster's DNS.
 
 func clusterNames(_ *testing.T, g *gateway) {
 	alias := func(name, to string) string {
@@ -33,9 +37,11 @@ func clusterNames(_ *testing.T, g *gateway) {
 		"{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web}, "+
 			"spec: {parentRefs: [{name: edge}], hostnames: [route.test], rules: [{backendRefs: [{name: alias, port: 80}]}]}}"))
 	g.wants("http://route.test/", "200 echo")
-	g.wants("http://stranger.test/healthz", "404") // the listener has every name
+	// the Gateway's listener matches all hosts, so the built-in /healthz does not apply
+	g.wants("http://stranger.test/healthz", "404")
 }
 
+// A host gets a matching certificate from its own namespace, even if no spec.tls entry lists the host or the Secret's type is Opaque.
 func borrowedCertificates(t *testing.T, g *gateway) {
 	g.apply(join(g.service("echo"), product.Service{Name: "echo", Namespace: "u"}.At(g.echo("echo").Address),
 		strings.Replace(tlsSecret(t, "opaque", "opaque", "opaque.test"), "kubernetes.io/tls", "Opaque", 1),
@@ -71,6 +77,7 @@ func TestHSTSWithTheDefaultCertificate(t *testing.T) {
 	}
 }
 
+// The Ingress names port 80, which is only the Service's targetPort.
 func targetPort(_ *testing.T, g *gateway) {
 	g.apply(join(product.Service{Name: "echo", Port: 8000, PortFields: "targetPort: 80"}.At(g.echo("echo").Address),
 		ingress("port", "port.test", "/", "Prefix", "echo")))
@@ -78,6 +85,7 @@ func targetPort(_ *testing.T, g *gateway) {
 	g.explainSays("http://port.test/", "default/echo/8000")
 }
 
+// Each Ingress has only the path /app. The redirects and rewrites of a host's oldest Ingress also apply to the host's other paths.
 func restOfHost(t *testing.T, g *gateway) {
 	app := func(name string, more ...string) string {
 		return ingress(name, name+".test", "/app", "Prefix", "echo", more...)
@@ -108,6 +116,7 @@ func restOfHost(t *testing.T, g *gateway) {
 	g.wants("http://closed.test/old/x", "403")
 }
 
+// A snippet that blocks some paths must not fail closed just because it also has harmless directives such as try_files and charset.
 func harmlessBesideBan(_ *testing.T, g *gateway) {
 	g.apply(join(g.service("echo"), ingress("cloud", "cloud.test", "/", "Prefix", "echo", annotations("server-snippet", `
 		large_client_header_buffers 4 32k; charset utf-8;
@@ -123,6 +132,7 @@ func harmlessBesideBan(_ *testing.T, g *gateway) {
 	g.explainSays("http://cloud.test/.well-known/pki-validation", "because there are no files")
 }
 
+// The gateway itself responds to /healthz on unknown hosts, unless a catch-all Ingress has exactly that path.
 func healthOfUnknownHosts(_ *testing.T, g *gateway) {
 	named := join(g.service("echo"), ingress("all", "all.test", "/", "Prefix", "echo"), ingress("app", "app.test", "/app", "Prefix", "echo"))
 	g.apply(named)

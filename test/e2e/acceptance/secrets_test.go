@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// withSecrets has SECRET and a name for its place wherever authors put credentials, in valid and in invalid objects.
+// withSecrets returns valid and invalid manifests with a secret in every place where users put credentials.
+// Each secret has a suffix that names the place, as in "hunter2url", so that a leak is easy to trace.
 func (g *gateway) withSecrets(secret string) string {
 	route := func(name, rule string) string {
 		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: echo, port: 80}], %s}]}}`, name, rule)
@@ -48,6 +49,8 @@ func (g *gateway) withSecrets(secret string) string {
 	), "SECRET", secret)
 }
 
+// No command, API response or support bundle may show a secret. The test applies two versions, so that there is a history of changes,
+// and gives a third version to diff and render.
 func TestOutputHasNoSecrets_Integration(t *testing.T) {
 	t.Parallel()
 	g := start(t, `allowedResponseHeaders: [X-Key]
@@ -59,6 +62,7 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 	g.apply(g.withSecrets("hunter2"))
 	next := t.TempDir()
 	product.Must(t, os.WriteFile(filepath.Join(next, "next.yaml"), []byte(g.expand(g.withSecrets("hunter3"))), 0o600))
+	// Also match hashes that are derived from secrets.
 	secret := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
 	check := func(what, text string, wanted ...string) {
 		t.Helper()
@@ -87,7 +91,7 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 	check("the bundle", unzipped(t, bundle), "/check?key=[secret ", "headers.request", "nginx.conf", "applied.json")
 }
 
-// inventory is what the API says about each route and each change.
+// inventory returns the concatenated admin API responses for all routes and all changes.
 func (g *gateway) inventory() string {
 	g.t.Helper()
 	var all []byte

@@ -22,14 +22,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// snippetCase is a row of testdata/snippets-*.tsv. Each has a host of its own.
+// snippetCase is a row of testdata/snippets-*.tsv, which tests headgate's translation of nginx snippet annotations.
+// Each case uses its own host, <id>.test.
 type snippetCase struct {
 	id, path, pathType string
 	hosts              []string
-	snippets           map[string]string
-	others             []string // annotations
-	requests, expected []string
-	asNginx            bool
+	snippets           map[string]string // by annotation name
+	others             []string          // each of the form "name value"
+	requests, expected []string          // expected[i] holds the assertions for requests[i]
+	asNginx            bool              // plain nginx must give the same results
 }
 
 func snippetCases(t *testing.T) []snippetCase {
@@ -47,6 +48,8 @@ func snippetCases(t *testing.T) []snippetCase {
 	return cases
 }
 
+// readSnippetCase parses a row. Its columns are: the ID, the snippet kinds, the path and other annotations, the snippets,
+// the requests, and the assertions. " || " separates the entries of the last two.
 func readSnippetCase(id, line string) snippetCase {
 	cells := strings.Split(strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line), "\t")
 	settings := strings.Split(cells[2], ", ")
@@ -89,7 +92,8 @@ func (c snippetCase) manifest() string {
 	return join(manifests...)
 }
 
-// takeLast returns the newest request of a backend with Host among its headers, or nil. The backend then forgets its requests.
+// takeLast returns a backend's latest request, or nil, and clears its history. It copies Host into the headers, so that assertions can
+// test it.
 func takeLast(server backendServer) *backend.Request {
 	last := server.Last()
 	server.Reset()
@@ -99,7 +103,8 @@ func takeLast(server backendServer) *backend.Request {
 	return last
 }
 
-// respondWithPage is the backend that the tables describe.
+// respondWithPage serves a small HTML page. The request header X-Want-Header adds response headers, and X-Want-Status sets the status,
+// optionally only for one path. The status is not changed for authentication subrequests, which have X-Sent-From.
 func respondWithPage(w http.ResponseWriter, r *http.Request) {
 	for line := range strings.SplitSeq("X-Powered-By: demo ++ X-Auth-User: ann ++ "+r.Header.Get("X-Want-Header"), " ++ ") {
 		if name, value, ok := strings.Cut(line, ": "); ok {
@@ -113,12 +118,14 @@ func respondWithPage(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, `<html><head></head><body><a href="/x">a page</a></body></html>`)
 }
 
-// exchange is what client and servers saw of one request. The status is 0 without an answer.
+// exchange holds the response to one request, and the requests that the backend and the authentication server received.
+// The status is 0 if there was no response.
 type exchange struct {
 	httpclient.Response
 	up, auth *backend.Request
 }
 
+// sendCase sends a request in the tables' notation, such as "GET /a | X-Key: 1 | from: 192.0.2.1". "from" sets the client IP.
 func sendCase(t *testing.T, address, host, written string) httpclient.Response {
 	t.Helper()
 	lines := strings.Split(written, " | ")
@@ -142,7 +149,8 @@ func hasLine(h http.Header, line string) bool {
 	return slices.ContainsFunc(h.Values(name), func(v string) bool { return !withValue || v == value })
 }
 
-// holds judges a fact; others judges those that are not about the exchange.
+// holds evaluates an assertion such as "status 403", "up X-Key: 1" (the backend got that header) or "no header Server".
+// checkOther evaluates the kinds of assertion that are not about the exchange.
 func (e exchange) holds(fact string, others func(kind, rest string) bool) bool {
 	kind, rest, _ := strings.Cut(fact, " ")
 	switch kind {
@@ -178,7 +186,8 @@ func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, 
 	}
 }
 
-// TestSnippetCases runs the tables against headgate. Plain nginx must pass those that claim to show its behaviour.
+// TestSnippetCases runs all cases against headgate. Cases that are marked "nginx" also run against plain nginx, to verify their
+// expectations.
 func TestSnippetCases(t *testing.T) {
 	t.Parallel()
 	cases := snippetCases(t)
@@ -187,7 +196,7 @@ func TestSnippetCases(t *testing.T) {
 	for _, c := range cases {
 		httpSnippet, mainSnippet, manifests = httpSnippet+c.snippets["http-snippet"], mainSnippet+c.snippets["main-snippet"], append(manifests, c.manifest())
 	}
-	// The ConfigMap has the name of the case that expects its problems.
+	// The ConfigMap is named s60, because problems are looked up by case ID, and case s60 expects the ConfigMap's problems.
 	manifests = append(manifests, fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}", httpSnippet, mainSnippet))
 	empty := map[string]string{"case.yaml": entries{}.named("s60")} // apply replaces it
 	g := startWithFiles(t, empty, trusting+"compat: {ingressNginx: {configMap: default/s60}}\n")
@@ -219,6 +228,7 @@ func TestSnippetCases(t *testing.T) {
 			}
 		})
 	}
+	// Snippets are translated, so none of their text may appear in nginx.conf.
 	if text := regexp.MustCompile(`X-Tenant|coffee|robots|k-100|</head>|demobot`).FindString(g.NginxConf()); text != "" {
 		t.Errorf("nginx.conf holds %q of a snippet", text)
 	}
@@ -230,7 +240,7 @@ func TestSnippetCases(t *testing.T) {
 	}
 }
 
-// messages joins those of the problems of each object.
+// messages returns the concatenated problem messages of each object, by name.
 func (g *gateway) messages() map[string]string {
 	byName := map[string]string{}
 	for _, p := range g.Status(g.t).Problems {
@@ -239,7 +249,7 @@ func (g *gateway) messages() map[string]string {
 	return byName
 }
 
-// startPlainNginx pastes the snippets where ingress-nginx does, and returns the address. It is Debian's, whichever proxy is under test.
+// startPlainNginx starts Debian's nginx with the snippets pasted in as ingress-nginx would paste them, and returns its address.
 func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) string {
 	t, dir, address := g.t, g.t.TempDir(), product.FreeAddress(g.t)
 	conf := fmt.Sprintf(`daemon off; master_process off; pid pid; events {} http {
@@ -259,7 +269,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 	return address
 }
 
-// The compatibility page names TestSnippetCases as the proof of each directive.
+// The manual's compatibility page cites TestSnippetCases for many directives. Each of them must really occur in a case.
 func TestSnippetCasesAreComplete(t *testing.T) {
 	t.Parallel()
 	var all string

@@ -12,8 +12,11 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The ingress-nginx annotations that hold raw nginx configuration. headgate translates such snippets into its own rules.
 const inLocation, inServer = "configuration-snippet", "server-snippet"
 
+// This test checks how snippets interact with other Ingresses, global snippets, auth-url and commands.
+// An expected response such as "200 other" is a status and the name of the backend that responded.
 func TestSnippetsBesideOtherObjects(t *testing.T) {
 	t.Parallel()
 	g := start(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
@@ -85,7 +88,7 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 	})
 }
 
-// TestSnippetsAndPlainRoutes has no global snippet, so other routes have no steps.
+// This gateway has no global snippet, so a rewrite can lead from a route with filters to a route without any.
 func TestSnippetsAndPlainRoutes(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -106,9 +109,11 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	if got := g.wants("http://id.test/to", "200 other").Echo; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
 		t.Errorf("the request changed its ID on the way to another route: %s, %q", got.URI, got.Header.Get("X-Request-Id"))
 	}
+	// A canary's own snippet is never applied. So a canary that restricts access gets traffic only if its main Ingress also restricts access.
 	g.wants("http://open.test/", "200 echo")
 	g.wants("http://guarded.test/", "200 other")
 	g.wants("http://guarded.test/?ban=1", "403")
+	// A variable that grows too large, and a regex that takes too long, both fail the request.
 	g.wants("http://large.test/", "500")
 	g.wants("http://slow-regex.test/"+strings.Repeat("a", 60)+"b", "500")
 	if got := g.wants("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security"); strings.Join(got, ",") != "max-age=5" {
@@ -125,7 +130,8 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	g.await("its place is free", func() bool { return g.ask(httpclient.Request{URL: "http://one.test/"}).Status == 401 })
 }
 
-// Row I05.
+// With "snippets: ignore", a harmless snippet is skipped with a warning, and a snippet that restricts access fails closed.
+// headgate's own annotations still work.
 func TestSnippetsIgnored(t *testing.T) {
 	t.Parallel()
 	g := start(t, "snippets: ignore\n")

@@ -13,7 +13,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// lineServer answers with its name and the lines that it got before an empty one, and returns its port.
+// lineServer starts a TCP server and returns its port. The server reads lines up to an empty line, and responds with "name|line|line".
 func lineServer(t *testing.T, name string) int {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -36,6 +36,7 @@ func lineServer(t *testing.T, name string) int {
 	return listener.Addr().(*net.TCPAddr).Port
 }
 
+// exchangeLines sends text and an empty line, and returns the response or the connection error.
 func exchangeLines(address, text string) string {
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
@@ -48,7 +49,8 @@ func exchangeLines(address, text string) string {
 	return string(got)
 }
 
-// Row I03.
+// The tcp-services ConfigMap forwards a port to a Service. The suffix ":PROXY" accepts the PROXY protocol from clients,
+// and "::PROXY" sends it to the pod. Without a ready pod, the port is closed.
 func TestTCPServices(t *testing.T) {
 	t.Parallel()
 	g := start(t, "compat: {ingressNginx: {tcpServices: ingress-nginx/tcp-services}}")
