@@ -22,8 +22,7 @@ func portable(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 	return list
 }
 
-// bgp returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP. Settings that cannot be converted are
-// reported with m.reportLost.
+// bgp returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP. It reports the settings that cannot be converted.
 func (m *Migration) bgp(read ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
 	if len(read.Peering.Advertisements) == 0 {
 		return nil
