@@ -18,15 +18,18 @@ func (s *settings) counts() bool { return s.PerSecond+s.PerMinute+s.InFlight > 0
 
 func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
+	if s.Allow != nil || s.Whitelist != nil {
+		s.Allowlist = s.Clients()
+		if s.Allowlist == nil { // the list covers every address, so no client is counted
+			s.PerSecond, s.PerMinute, s.InFlight = 0, 0, 0
+		}
+	}
 	if !s.counts() && s.BytesPerSecond == 0 {
 		return
 	}
 	s.RateStatus = in.LimitRateStatus
 	s.InFlightStatus = in.LimitInFlightStatus
 	s.Group = in.LimitForGroup && s.PerSecond+s.PerMinute > 0
-	if s.Allow != nil || s.Whitelist != nil {
-		s.Allowlist = s.Clients()
-	}
 	in.Add(s.Filter)
 }
 

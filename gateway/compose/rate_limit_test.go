@@ -1,0 +1,27 @@
+package compose
+
+import (
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter/ratelimit"
+	"headgate/gateway/model"
+	"headgate/gateway/translate/ingress"
+)
+
+// The annotation limit-allowlist exempts clients from the rate limit. If it covers all addresses, the route needs no limit at all.
+func TestAnAllowListOfAllAddressesRemovesTheRateLimit(t *testing.T) {
+	for allowList, wantLimit := range map[string]bool{"0.0.0.0/0,::/0": false, "0.0.0.0/0": true} {
+		builder := New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}})
+		result := buildIngresses(builder, anIngress("a/site", 1, prefixPath, "/", "limit-rps", "5", "limit-allowlist", allowList))
+		hasLimit := false
+		for _, host := range result.Model.Hosts {
+			if host.Name == "h.example" {
+				_, hasLimit = model.FilterOf[ratelimit.Filter](served(host, "/").Filters)
+			}
+		}
+		if hasLimit != wantLimit {
+			t.Errorf("with limit-allowlist %s, the route has a limit: %t, want %t", allowList, hasLimit, wantLimit)
+		}
+	}
+}
