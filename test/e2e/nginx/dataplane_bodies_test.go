@@ -141,7 +141,7 @@ func TestGrowingBodiesAreCounted(t *testing.T) {
 	route := dpRoute(model.PathPrefix, "/", "d/a/80")
 	route.Profile, route.MaxBodyBytes = model.Profile{BodyClass: model.Body256M}, 200<<20
 	p := dpStart(t, settings, route.Profile)
-	p.diskFills = true
+	p.expectedError = "No space left on device"
 	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a")))
 	p.model.Hosts = []*model.Host{dpHost("a.test", route)}
 	p.push()

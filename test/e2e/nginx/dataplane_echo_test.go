@@ -50,6 +50,7 @@ func TestEcho(t *testing.T) {
 	p.settle(old)
 
 	e = working()
+	p.expectedError = "Too many open files" // a new worker may still be opening sockets for its self-test
 	for _, pid := range p.workerPIDs() {
 		product.Must(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{}, nil))
 	}

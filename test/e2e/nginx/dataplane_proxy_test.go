@@ -36,7 +36,8 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }
 
 // dpProxy is a real nginx on loopback, with everything it writes in one folder.
 type dpProxy struct {
-	diskFills bool // bodies outgrow their room, which nginx logs as critical
+	// expectedError is the text of a system error that the test causes on purpose. nginx may log it without failing the test.
+	expectedError string
 
 	t        *testing.T
 	dir      string
@@ -202,7 +203,7 @@ func (p *dpProxy) end() {
 		if stopping && isCausedByFastShutdown(line) {
 			continue
 		}
-		if p.tellsOfKilled(line) || p.diskFills && strings.Contains(line, "No space left on device") {
+		if p.tellsOfKilled(line) || p.expectedError != "" && strings.Contains(line, p.expectedError) {
 			continue
 		}
 		if strings.Contains(line, "[alert]") || strings.Contains(line, "[crit]") || strings.Contains(line, "[emerg]") ||
