@@ -668,7 +668,7 @@ describe("peers", function()
         worker:runtime("u", FOUR_PEERS)
         worker:runtime("v", FOUR_PEERS)
         fail_requests(worker, "a:1")
-        local function note(id, counts) seen[id] = counts.ejections end
+        local function note(id, counts) seen[id] = (seen[id] or 0) + counts.ejections end
         worker:take_counts(note)
         assert.same({ u = 1 }, seen)
         worker:take_counts(note)
