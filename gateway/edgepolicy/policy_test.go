@@ -12,10 +12,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// readPolicy parses the EdgePolicy shop/p with the given JSON as its spec.
 func read(spec string) *Policy {
 	return Read(&snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}}, Spec: []byte(spec)}, all.Kinds())
 }
 
+// This test covers the spec as a whole and the fields shareWith, except and delegate. Feature blocks have their own tests.
+// The table maps an invalid spec to a part of the expected message.
 func TestMistakesOutsideOfBlocks(t *testing.T) {
 	for spec, want := range map[string]string{
 		`null`:                                                                "spec: the policy is empty",
@@ -46,6 +49,7 @@ func TestMistakesOutsideOfBlocks(t *testing.T) {
 	}
 }
 
+// The filter of an access check (here: maintenance) must contain the policy's exceptions, with host, path and methods normalized.
 func TestChecksCarryTheExceptions(t *testing.T) {
 	p := read(`{"maintenance": {}, "except": [{"host": "*.Shop.test", "path": "/docs/", "methods": ["get"]}]}`)
 	want := []filter.Origin{{Policy: "shop/p", Except: []filter.Exception{{Host: "*.shop.test", Path: "/docs", Methods: []string{"GET"}}}}}
@@ -54,9 +58,18 @@ func TestChecksCarryTheExceptions(t *testing.T) {
 	}
 }
 
+// The table maps a value of the policies annotation to the expected references. "?" stands for an invalid reference.
 func TestNamesInTheAnnotation(t *testing.T) {
 	for list, want := range map[string]string{
-		" ": "", "a": "shop/a", " a ,\n platform/b.c ": "shop/a platform/b.c", "a,": "shop/a ?", "a b": "?", "[a]": "?", "a/b/c": "?", strings.Repeat("a,", 16) + "a": "?",
+		" ":                    "",
+		"a":                    "shop/a",
+		" a ,\n platform/b.c ": "shop/a platform/b.c",
+		"a,":                   "shop/a ?",
+		"a b":                  "?",
+		"[a]":                  "?",
+		"a/b/c":                "?",
+
+		strings.Repeat("a,", 16) + "a": "?", // more than the limit of 16 policies
 	} {
 		var got []string
 		for _, ref := range Named(claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}}, map[string]string{snapshot.PoliciesAnnotation: list}) {

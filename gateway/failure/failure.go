@@ -25,7 +25,8 @@ type Class string
 const (
 	// Fault means that something is broken. A route with many faults gets an Event and a condition.
 	Fault Class = "fault"
-	// Refusal means that a rule, a limit or a party has declined the request, perhaps on purpose. A route with many refusals gets an Event.
+	// Refusal means that the request was declined or abandoned, perhaps on purpose, for example by a rate limit.
+	// A route with many refusals gets an Event.
 	Refusal Class = "refusal"
 	// Routine failures, such as 401 and 404, happen on every healthy site. They never cause an Event.
 	Routine Class = "routine"

@@ -23,6 +23,7 @@ func TestEveryReasonIsUniqueAndExplained(t *testing.T) {
 	}
 }
 
+// This test is also the generator: with -update, it rewrites the Lua table and the reference page from the lists in reasons.go.
 func TestGeneratedFilesAreCurrent(t *testing.T) {
 	for file, want := range map[string]string{
 		"../../lua/headgate/telemetry/reason_list.lua": luaTable(),

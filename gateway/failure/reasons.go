@@ -2,7 +2,8 @@ package failure
 
 import "slices"
 
-// Reasons lists every reason for which a request can fail.
+// Reasons lists every reason for which a request can fail, with the texts that users see.
+// In Statuses, "cut" means that the response had already begun and ended early, and "any" means that the status is configurable.
 func Reasons() []Description {
 	return slices.Concat(routingReasons(), clientReasons(), accessReasons(), limitReasons(), backendReasons(), hostReasons())
 }

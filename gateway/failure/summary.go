@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Summary counts the requests of one route that have failed for one reason. It contains no text from clients.
+// Summary counts the requests of one route that have failed for one reason. It contains no client-supplied text, such as URLs.
 type Summary struct {
-	// These five fields name the route, as the labels of the metrics do. They are empty for requests that have matched no host.
+	// These five fields identify the route, and have the same values as the metric labels. They are empty if no host matched the request.
 	Host    string `json:"host"`
 	Kind    string `json:"kind"`
 	Object  string `json:"object"` // namespace/name
@@ -30,7 +30,7 @@ type Summary struct {
 	Requests uint64 `json:"requests"`
 }
 
-// Share is the part of the route's current requests that fail for this reason, from 0 to 1.
+// Share returns the fraction of the route's requests in the last half minute that failed for this reason, from 0 to 1.
 func (s Summary) Share() float64 { return float64(s.Failed) / float64(max(1, s.Requests, s.Failed)) }
 
 // Backend returns the route's Service as "namespace/name".
@@ -42,7 +42,8 @@ func (s Summary) Backend() string {
 	return namespace + "/" + s.Service
 }
 
-// Rank adds the descriptions to a list, and sorts it in place. Routine failures come last; otherwise the most frequent come first.
+// Rank fills in Class, Explanation and Advice of each summary, and sorts the list in place.
+// Routine failures, such as 404, come last. Apart from that, the most frequent failures come first.
 func Rank(list []Summary) {
 	descriptions := map[Reason]Description{}
 	for i := range list {
@@ -54,7 +55,7 @@ func Rank(list []Summary) {
 		s.Explanation = descriptions[s.Reason].Explanation
 		s.Advice = descriptions[s.Reason].Advice
 	}
-	position := map[Class]int{Routine: 1}
+	position := map[Class]int{Routine: 1} // All other classes have the position 0.
 	slices.SortFunc(list, func(a, b Summary) int {
 		return cmp.Or(
 			position[a.Class]-position[b.Class], cmp.Compare(b.Failed, a.Failed), cmp.Compare(b.Recent, a.Recent),
@@ -62,7 +63,7 @@ func Rank(list []Summary) {
 	})
 }
 
-// EndpointError is the last failure of a request at one endpoint.
+// EndpointError describes the most recent failed request to one backend endpoint.
 type EndpointError struct {
 	Reason     Reason `json:"reason"`
 	SecondsAgo int    `json:"secondsAgo"`

@@ -1,6 +1,7 @@
-// Package fairshare divides a limited resource among owners: memory of the proxy, profiles in nginx.conf, watches. While there is
-// enough, every owner gets what it asks for. Otherwise an owner that asks for at most a fair share gets all of it, and the others
-// get equal shares (max-min fairness). Asking for more never takes anything from a small owner.
+// Package fairshare divides a limited resource, such as the proxy's memory or the number of API watches, among its users ("owners").
+//
+// It implements max-min fairness. If the capacity suffices, every owner gets its full demand. Otherwise, owners that need no more than
+// a fair share get their full demand, and the other owners split the rest equally. So a large owner cannot starve a small owner.
 package fairshare
 
 import (
@@ -8,16 +9,17 @@ import (
 	"slices"
 )
 
-// Unlimited is the level if there is enough for all.
+// Unlimited is the result of ShareLimit if all demands fit.
 const Unlimited = math.MaxInt64
 
-// reserve keeps a sixteenth of the capacity from any single owner, so that a small owner that comes later displaces nobody.
+// reserveDivisor keeps 1/16 of the capacity out of reach of any single owner, so that a small owner can join without displacing anything.
 const reserve = 16
 
-// Most returns the most that a single owner can get.
+// MaxPerOwner returns the largest amount that a single owner can get.
 func Most(room int64) int64 { return room - room/reserve }
 
-// Level returns the largest share per owner at which the sum does not exceed room, or Unlimited if all demands fit.
+// ShareLimit returns the highest limit per owner that keeps the total within the capacity, or Unlimited if all demands fit.
+// For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7.
 func Level(asked []int64, room int64) int64 {
 	asked = slices.Clone(asked)
 	slices.Sort(asked)
@@ -32,12 +34,12 @@ func Level(asked []int64, room int64) int64 {
 	return Unlimited
 }
 
-// Item is one demand of an owner.
+// Item is something that an owner wants served, such as an Ingress.
 type Item struct {
 	Owner string
-	// Size is its cost when it is served.
+	// Size is the cost of serving the item normally.
 	Size int64
-	// Closed is its cost when it only answers with an error. It is at most Size.
+	// ClosedSize is the cost of a placeholder that responds to the item's requests with an error (fails closed). It is at most Size.
 	Closed int64
 }
 
@@ -45,18 +47,18 @@ type Item struct {
 type Verdict byte
 
 const (
-	// Served items get their Size.
+	// Served items work normally, and cost their Size.
 	Served Verdict = iota
-	// Closed items get their Closed size.
+	// Closed items only respond with an error, and cost their ClosedSize.
 	Closed
-	// Left items get nothing.
+	// Omitted items are left out completely, and cost nothing.
 	Left
 )
 
-// Divide gives each of the items, the oldest first, its verdict; nil where all are served.
+// Divide returns a verdict for each item, or nil if all items can be served. The items must be sorted from oldest to newest.
 //
-// If an owner asks for more than the fair share, its newest items are closed. If even that does not fit, none of its items is
-// served, because requests for an omitted item could otherwise reach another item of that owner.
+// If an owner exceeds its share, its newest items are closed. If closing all of them is still too expensive, some are omitted and the
+// rest stay closed. None is served then, because it could receive the requests for an omitted item.
 func Divide(items []Item, room int64) []Verdict {
 	owners := map[string]*owner{}
 	for _, i := range items {
@@ -76,6 +78,7 @@ func Divide(items []Item, room int64) []Verdict {
 	if level == Unlimited {
 		return nil
 	}
+	// Reserve the cost of closing all items first, if it fits. The remainder pays for serving items.
 	for _, o := range owners {
 		o.left = level
 		if o.closed <= level {
@@ -89,12 +92,13 @@ func Divide(items []Item, room int64) []Verdict {
 	return verdicts
 }
 
-// owner sums the demands of one owner.
+// ownerBudget tracks the demand and the remaining share of one owner.
 type owner struct {
-	size, closed int64
-	left         int64 // what remains of the share if all items not yet served are closed
+	size, closed int64 // sums of Size and ClosedSize over the owner's items
+	left         int64 // the part of the share that is neither spent nor reserved
 }
 
+// allocate decides the verdict of the owner's next item, and deducts its cost from the remaining share.
 func (o *owner) divide(i Item, level int64) Verdict {
 	if o.size <= level {
 		return Served

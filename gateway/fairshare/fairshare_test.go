@@ -12,11 +12,20 @@ func TestLevel(t *testing.T) {
 	for _, c := range []struct {
 		asked []int64
 		room  int64
-		want  int64
+		want  int64 // the limit per owner
 	}{
-		{nil, 10, Unlimited}, {[]int64{10}, 10, Unlimited}, {[]int64{11}, 10, 10}, {[]int64{90, 1, 2}, 10, 7},
-		{[]int64{5, 5, 5}, 10, 3}, {[]int64{1, 9, 100}, 20, 10}, {[]int64{3}, 0, 0},
-		{[]int64{160}, 160, 150}, {[]int64{1000, 10}, 160, 150}, {[]int64{1000, 5, 5}, 160, 150}, {[]int64{1000, 20}, 160, 140},
+		{nil, 10, Unlimited},
+		{[]int64{10}, 10, Unlimited},
+		{[]int64{11}, 10, 10},
+		{[]int64{90, 1, 2}, 10, 7},
+		{[]int64{5, 5, 5}, 10, 3},
+		{[]int64{1, 9, 100}, 20, 10},
+		{[]int64{3}, 0, 0},
+		// No owner gets more than 15/16 of the capacity.
+		{[]int64{160}, 160, 150},
+		{[]int64{1000, 10}, 160, 150},
+		{[]int64{1000, 5, 5}, 160, 150},
+		{[]int64{1000, 20}, 160, 140},
 	} {
 		if got := Level(c.asked, c.room); got != c.want {
 			t.Errorf("%v in %d: %d, want %d", c.asked, c.room, got, c.want)
@@ -24,18 +33,20 @@ func TestLevel(t *testing.T) {
 	}
 }
 
+// An item that does not fit into its owner's share is "closed": a cheaper placeholder responds with an error instead.
+// If not even the placeholder fits, the item is omitted.
 func TestDivide(t *testing.T) {
 	for name, c := range map[string]struct {
-		items string // owner, size and what it takes closed
+		items string // "owner size closedSize" for each item, oldest first
 		room  int64
-		want  string
+		want  string // one verdict per item: 0 served, 1 closed, 2 omitted; "" if all are served
 	}{
-		"enough for all":                       {"a 9 1, b 1 1", 10, ""},
-		"the youngest of the greedy":           {"a 4 1, b 2 1, a 4 1, a 4 1", 10, "0 0 1 1"},
-		"what fits is served after all":        {"a 4 1, a 9 1, a 2 1", 8, "0 1 0"},
-		"too much to be closed one by one":     {"b 2 1, a 5 5, a 5 5, a 5 5", 12, "0 1 1 2"},
-		"all alike":                            {"a 4 4, b 4 4, c 4 4", 6, "2 2 2"},
-		"nothing is closed that takes nothing": {"a 5 0, a 5 0, a 5 0", 10, "0 0 1"},
+		"enough for all": {"a 9 1, b 1 1", 10, ""},
+		"a large owner's newest items are closed": {"a 4 1, b 2 1, a 4 1, a 4 1", 10, "0 0 1 1"},
+		"a newer item is served if it still fits": {"a 4 1, a 9 1, a 2 1", 8, "0 1 0"},
+		"not all placeholders fit":                {"b 2 1, a 5 5, a 5 5, a 5 5", 12, "0 1 1 2"},
+		"equal owners are treated equally":        {"a 4 4, b 4 4, c 4 4", 6, "2 2 2"},
+		"a free placeholder is never omitted":     {"a 5 0, a 5 0, a 5 0", 10, "0 0 1"},
 	} {
 		var items []Item
 		for text := range strings.SplitSeq(c.items, ", ") {
@@ -51,8 +62,10 @@ func TestDivide(t *testing.T) {
 	}
 }
 
-// TestPropertyNobodyLosesToTheGreedy: all fit, who keeps to an equal share loses nothing, and of nobody is anything served while another
-// thing is left out.
+// This test checks three properties on random input:
+//   - The total cost does not exceed the capacity.
+//   - An owner that needs no more than an equal share has all of its items served.
+//   - No owner has both served and omitted items.
 func TestPropertyNobodyLosesToTheGreedy(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var items []Item
@@ -71,7 +84,7 @@ func TestPropertyNobodyLosesToTheGreedy(t *testing.T) {
 		asked, seen := map[string]int64{}, map[string][3]int{}
 		for n, i := range items {
 			asked[i.Owner] += i.Size
-			sum += [...]int64{i.Size, i.Closed, 0}[verdicts[n]]
+			sum += [...]int64{i.Size, i.Closed, 0}[verdicts[n]] // the cost if served, closed or omitted
 			counts := seen[i.Owner]
 			counts[verdicts[n]]++
 			seen[i.Owner] = counts
@@ -84,7 +97,7 @@ func TestPropertyNobodyLosesToTheGreedy(t *testing.T) {
 				t.Fatalf("%s asks for a fair share and does not get it: %v", owner, verdicts)
 			}
 			if counts[Served] > 0 && counts[Left] > 0 {
-				t.Fatalf("something of %s is served, and something left out: %v", owner, verdicts)
+				t.Fatalf("owner %s has both served and omitted items: %v", owner, verdicts)
 			}
 		}
 	})

@@ -14,16 +14,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Unchecked is the fingerprint that matches any access rules, even those that cannot be read.
+// Unchecked is a special fingerprint that matches any access rules, even if they cannot be read.
+//
+// A fingerprint is a hash of the access rules in another gateway product's object. An administrator who replaces such an object with
+// an EdgePolicy writes its fingerprint into headgate.yaml. headgate can then detect that the original rules have changed since.
 const Unchecked = "unchecked"
 
-// maxChainMembers bounds the length of a fingerprint. A longer chain cannot be confirmed, except with Unchecked.
+// maxChainMembers limits the members of a Traefik middleware chain, because each member makes the fingerprint longer.
+// A longer chain can only be confirmed with Unchecked.
 const maxChainMembers = 32
 
-// Objects holds the policies and filters of other products at one moment. It is never changed.
+// Objects is an immutable index of the "foreign" objects in a snapshot: the policies and filters of other gateway products.
 type Objects struct {
 	lists  map[string][]*snapshot.ForeignPolicy
-	unread []snapshot.Unread
+	unread []snapshot.Unread // the kinds that could not be listed, with the reason
 	// byKey may have two objects for a key, because Traefik 2 serves its kinds in two API groups.
 	byKey map[claim.Key][]*snapshot.ForeignPolicy
 	// byTraefikName maps a kind and a name such as "shop-auth" to the objects that Traefik knows by that name.
@@ -49,8 +53,8 @@ func NewObjects(s *snapshot.Snapshot) *Objects {
 	return o
 }
 
-// ReadSnapshot reads the foreign objects, Ingresses, Gateways and routes among decoded manifests, which need their metadata.namespace.
-// It leaves out the manifests that cannot be read.
+// ReadSnapshot builds a snapshot from the foreign objects, Ingresses, Gateways and routes among the manifests.
+// The manifests must have metadata.namespace set. Invalid manifests are skipped.
 func ReadSnapshot(manifests []map[string]any) *snapshot.Snapshot {
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for _, manifest := range manifests {
@@ -97,7 +101,7 @@ func decode(kind snapshot.Kind, manifest map[string]any) (snapshot.Object, error
 	return kind.DecodeFromCluster(text)
 }
 
-// Update returns the objects of a newer snapshot, and whether they differ. The receiver may be nil.
+// Update returns the index for a newer snapshot. If nothing has changed, it returns the receiver. The receiver may be nil.
 func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
 	if o != nil && slices.Equal(o.unread, s.Unread) && maps.EqualFunc(o.lists, s.ForeignPolicies, slices.Equal) {
 		return o, false
@@ -105,26 +109,27 @@ func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
 	return NewObjects(s), true
 }
 
-// Fingerprint identifies the access rules of an object such as "Middleware/shop/auth". It is Unchecked for an object that is not there.
+// Fingerprint returns the fingerprint of an object such as "Middleware/shop/auth", or Unchecked if the object does not exist.
 //
-// A chain has one part for itself and one for each member, joined by dots. With separate parts, Verify can tell a member that was
-// deleted, as all are when the old product is uninstalled, from one that was changed.
+// The fingerprint of a middleware chain is a dot-separated list with one hash for the chain and one for each member. That lets Verify
+// reject a changed member but accept a deleted member. Members are deleted when the old product is uninstalled.
 func (o *Objects) Fingerprint(object string) string {
 	return cmp.Or(strings.Join(o.parts(claim.ParseTarget(object).Object), "."), Unchecked)
 }
 
-// AnnotationFingerprint identifies the value of an annotation. The namespace counts, because a value may name a Secret.
+// AnnotationFingerprint returns the fingerprint of an annotation. It includes the namespace, because the value may name a Secret, and
+// the same name means a different Secret in another namespace.
 func AnnotationFingerprint(namespace, name, value string) string {
 	return shortHash(namespace, name, strings.TrimSpace(value))
 }
 
-// shortHash begins with a letter, so that YAML never reads it as a number.
+// shortHash returns a hash of 16 hex digits. The first is always "f", so that YAML never parses the hash as a number.
 func shortHash(texts ...string) string {
 	sum := sha256.Sum256([]byte(strings.Join(texts, "\x00")))
 	return "f" + hex.EncodeToString(sum[:8])[1:]
 }
 
-// parts hashes an object and all members of its chains. It returns nil if the object does not exist.
+// fingerprintParts returns the hashes of an object and, recursively, of its chain members. It returns nil if the object does not exist.
 func (o *Objects) parts(object claim.Key) []string {
 	if object.Kind == snapshot.KindIngressRoute {
 		return hashesOf(o.rulesOfIngressRoute(object))
@@ -142,7 +147,8 @@ func (o *Objects) parts(object claim.Key) []string {
 	return parts
 }
 
-// traefikObjectsNamed resolves a reference that a chain or an IngressRoute of the namespace has. The objects need not exist.
+// traefikObjectsNamed resolves a reference in a middleware chain or an IngressRoute. namespace is the namespace of the referring object.
+// The returned objects may not exist.
 func (o *Objects) traefikObjectsNamed(kind string, ref snapshot.Key, namespace string) []claim.Key {
 	if name, found := strings.CutSuffix(ref.Name, traefikCRDs); found {
 		if objects := o.byTraefikName[[2]string{kind, normalizeForTraefik(name)}]; len(objects) > 0 {
@@ -162,8 +168,8 @@ func appendNew[T comparable](list []T, more ...T) []T {
 	return list
 }
 
-// Verify returns "" if the objects still have the access rules that were confirmed. Otherwise it says what is wrong, and what to write.
-// A deleted object passes: its replacement stays in force after the old product has been uninstalled.
+// Verify returns "" if all objects still match their confirmed fingerprints. Otherwise it returns a message with the problem and the fix.
+// A deleted object is accepted, so that its replacement keeps working after the old product has been uninstalled.
 func (o *Objects) Verify(confirmed claim.Fingerprints) string {
 	for _, r := range confirmed.List() {
 		if why := o.verify(r); why != "" {
@@ -197,8 +203,8 @@ func (o *Objects) verify(r claim.Replaced) string {
 	return ""
 }
 
-// whyUnreadable returns "" if the snapshot tells whether an object exists. When the API server merely fails, the version that was
-// read last counts, so that an outage of the control plane closes nothing.
+// whyUnreadable returns the error that prevents headgate from knowing the object's state, or "" if there is none.
+// If the API server is only failing, the last known version is trusted, so that a control plane outage does not block any traffic.
 func (o *Objects) whyUnreadable(object claim.Key) string {
 	for _, u := range o.unread {
 		if !strings.HasPrefix(u.Kind, object.Kind+".") {
@@ -211,7 +217,8 @@ func (o *Objects) whyUnreadable(object claim.Key) string {
 	return ""
 }
 
-// Readable reports whether headgate can read an object at all. It cannot read other kinds, nor "Middleware/auth@file".
+// Readable reports whether the object is of a foreign kind that headgate knows. It is false for a name such as "auth@file", which
+// Traefik defines outside of Kubernetes.
 func Readable(object claim.Key) bool {
 	return !strings.Contains(object.Name, "@") && slices.ContainsFunc(snapshot.Kinds(), func(k snapshot.Kind) bool {
 		return k.Foreign() && k.BareName() == object.Kind

@@ -15,45 +15,50 @@ import (
 	"headgate/internal/sorted"
 )
 
-// The annotations that `headgate migrate` gives to a copy.
+// `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies").
+// It puts these annotations on each copy, so that headgate can detect later changes to the access rules of the originals.
 const (
 	// FromAnnotation names the original, as in "Ingress shop/wiki".
 	FromAnnotation = "migrate.headgate.io/from"
-	// OriginalsAnnotation holds the claim.Fingerprints of the objects that the copy was made from. A copy without it is detached.
+	// OriginalsAnnotation lists the originals, with hashes of their access rules (claim.Fingerprints).
+	// Removing it detaches the copy, which is then no longer compared with its originals.
 	OriginalsAnnotation = "migrate.headgate.io/originals"
 )
 
-// defaultTLSOption is the name of the TLSOption that Traefik applies to all hosts that name no other one.
+// defaultTLSOption is the name of the TLSOption that Traefik applies to every host that does not select a TLSOption.
 const defaultTLSOption = "default"
 
 const convertAgain = "run 'headgate migrate --in-place' again and apply its output"
 
-// Edits lists the later edits of the old gateway's objects that headgate cannot follow. The zero value has none.
+// Edits describes changes to the old gateway's objects that were made after the migration, and that headgate cannot apply.
+// The affected routes must fail closed. The zero value means no changes.
 type Edits struct {
-	// Problems are about the foreign objects that headgate does not serve.
+	// Problems holds warnings about objects of the old gateway that headgate does not serve.
 	Problems []problem.Problem
 
-	// outdated has the reference that closes each copy whose original has changed.
+	// outdated maps each copy whose original has changed to a placeholder policy reference, which makes the copy fail closed.
 	outdated map[claim.Key]claim.PolicyRef
-	// unserved has, by namespace, the checks of the old gateway that no copy has.
+	// unserved lists, by namespace, the access checks of the old gateway that no copy enforces.
 	unserved map[string][]unservedCheck
-	// copies maps each copy to its first original, which is the object whose routes it has.
+	// copies maps each copy to its first original, from which its routing rules were converted.
 	copies map[claim.Key]claim.Key
 }
 
+// unservedCheck is an access check of the old gateway that headgate does not enforce.
 type unservedCheck struct {
 	object claim.Key // the object that has the check
 	hosts  []string  // empty for all hosts
 	why    string
 }
 
-// ClosesTheSame reports whether Closing gives the same results with both.
+// HasSameEffect reports whether FailClosedRefs returns the same results for e and other.
 func (e Edits) ClosesTheSame(other Edits) bool {
 	return maps.Equal(e.outdated, other.outdated) && reflect.DeepEqual(e.unserved, other.unserved) &&
 		(len(e.unserved) == 0 || maps.Equal(e.copies, other.copies))
 }
 
-// Closing returns the reference that makes a copy or an adopted Ingress fail closed, or nil if no edit concerns it.
+// FailClosedRefs returns a placeholder policy reference that makes the object fail closed, or nil if no edit affects the object.
+// Only copies and adopted Ingresses (of a class that headgate has taken over) can be affected.
 func (e Edits) Closing(c *claim.Claim) []claim.PolicyRef {
 	if ref, found := e.outdated[c.Key()]; found {
 		return []claim.PolicyRef{ref}
@@ -84,7 +89,7 @@ func (u unservedCheck) concerns(host claim.Host) bool {
 	})
 }
 
-// SameOriginals reports whether two snapshots have the same objects of the standard kinds that Follow reads.
+// SameOriginals reports whether two snapshots agree in all Ingress and Gateway API objects that DetectEdits reads.
 func SameOriginals(a, b *snapshot.Snapshot) bool {
 	return sorted.EqualSlices(a.Ingresses, b.Ingresses) && sorted.EqualSlices(a.IngressClasses, b.IngressClasses) &&
 		sorted.EqualSlices(a.Gateways, b.Gateways) && sorted.EqualSlices(a.HTTPRoutes, b.HTTPRoutes) &&
@@ -92,17 +97,18 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 		sorted.EqualSlices(a.TCPRoutes, b.TCPRoutes) && sorted.EqualSlices(a.UDPRoutes, b.UDPRoutes)
 }
 
-// follower is the state of one call of Follow.
+// editDetector holds the state of one call of DetectEdits.
 type follower struct {
 	Edits
 	*Originals
 	rules map[claim.Key][]accessRule // a cache of rulesOf
-	// known has the hashes that a copy or the configuration accounts for. Unchecked stands for all.
+	// covered holds, for each original, the hashes of the access rules that a copy or headgate.yaml already handles.
+	// The special hash Unchecked covers all rules of the object.
 	known map[claim.Key]map[string]bool
 }
 
-// Follow compares the copies with their originals, and looks for foreign objects that have no copy. entries are the policies of the
-// configuration, in which the administrator can confirm such an object.
+// DetectEdits compares the copies with their originals, and looks for objects of the old gateway that have no copy.
+// entries is the list "policies" of headgate.yaml, in which the administrator can declare such an object as replaced.
 func Follow(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
 	f := &follower{
 		Edits: Edits{
@@ -153,18 +159,20 @@ func (f *follower) cachedRules(key claim.Key) []accessRule {
 	return f.rules[key]
 }
 
-// checkCopy does nothing for a route that is no copy. Anybody can write the annotations, so a copy speaks only for the originals of its
-// own namespace, and for the TLSOption that all namespaces share.
+// checkCopy marks a route as outdated if one of its originals has changed. It ignores routes that are not copies.
+// Any user can write the annotations. So a copy can only cover originals in its own namespace, and TLSOptions, which namespaces share.
 func (f *follower) checkCopy(route claim.Key, annotations map[string]string) {
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
+		// A detached copy covers its original, whatever access rules the original has now.
 		if from := claim.ParseTarget(strings.Replace(annotations[FromAnnotation], " ", "/", 1)).Object; from.Namespace == route.Namespace {
 			f.accountFor(claim.Replaced{Object: from, Fingerprint: Unchecked})
 		}
 		return
 	}
 	f.copies[route] = originals[0].Object
-	for _, original := range slices.Backward(originals) { // the first one that differs is reported
+	// Iterate backwards, so that the message of the first changed original wins.
+	for _, original := range slices.Backward(originals) {
 		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
 			f.accountFor(original)
 		}
@@ -175,7 +183,8 @@ func (f *follower) checkCopy(route claim.Key, annotations map[string]string) {
 	}
 }
 
-// compare returns the zero value if an object still has the access rules that a copy was made from.
+// checkOriginal returns a reference that makes the copy fail closed if the original was changed, was deleted or cannot be read.
+// It returns the zero value if the original still has the access rules that were converted.
 func (f *follower) compare(original claim.Replaced) claim.PolicyRef {
 	key := original.Object
 	closed := func(format string, args ...any) claim.PolicyRef {
@@ -188,7 +197,7 @@ func (f *follower) compare(original claim.Replaced) claim.PolicyRef {
 		return closed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
 	}
 	changed := closed("the access rules of its original %s have changed; %s", key, convertAgain)
-	if !isOriginal(key.Kind) { // such as the Middleware of an entry point
+	if !isOriginal(key.Kind) { // The object has no routes of its own, like the Middleware of a Traefik entry point.
 		if f.verify(original) != "" {
 			return changed
 		}
@@ -213,7 +222,8 @@ func (f *follower) compare(original claim.Replaced) claim.PolicyRef {
 	return claim.PolicyRef{}
 }
 
-// checkForeign reports an IngressRoute, or a default TLSOption with client certificates, that nothing accounts for.
+// checkForeign warns about a Traefik object whose rules are not covered by a copy or by headgate.yaml.
+// It checks IngressRoutes, and the default TLSOption if that requires client certificates.
 func (f *follower) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
 	var rules []accessRule
 	switch {
@@ -228,7 +238,7 @@ func (f *follower) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
 	}
 	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeign, key)
 	about := problem.ObjectOf(key.Kind, &object.Meta)
-	about.UID = "" // its controller is still the old gateway, so it gets no Events
+	about.UID = "" // Suppress Kubernetes Events, because the object still belongs to the old gateway.
 	switch unserved := f.findUnserved(key, rules, advice); {
 	case slices.ContainsFunc(unserved, func(r accessRule) bool { return r.refuses }):
 		f.Problems = append(f.Problems, problem.New(about, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
@@ -239,7 +249,7 @@ func (f *follower) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
 	}
 }
 
-// findUnserved returns the rules of an object that nothing accounts for, and records those that may refuse clients.
+// findUnserved returns the rules of an object that are not covered. It also adds the rules that may reject clients to Edits.unserved.
 func (f *follower) findUnserved(key claim.Key, rules []accessRule, advice string) (unserved []accessRule) {
 	for _, rule := range rules {
 		if known := f.known[key]; known[Unchecked] || known[rule.hash] || known[rule.hashWithoutClass] {

@@ -1,7 +1,9 @@
-// Package foreign finds access control that an author has asked for and that headgate does not enforce: the annotations and policies
-// of snapshot.Products, and headgate's annotations on an object that does not support them. It writes the problems; the sources close
-// the paths. It also applies the mappings by which the configuration replaces such access control with EdgePolicies, and computes
-// their fingerprints. It does no I/O.
+// Package foreign finds access control that a user has configured but that headgate does not enforce. That includes the annotations
+// and policies of other gateway products (snapshot.Products), and headgate's own annotations on a kind that does not support them.
+//
+// This package only describes the findings. Its callers make the affected routes fail closed. It also applies the mappings in
+// headgate.yaml that replace such access control with EdgePolicies, and computes the hashes (fingerprints) that show whether the
+// replaced rules have changed. It does no I/O.
 package foreign
 
 import (
@@ -14,25 +16,25 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Effect is what a Finding does to the paths that it is for.
+// Effect says how a Finding affects the routes that it applies to.
 type Effect uint8
 
-// The effects.
+// The values of Effect.
 const (
-	Closes   Effect = iota
-	Accepted        // it would close them, but snapshot.IgnoreForeign or the configuration accepts the risk
-	Exposes         // it checks no client, but may have kept the backend private
-	Tunes           // it restricts nothing
+	Closes   Effect = iota // It may restrict access, so the routes reject all requests.
+	Accepted               // It may restrict access, but the user accepted the risk by annotation or in headgate.yaml.
+	Exposes                // It checks no clients, but may have kept the backend private. This causes a warning.
+	Tunes                  // It does not restrict access. This causes a warning.
 )
 
 // Finding is one annotation or policy that is not enforced.
 type Finding struct {
-	// On is the object that has the annotation, or that the policy targets. Field is the place of the annotation in it.
+	// On is the object that has the annotation, or that the policy targets. Field is the annotation's field path in that object.
 	On    claim.Key
 	Field string
-	// Section is the listener or rule that it is limited to, or "".
+	// Section names the listener or rule that the finding is limited to. It is "" for the whole object.
 	Section string
-	// What names it: `annotation "konghq.com/plugins" (Kong)`.
+	// Description names the finding in messages, for example `annotation "konghq.com/plugins" (Kong)`.
 	What string
 	// Policy is Kind/name of the policy, or "" for an annotation.
 	Policy string
@@ -40,7 +42,7 @@ type Finding struct {
 	// Annotation and Value are set for an annotation, and Object for a policy or a filter.
 	Annotation, Value string
 	Object            claim.Key
-	// Advice says how to map it in the configuration, or is "".
+	// Advice tells the user how to replace the finding with an EdgePolicy in headgate.yaml. It may be empty.
 	Advice string
 }
 
@@ -56,7 +58,7 @@ func OfPolicy(p *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
 	return f
 }
 
-// Accept changes the findings whose risk can be accepted.
+// AcceptRisk changes the effect FailsClosed to RiskAccepted, so that the routes are served.
 func Accept(findings []Finding) {
 	for i := range findings {
 		if f := &findings[i]; f.Effect == Closes {
@@ -65,8 +67,9 @@ func Accept(findings []Finding) {
 	}
 }
 
-// CloseEntryPoints is for the Ingresses of a class that was taken over from Traefik. One that selects an entry point with an unusual
-// name, such as "internal", may be private, and its author still expects that to work. A warning would not keep it private.
+// CloseEntryPoints makes an Ingress fail closed if it selects a Traefik entry point with an unusual name, such as "internal".
+// It is used for ingress classes that headgate has taken over from Traefik. The author still expects such an Ingress to be private,
+// and a warning alone would leave it exposed.
 func CloseEntryPoints(findings []Finding) {
 	for i := range findings {
 		if f := &findings[i]; f.Effect == Exposes && strings.HasPrefix(f.Annotation, "traefik.ingress.kubernetes.io/") {
@@ -75,7 +78,8 @@ func CloseEntryPoints(findings []Finding) {
 	}
 }
 
-// Unreplaced leaves out the findings whose policy or Service the value of snapshot.Replaces lists.
+// RemoveReplaced removes the findings whose policy or Service the user has declared as replaced.
+// list is the value of the annotation snapshot.Replaces: "Kind/name" entries, separated by commas or spaces.
 func Unreplaced(findings []Finding, list string) []Finding {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return slices.DeleteFunc(findings, func(f Finding) bool {
@@ -83,7 +87,7 @@ func Unreplaced(findings []Finding, list string) []Finding {
 	})
 }
 
-// Closing returns the first finding that closes a listener or rule of that name, or nil.
+// FirstFailClosed returns the first finding that makes the named listener or rule fail closed, or nil.
 func Closing(findings []Finding, section string) *Finding {
 	at := slices.IndexFunc(findings, func(f Finding) bool { return f.Effect == Closes && (f.Section == "" || f.Section == section) })
 	if at < 0 {
@@ -92,10 +96,10 @@ func Closing(findings []Finding, section string) *Finding {
 	return new(findings[at])
 }
 
-// Why says why requests fail.
+// Why returns a short explanation of why the finding makes requests fail.
 func (f *Finding) Why() string { return fmt.Sprintf("%s on %s is not enforced", f.What, f.On) }
 
-// Problem reports the finding on a field of an object that it affects.
+// Problem converts the finding to an error or warning on a field of the affected object.
 func (f *Finding) Problem(c *claim.Claim, field string) problem.Problem {
 	what := f.What
 	holder := ""
@@ -122,13 +126,13 @@ func (f *Finding) Problem(c *claim.Claim, field string) problem.Problem {
 	if f.Advice != "" {
 		return c.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", what, result, f.Advice))
 	}
-	// headgate status cuts long lines, so the advice comes before the way to accept the risk.
+	// `headgate status` truncates long lines, so the safe fix comes before the annotation that accepts the risk.
 	return c.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
 		what, result, instead, snapshot.IgnoreForeign, holder))
 }
 
-// wordsFor says what closing means for a kind, and how access to it is restricted instead.
+// messagePartsFor returns two phrases for a kind: the consequence of failing closed, and a supported way to restrict access.
 func wordsFor(kind string) (result, instead string) {
 	const forRules = "add an ExternalAuth filter"
 	switch kind {

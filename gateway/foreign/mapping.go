@@ -11,34 +11,35 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Mappings is the part of the configuration that attaches EdgePolicies to unchanged objects, in place of foreign access control.
+// Mappings is the part of headgate.yaml that replaces access control of other gateway products ("foreign") with EdgePolicies.
+// For example, an entry can attach an EdgePolicy to every Ingress that uses a certain Traefik Middleware. The Ingresses need no edit.
 type Mappings struct {
-	// Entries are those of the key "policies" that have targets or replace something.
+	// Entries holds the items of the list "policies" that have targets or replace something.
 	Entries []edgepolicy.Default `json:"Entries,omitempty"`
-	// Adopting is set if the configuration serves objects of another controller. Their authors are not expected to edit them, so a
-	// problem then advises a mapping instead of an edit.
+	// Adopting is set if headgate serves objects that were written for another controller. Their authors are not expected to edit them,
+	// so error messages then suggest a mapping instead of an edit.
 	Adopting bool `json:"Adopting,omitempty"`
-	// Following is the key followOldGateway; see Follow.
+	// Following is the setting followOldGateway, which enables DetectEdits.
 	Following bool `json:"Following,omitempty"`
 }
 
-// Mapper applies Mappings to findings. It decides whether something is mapped. Whether a mapped object has changed since is checked
-// by gateway/compose, with Objects.Verify, for each policy that it attaches.
+// Mapper applies Mappings to findings, which are the foreign annotations and policies that headgate does not enforce.
+// It only decides whether a mapping exists. gateway/compose later calls Objects.Verify to check that the foreign object has not changed.
 type Mapper struct {
 	Mappings
 	Objects *Objects
 }
 
-// Place describes where a finding is, for the comparison with the targets of an entry.
+// Place holds additional names by which the targets of an entry can select a finding's object.
 type Place struct {
-	// Sections are the names under which a target may select the listener or rule, besides Finding.Section.
+	// Sections lists other names of the listener or rule, besides Finding.Section.
 	Sections []string
 	// Class is the GatewayClass of a Gateway, or the zero value.
 	Class claim.Key
 }
 
-// Replace removes the findings that the configuration replaces, and adds advice to the others. It also returns the policies that the
-// caller must attach: those of entries without targets, which apply wherever their foreign object is named.
+// Replace returns the findings that have no mapping, with advice on how to add one. It also returns the policies that the caller must
+// attach. They come from entries without targets, which apply to every object that references the replaced foreign object.
 func (m Mapper) Replace(findings []Finding, at Place) (rest []Finding, refs []claim.PolicyRef) {
 	if !m.Adopting {
 		return findings, nil
@@ -60,7 +61,8 @@ func (m Mapper) Replace(findings []Finding, at Place) (rest []Finding, refs []cl
 	return rest, refs
 }
 
-// Needs lists what must be mapped before a finding is resolved. The list is never empty.
+// RequiredMappings lists everything that needs a mapping to resolve the finding: the foreign policy, the objects that the annotation
+// references, or else the annotation itself. The list is never empty.
 func (m Mapper) Needs(f *Finding) []claim.Replaced {
 	if f.Annotation == "" {
 		return []claim.Replaced{{Object: f.Object}}
@@ -77,7 +79,8 @@ func (m Mapper) Needs(f *Finding) []claim.Replaced {
 	return list
 }
 
-// replacementsOf prefers entries whose targets cover the finding to those that apply wherever the object is named.
+// replacementsOf reports whether an entry replaces the needed item, and returns the policies that the caller must attach for it.
+// If an entry already covers the finding through its targets or namespaces, that entry wins and nothing more must be attached.
 func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, at Place) (refs []claim.PolicyRef, mapped bool) {
 	matches := func(r claim.Replaced) bool {
 		if needed.Annotation == "" {
@@ -97,11 +100,11 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, at Place) (ref
 	return refs, len(refs) > 0
 }
 
-// needsTarget reports whether only an entry with targets can replace the finding. A foreign policy names its targets itself, so a
-// replacement that followed it would be gone, and the routes open, as soon as the policy is deleted.
+// needsTarget reports whether only an entry with explicit targets can replace the finding. A foreign policy selects its own targets.
+// If the replacement relied on that selection, deleting the foreign policy would leave the routes unprotected.
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.On.Kind == "Service" }
 
-// covers reports whether an entry attaches its policy to all requests that a finding is for.
+// covers reports whether an entry attaches its policy to all requests that the finding affects.
 func covers(entry edgepolicy.Default, f *Finding, at Place) bool {
 	if entry.AppliesIn(f.On.Namespace) {
 		return f.On.Kind == "Ingress" || strings.HasSuffix(f.On.Kind, "Route")
@@ -112,14 +115,14 @@ func covers(entry edgepolicy.Default, f *Finding, at Place) bool {
 	})
 }
 
-// knows reports whether an object exists, or is mapped and may have been deleted since.
+// existsOrIsMapped reports whether a foreign object exists or has a mapping. A mapped object may have been deleted since.
 func (m Mapper) knows(object claim.Key) bool {
 	return m.Objects.byKey[object] != nil || slices.ContainsFunc(m.Entries, func(entry edgepolicy.Default) bool {
 		return slices.ContainsFunc(entry.Replaces, func(r claim.Replaced) bool { return r.Object == object })
 	})
 }
 
-// advice spells out the entry for the first of the things that are not mapped.
+// advice returns a message that shows the entry to add to headgate.yaml for the first unmapped item.
 func (m Mapper) advice(f *Finding, unmapped []claim.Replaced) string {
 	first := unmapped[0]
 	name := claim.Target{Object: first.Object}.String()
@@ -130,7 +133,8 @@ func (m Mapper) advice(f *Finding, unmapped []claim.Replaced) string {
 	case !ValidObject(name):
 		return "correct the name " + problem.Quote(first.Object.Name)
 	case m.Objects.byKey[first.Object] == nil && Readable(first.Object):
-		replaces = "object: " + name // it may exist unread; once the entry is there, the problem names the fingerprint
+		// The object may exist without having been loaded. Once the entry is added, the next error message shows the fingerprint.
+		replaces = "object: " + name
 	default:
 		replaces = fmt.Sprintf("object: %s, fingerprint: %s", name, m.Objects.Fingerprint(name))
 	}

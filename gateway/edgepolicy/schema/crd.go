@@ -9,6 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// crdHeader is the fixed part of the CRD. Its format arguments are the plural name, the API group, the kind, the singular name and the
+// API version. The properties of spec are appended to it.
 const crdHead = `# Made by: headgate crd
 # The API server checks only the types of known fields. It keeps unknown fields and empty values, so that headgate can refuse
 # them: a misspelled check that was dropped would leave its routes open. The status says what is wrong with a policy.
@@ -63,8 +65,10 @@ spec:
               x-kubernetes-preserve-unknown-fields: true
 `
 
-// CRD is the definition of the kind, as YAML. It has no defaults, enumerations or required fields: headgate judges those alike for all
-// sources, and a definition that is older than headgate must not refuse or change a policy.
+// CRD returns the CustomResourceDefinition of EdgePolicy as YAML.
+//
+// The schema of spec deliberately has no defaults, enums or required fields. headgate applies those rules itself, so that they also
+// hold for policies that are read from files, and so that an outdated CRD cannot reject or change a policy.
 func CRD() []byte {
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
 	var b strings.Builder
@@ -74,17 +78,19 @@ func CRD() []byte {
 	return []byte(b.String())
 }
 
+// writeProperties writes the OpenAPI "properties" of an object with the given fields.
 func writeProperties(b *strings.Builder, indent string, fields []filter.SpecField) {
 	if len(fields) > 0 {
 		b.WriteString(indent + "properties:\n")
 	}
 	for _, f := range fields {
-		doc := filter.AppendText(nil, description(f, func(value string) string { return value }))
+		doc := filter.AppendText(nil, description(f, func(value string) string { return value })) // a quoted string
 		fmt.Fprintf(b, "%[1]s  %[2]s:\n%[1]s    description: %[3]s\n", indent, f.Name, doc)
 		writeType(b, indent+"    ", f.Type)
 	}
 }
 
+// writeType writes the OpenAPI schema of a Go type. It allows null values and unknown fields, so that the API server does not prune them.
 func writeType(b *strings.Builder, indent string, t reflect.Type) {
 	name, t := typeOf(t)
 	if name != anyValue {

@@ -1,5 +1,5 @@
-// Package schema describes EdgePolicy from the Go types of its blocks: as a CustomResourceDefinition, and as the page of the
-// reference. It does no I/O.
+// Package schema generates the CustomResourceDefinition and the reference page of EdgePolicy, headgate's custom resource.
+// It derives both by reflection from the Go types of the policy's blocks (features such as cache). It does no I/O.
 package schema
 
 //go:generate go test . -update
@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/filter/all"
 )
 
-// fieldsOfSpec lists the blocks in the order in which they run, and then the fields that are no blocks.
+// fieldsOfSpec lists the top-level fields of the spec: the blocks in the order in which they run, then general fields such as except.
 func fieldsOfSpec() (fields []filter.SpecField) {
 	for _, kind := range all.Kinds() {
 		if block := kind.Policy; block.Name != "" {
@@ -25,7 +25,7 @@ func fieldsOfSpec() (fields []filter.SpecField) {
 	return append(fields, filter.SpecFields(reflect.TypeFor[edgepolicy.Frame]())...)
 }
 
-// docOf asks the type of a block, or that of its elements, for a description.
+// docOf returns the result of a type's Doc method. For a slice without that method, it uses the element type.
 func docOf(t reflect.Type) string {
 	if documented, is := reflect.New(t).Interface().(interface{ Doc() string }); is {
 		return documented.Doc()
@@ -36,13 +36,19 @@ func docOf(t reflect.Type) string {
 	return ""
 }
 
-// The types of OpenAPI. anyValue has no name there.
+// The OpenAPI type names. anyType is empty, because OpenAPI allows any value by omitting the type.
 const (
-	anyValue, object, array        = "", "object", "array"
-	text, boolean, integer, number = "string", "boolean", "integer", "number"
+	anyValue = ""
+	object   = "object"
+	array    = "array"
+	text     = "string"
+	boolean  = "boolean"
+	integer  = "integer"
+	number   = "number"
 )
 
-// typeOf follows filter.Block.Decode. It returns the type behind a pointer, too.
+// openAPIType returns the OpenAPI type name of a Go type, and the Go type without pointers.
+// It must stay consistent with filter.Block.Decode, which parses the values.
 func typeOf(t reflect.Type) (string, reflect.Type) {
 	if t.Kind() == reflect.Pointer {
 		return typeOf(t.Elem())
@@ -68,7 +74,8 @@ func typeOf(t reflect.Type) (string, reflect.Type) {
 	}
 }
 
-// description says all that the tags say about a field. code marks a value.
+// description returns a field's documentation, followed by its allowed values, its default, and whether it is required.
+// formatValue formats a literal value, for example by adding backticks.
 func description(f filter.SpecField, code func(string) string) string {
 	sentences := []string{f.Doc}
 	if len(f.Enum) > 0 {

@@ -36,6 +36,7 @@ func TestEveryFieldIsDocumented(t *testing.T) {
 				t.Errorf("%s.%s needs a sentence: in the tag doc, or for a block from a method Doc of its type", path, f.Name)
 			}
 			name, inner := typeOf(f.Type)
+			// Unwrap lists and maps to reach their element type.
 			for name == array || name == object && inner.Kind() == reflect.Map {
 				name, inner = typeOf(inner.Elem())
 			}
@@ -47,7 +48,8 @@ func TestEveryFieldIsDocumented(t *testing.T) {
 	check("spec", fieldsOfSpec())
 }
 
-// What the API server drops, headgate cannot refuse.
+// The API server must keep unknown fields and null values in an EdgePolicy. If it pruned a misspelled access check, headgate could not
+// reject the policy, and the routes would be unprotected.
 func TestTheCRDDropsNothing(t *testing.T) {
 	type node struct {
 		Type                        string
@@ -71,8 +73,10 @@ func TestTheCRDDropsNothing(t *testing.T) {
 		if n == nil {
 			return
 		}
-		if !n.Nullable && path != "spec" || (n.Type == object || n.Type == anyValue) && !n.Preserves && n.AdditionalProperties == nil {
-			t.Errorf("%s: %+v", path, n)
+		prunesNull := !n.Nullable && path != "spec"
+		prunesUnknownFields := (n.Type == object || n.Type == anyValue) && !n.Preserves && n.AdditionalProperties == nil
+		if prunesNull || prunesUnknownFields {
+			t.Errorf("the API server would prune values at %s: %+v", path, n)
 		}
 		for name, inner := range n.Properties {
 			check(path+"."+name, inner)
@@ -82,6 +86,6 @@ func TestTheCRDDropsNothing(t *testing.T) {
 	}
 	root := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
 	if check("spec", root.Properties["spec"]); !root.Preserves || len(root.Properties["spec"].Properties) != len(fieldsOfSpec()) {
-		t.Errorf("the top level: %+v", root)
+		t.Errorf("the top level prunes unknown fields, or spec lacks a field: %+v", root)
 	}
 }
