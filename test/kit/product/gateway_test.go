@@ -9,6 +9,8 @@ import (
 	"testing"
 )
 
+// SeriousErrors must report crashes and Lua errors from all of nginx's error logs. It must ignore ordinary errors,
+// the two known harmless [crit] messages, and the access log.
 func TestComplaints(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "run", "error.log"), `[error] 7#7: *1 connect() failed (111: Connection refused)
@@ -28,11 +30,11 @@ stack traceback:
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	if got := Complaints(filepath.Join(dir, "none")); got != "" {
-		t.Errorf("of a folder that is not there: %q", got)
+		t.Errorf("a missing folder gives: %q", got)
 	}
 }
 
-// What was started has ended when the test has, and was asked to.
+// When a test ends, Run must stop its process with SIGTERM and wait for it. The script creates a file when it gets that signal.
 func TestRunStops(t *testing.T) {
 	dir := PublicDir(t)
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o755 {
@@ -49,6 +51,7 @@ func TestRunStops(t *testing.T) {
 	}
 }
 
+// The top-level key "proxy" must replace its default. The nested key "metrics" must not replace the top-level default of that name.
 func TestSettingsReplaceDefaultsOfTheSameName(t *testing.T) {
 	text := Read(t, NewGateway(t, "proxy: {mode: external}\nvip:\n  metrics: nested").Config)
 	if strings.Count(text, "proxy:") != 1 || !strings.Contains(text, "mode: external") || !strings.Contains(text, "\nmetrics: ") {

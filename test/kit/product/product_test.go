@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// A result is taken from the cache while the sources are the same, and not after one of them changed.
+// This test builds a small module whose only test calls DependOnSources, and runs `go test` on it repeatedly.
+// The result must come from Go's test cache while no source changes, and must not after a source was edited or added.
 func TestLookAt(t *testing.T) {
 	dir := t.TempDir()
 	files := map[string]string{
@@ -21,7 +22,7 @@ func TestLookAt(t *testing.T) {
 		"cmd/a/a.go": "package a\n", "gateway/g.go": "package gateway\n", "sync/s.go": "package sync\n", "lua/l.lua": "-- 1\n",
 		"product/cache.go": Read(t, "cache.go"),
 		"test/deep/t_test.go": "package deep\nimport (\"testing\"; \"example/product\")\n" +
-			"func Test(t *testing.T) { product.LookAt(t, \"extra\") }\n",
+			"func Test(t *testing.T) { product.DependOnSources(t, \"extra\") }\n",
 	}
 	for name, text := range files {
 		write(t, filepath.Join(dir, name), text)
@@ -61,7 +62,7 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-// age makes everything old: go test keeps no result of files that changed within the last seconds.
+// backdate sets all modification times to an hour ago, because `go test` does not cache results that depend on very recent files.
 func age(t *testing.T, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {

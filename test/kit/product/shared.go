@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Shared calls setUp and then runs the tests, for a package whose tests share what setUp has started. It returns the exit code.
-// The TB lasts until all tests have ended. It has only the methods that this package uses.
+// Shared is for a TestMain whose tests share one fixture. It calls setUp, runs the tests and the cleanups, and returns the exit code.
+// The testing.TB that setUp gets lives until all tests have ended. It implements only the methods that this package calls.
 func Shared(m *testing.M, setUp func(testing.TB)) int {
 	s := &sharedTB{}
 	inGoroutine(func() {
@@ -26,7 +26,7 @@ func Shared(m *testing.M, setUp func(testing.TB)) int {
 	return 0
 }
 
-// inGoroutine returns when f has returned or called Fatal.
+// inGoroutine runs f in its own goroutine and waits for it. Fatal then ends only that goroutine.
 func inGoroutine(f func()) {
 	var done sync.WaitGroup
 	done.Go(f)
@@ -34,7 +34,7 @@ func inGoroutine(f func()) {
 }
 
 type sharedTB struct {
-	testing.TB // nil: only embedding implements this interface
+	testing.TB // always nil; embedded because the interface has a private method
 	cleanups   []func()
 	failed     bool
 }

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// WaitTimeout bounds the waits of tests. It is long, because the machine may be busy.
+// WaitTimeout is the default limit for waits in tests. It is generous, for heavily loaded test hosts.
 const WaitTimeout = 2 * time.Minute
 
-// Poll calls check until it returns nil, and returns its last error once limit has passed. The pauses grow with the wait and
-// with what a check costs, so that waiting leaves the CPU to what is awaited.
+// Poll calls check until it returns nil, or returns its last error after the timeout. The pauses grow over time and with the duration
+// of a check, so that polling does not take the CPU from the process under test.
 func Poll(limit time.Duration, check func() error) error {
 	const shortest, longest = 5 * time.Millisecond, 100 * time.Millisecond
 	for began := time.Now(); ; {
@@ -21,12 +21,12 @@ func Poll(limit time.Duration, check func() error) error {
 		if err == nil || time.Since(began) > limit {
 			return err
 		}
-		// Other processes give a test no signal.
+		// Sleeping is unavoidable, because other processes do not notify the test.
 		time.Sleep(min(shortest+time.Since(began)/10, longest) + min(time.Since(asked), longest))
 	}
 }
 
-// Within waits until check returns nil, and fails the test with its last error once limit has passed.
+// Within waits until check returns nil. After the timeout, it fails the test with the last error.
 func Within(tb testing.TB, limit time.Duration, check func() error) {
 	tb.Helper()
 	if err := Poll(limit, check); err != nil {
@@ -40,7 +40,7 @@ func Eventually(tb testing.TB, check func() error) {
 	Within(tb, WaitTimeout, check)
 }
 
-// Until is Eventually for a condition that has nothing to report but its name.
+// Until is like Eventually, for a boolean condition. what describes the condition in the failure message.
 func Until(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
 	Eventually(tb, func() error {
@@ -51,7 +51,7 @@ func Until(tb testing.TB, what string, holds func() bool) {
 	})
 }
 
-// Mentions waits until what read returns contains text.
+// Mentions waits until the result of read contains text.
 func Mentions(tb testing.TB, text string, read func() string) {
 	tb.Helper()
 	Eventually(tb, func() error {

@@ -20,7 +20,8 @@ const (
 	longLived = 4
 )
 
-// clients are those that stay active from step to step.
+// clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another.
+// It has steady HTTP load, long-lived connections (conversations), sticky sessions and UDP flows.
 type clients struct {
 	traffic       []*cnilab.Traffic
 	conversations []*cnilab.Conversation
@@ -31,7 +32,7 @@ type clients struct {
 // session is a browser that has a sticky cookie.
 type session struct {
 	target
-	with cnilab.Answer
+	with cnilab.Answer // the pod to which the session is bound
 }
 
 func (s *scenario) recordFailure(format string, args ...any) {

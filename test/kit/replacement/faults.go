@@ -18,7 +18,8 @@ import (
 // FailoverTimeout is how long a client waits for a response while blue's nodes die. A slower response counts as a failure.
 const FailoverTimeout = time.Second
 
-// addGreenWithWrongKubeconfig gives green's API server the token for blue. That must be a problem of green only.
+// addGreenWithWrongKubeconfig adds the new cluster (green) with the token of the old cluster (blue).
+// The error must affect only green: blue keeps serving, and traffic cannot be shifted to green.
 func (s *scenario) addGreenWithWrongKubeconfig() {
 	for _, host := range s.hosts {
 		path := host.Path(greenKubeconfig)
@@ -68,14 +69,14 @@ func (s *scenario) emptyGreen() {
 	s.awaitServing(green)
 }
 
-// acceptLossOfPods waits until no host has an endpoint of a cluster left. The loss guard distrusts such a loss if the API server had
-// trouble shortly before, so this confirms it as an administrator would.
+// acceptLossOfPods waits until no gateway host has an endpoint of the cluster. If the API server recently had trouble, headgate keeps
+// vanished endpoints as a precaution. So this function runs `headgate accept`, as an administrator would.
 func (s *scenario) acceptLossOfPods(cluster string) {
 	for _, host := range s.hosts {
 		host.AwaitReport(func(report reach.Report) error {
 			for _, service := range report.Services {
 				if service.Cluster == cluster && len(service.Peers) > 0 {
-					output, _ := host.Headgate("accept") // the guard may not be holding anything yet
+					output, _ := host.Headgate("accept") // there may be nothing to accept yet
 					return fmt.Errorf("%s still has the endpoints %v; `headgate accept` prints %q", host.Name, service.Peers, output)
 				}
 			}
@@ -135,8 +136,8 @@ func (s *scenario) selectPods(cluster, app string) {
 	product.Must(s.t, err)
 }
 
-// failOver cuts off all of blue's nodes, and with them its API server, while blue is the home and has 90 % of the traffic.
-// Requests that are under way may fail, so the regular load pauses until green has taken over. Connections to green must survive.
+// failOver cuts off all of blue's nodes, including its API server, while blue provides the routes and has 90 % of the traffic.
+// Requests in flight may fail, so the regular load pauses until green has taken over. Connections to green must survive.
 func (s *scenario) failOver() {
 	s.closeConversations(blue)
 	s.stopLoad()
@@ -154,7 +155,7 @@ func (s *scenario) failOver() {
 	s.openConversations(blue)
 }
 
-// killBlue waits until GETs succeed again, and returns how long after the death of the nodes the last failed one was sent.
+// killBlue cuts off blue's nodes, and waits until requests succeed again. It returns the time from the cut to the last failed request.
 func (s *scenario) killBlue() time.Duration {
 	var generators []*load.Generator
 	for _, to := range s.targets() {

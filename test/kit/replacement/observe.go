@@ -52,7 +52,7 @@ func (s *site) acmeSecrets(cluster string) (secrets []string) {
 	return secrets
 }
 
-// awaitCluster waits until what `headgate clusters` shows about a cluster meets a condition on both hosts.
+// awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both gateway hosts.
 func (s *site) awaitCluster(name, expectation string, holds func(clusters.Details) bool) {
 	s.t.Helper()
 	for _, host := range s.hosts {

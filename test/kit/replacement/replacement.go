@@ -1,5 +1,6 @@
-// Package replacement follows docs/howto/replace-a-cluster.md under load: the cluster green replaces the cluster blue behind a pair of
-// edge hosts. Both clusters have the same pod addresses and node names. test/system/cni checks the result, and bench/clusters prints it.
+// Package replacement runs the steps of docs/howto/replace-a-cluster.md under load. The cluster "green" replaces the cluster "blue"
+// behind two gateway hosts. Both clusters have the same pod addresses and node names. The "home" is the cluster from which the gateway
+// reads its routes. test/system/cni checks the result, and bench/clusters prints it.
 package replacement
 
 import (
@@ -27,7 +28,7 @@ type Config struct {
 	Faults bool
 	// Failovers is how often all of blue's nodes die.
 	Failovers int
-	// Outage is the least time for which they stay dead. With 0, they come back as soon as green serves all requests.
+	// Outage is the minimum time for which those nodes stay down. With 0, they come back as soon as green serves all requests.
 	Outage time.Duration
 }
 
@@ -36,7 +37,7 @@ type Result struct {
 	Steps []Step
 	// Shares are measured after 10 % of the traffic was shifted to green.
 	Shares []Share
-	// Failovers has, for each death of blue's nodes, how much later the last GET was sent that failed or exceeded FailoverTimeout.
+	// Failovers has the duration of each failover: from the loss of blue's nodes to the last request that failed or timed out.
 	Failovers []time.Duration
 }
 
@@ -148,7 +149,7 @@ func (s *scenario) shiftTenPercent() {
 	for _, to := range s.targets() {
 		requests := 10_000
 		if to.perConnection {
-			requests = 4_000 // a connection costs the lab far more than a request; two points are still four standard deviations
+			requests = 4_000 // connections are costly; an error of two percentage points is still four standard deviations
 		}
 		percent := 100 * float64(s.sample(to, requests)[green]) / float64(requests)
 		s.result.Shares = append(s.result.Shares, Share{Kind: to.kind, Requests: requests, Percent: percent})
@@ -187,7 +188,7 @@ func (s *scenario) drainBlue() {
 	s.shift("green=100 blue=0")
 	s.expectOnly(green)
 	s.checkClients()
-	// The connections go through the other host, so this host must ask its partner.
+	// The open connections go through the first host (edge1), so the second host must learn about them from it.
 	if output, err := s.hosts[1].Headgate("clusters", "wait", blue, "--timeout", "1s"); err == nil || !strings.Contains(output, "edge1") {
 		s.t.Errorf("blue has open connections, but `headgate clusters wait` prints %q (%v)", output, err)
 	}
@@ -196,7 +197,8 @@ func (s *scenario) drainBlue() {
 	s.run(s.hosts[1], "clusters", "wait", blue, "--session-idle", "1s", "--timeout", "100s")
 }
 
-// deleteBlue ends with the configuration of a single cluster. The pod network is free then, so the hosts reach green's pods by routes.
+// deleteBlue destroys blue, and configures green as the only cluster. The pod networks then no longer overlap,
+// so the hosts switch to direct routes to green's pods.
 func (s *scenario) deleteBlue() {
 	s.labs[blue].Destroy()
 	s.expectOnly(green)
@@ -221,7 +223,8 @@ func (s *scenario) deleteBlue() {
 	s.stopLoad()
 }
 
-// shift runs the command on the host that owns no address, so the shift has an effect only if it reaches the whole group.
+// shift runs `headgate clusters shift` on the standby host, which gets no traffic. So the shift works only if it spreads to the other
+// host.
 func (s *scenario) shift(arguments string) {
 	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
 }

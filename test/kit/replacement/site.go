@@ -22,8 +22,8 @@ import (
 //go:embed application.yaml
 var application string
 
-// placeholder occupies the first address of the pool while blue's objects get theirs. If headgate allocated the addresses anew for green,
-// they would therefore change.
+// placeholder is a Service that occupies the first address of the pool until blue's objects have their addresses, and is then deleted.
+// If headgate wrongly allocated new addresses for green, it would start with that free address, and the test would notice.
 const placeholder = `
 apiVersion: v1
 kind: Service
@@ -36,12 +36,12 @@ const (
 	greenKubeconfig = "green.kubeconfig"
 )
 
-// site is the two clusters and the pair of edge hosts.
+// site is the test environment: the old cluster (blue), the new cluster (green), and two gateway (edge) hosts in front of them.
 type site struct {
 	t       testing.TB
 	labs    map[string]*cnilab.Lab // by the name of the cluster
 	network *cnilab.Lab            // for the parts that both clusters share, such as the client
-	// The first host owns all addresses.
+	// The first host has the higher priority, so it owns all virtual IP addresses.
 	hosts    []*cnilab.Edge
 	settings map[*cnilab.Edge]string // the keys of headgate.yaml that never change
 	proxies  map[*cnilab.Edge]proxyState

@@ -16,10 +16,10 @@ import (
 
 // target says how a client reaches the application.
 type target struct {
-	kind    string // of the object that publishes it
+	kind    string // the kind of the Kubernetes object that exposes the application
 	address string // "address:port"
 	url     string
-	// certificate is the only one that the client accepts.
+	// certificate is the only server certificate that the client accepts.
 	certificate *x509.Certificate
 	// perConnection is true for a TCP service, where only a new connection can reach another pod.
 	perConnection bool

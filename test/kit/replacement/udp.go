@@ -10,13 +10,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// udpTargetPort is that of the Service "database" in application.yaml.
+// udpTargetPort is the UDP targetPort of the Service "database" in application.yaml.
 const udpTargetPort = 9053
 
 // flow is a UDP client that keeps its socket, as a game or a VPN does.
 type flow struct {
 	conn net.Conn
-	with cnilab.Answer
+	with cnilab.Answer // the response to the first datagram
 }
 
 func (f flow) ask() (pod cnilab.Answer, err error) {
@@ -30,7 +30,8 @@ func (f flow) ask() (pod cnilab.Answer, err error) {
 	return pod, err
 }
 
-// openFlows needs a cluster that gets all traffic. A flow to another cluster would delay its draining until the kernel forgets the flow.
+// openFlows starts UDP flows to a cluster, which must be getting all traffic. A flow to the other cluster would keep that cluster
+// from draining until the kernel's conntrack entry expires.
 func (s *scenario) openFlows(cluster string) {
 	for _, pod := range s.labs[cluster].Pods() {
 		pod.ServeUDP(udpTargetPort)
@@ -46,7 +47,8 @@ func (s *scenario) openFlows(cluster string) {
 	}
 }
 
-// checkFlows compares the whole response, because a pod recognizes a flow by its source address.
+// checkFlows records a failure for each flow that has moved to another pod or has a new source address.
+// The address matters because a UDP server identifies its clients by it.
 func (s *scenario) checkFlows() {
 	s.flows = slices.DeleteFunc(s.flows, func(f flow) bool {
 		pod, err := f.ask()

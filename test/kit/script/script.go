@@ -12,8 +12,7 @@ import (
 	"time"
 )
 
-// Script answers questions of a kind K with an A; what is not in the table with the zero one. Its methods may be called by
-// any goroutine.
+// Script maps each target of type K to a response of type A. An unknown target gets the zero value. It is safe for concurrent use.
 type Script[K comparable, A any] struct {
 	start time.Time
 
@@ -25,26 +24,26 @@ type Script[K comparable, A any] struct {
 	most    int
 }
 
-// New makes an empty one, whose time begins now.
+// New returns an empty Script. Call times are measured from now.
 func New[K comparable, A any]() *Script[K, A] {
 	return &Script[K, A]{start: time.Now(), answers: map[K]A{}, asked: map[K][]time.Duration{}}
 }
 
-// Set makes the answer to key another one.
+// Set changes the response for a target.
 func (s *Script[K, A]) Set(key K, a A) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answers[key] = a
 }
 
-// Slow makes each answer take so long; 0, as at first: no time.
+// SetDelay makes each call take that long. The default is 0.
 func (s *Script[K, A]) Slow(took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.took = took
 }
 
-// Ask is what the room calls. The answer comes at once when ctx ends.
+// Call is the function that the code under test calls. It returns the response after the delay, or as soon as ctx ends.
 func (s *Script[K, A]) Ask(ctx context.Context, key K) A {
 	took := s.begin(key)
 	if took > 0 {
@@ -70,14 +69,14 @@ func (s *Script[K, A]) begin(key K) time.Duration {
 	return s.took
 }
 
-// Times is when key was asked, since New.
+// Times returns the times of all calls for a target, relative to New.
 func (s *Script[K, A]) Times(key K) []time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.asked[key])
 }
 
-// Asked is Times of all that was asked.
+// AllTimes returns Times for every target that was called.
 func (s *Script[K, A]) Asked() map[K][]time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,18 +87,19 @@ func (s *Script[K, A]) Asked() map[K][]time.Duration {
 	return all
 }
 
-// Running is how many answers are under way, and the most that were at one time.
+// Running returns the current and the highest number of concurrent calls.
 func (s *Script[K, A]) Running() (now, most int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.running, s.most
 }
 
-// While runs run, which must end with ctx and return nil, as long as test takes. It is for a bubble.
+// While calls run in the background for the duration of test. It then cancels the context, and expects run to return nil.
+// Use it inside synctest.Test.
 func While(t *testing.T, run func(ctx context.Context) error, test func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1) // so that run ends although the test has failed
+	ended := make(chan error, 1) // buffered, so that run can finish even if the test has failed
 	go func() { ended <- run(ctx) }()
 	defer func() {
 		cancel()
@@ -110,7 +110,7 @@ func While(t *testing.T, run func(ctx context.Context) error, test func()) {
 	test()
 }
 
-// After lets so much time of a bubble pass, and what is due in it be done.
+// After advances the fake clock of synctest by d, and waits until all goroutines have finished the work that became due.
 func After(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()

@@ -8,11 +8,13 @@ import (
 	"time"
 )
 
+// The fake must return the scripted responses, delay them on request, and record the times and the concurrency of calls.
 func TestScript(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New[string, int]()
 		s.Set("a", 1)
 		ctx, cancel := context.WithCancel(t.Context())
+		// The sum is 1 only if "a" gives 1 and the unknown target gives 0.
 		if got := s.Ask(ctx, "a") + 10*s.Ask(ctx, "unknown"); got != 1 {
 			t.Errorf("answers %d", got)
 		}
@@ -25,17 +27,18 @@ func TestScript(t *testing.T) {
 		if now, most := s.Running(); now != 2 || most != 2 {
 			t.Errorf("%d run, at most %d did", now, most)
 		}
-		s.Set("a", 2) // what counts is what the table says at the end
+		s.Set("a", 2) // a call in progress returns the value at the end of its delay
 		After(time.Second)
 		if a, b := <-answered, <-answered; a != 2 || b != 2 {
 			t.Errorf("slow answers %d, %d", a, b)
 		}
+		// Cancelling the context must end a delayed call at once.
 		go func() { answered <- s.Ask(ctx, "a") }()
 		synctest.Wait()
 		before := time.Now()
 		cancel()
 		if <-answered; time.Since(before) != 0 {
-			t.Error("the end of the context was waited for")
+			t.Error("the call kept waiting after its context was cancelled")
 		}
 		if now, most := s.Running(); now != 0 || most != 2 {
 			t.Errorf("%d run, at most %d did", now, most)
@@ -61,11 +64,11 @@ func TestWhile(t *testing.T) {
 		}, func() {
 			synctest.Wait()
 			if runs != 1 {
-				t.Error("it does not run")
+				t.Error("the background function is not running during the test")
 			}
 		})
 		if runs != 0 {
-			t.Error("it still runs")
+			t.Error("the background function is still running after While")
 		}
 	})
 }

@@ -1,5 +1,5 @@
-// Package seed gives random tests their seed. It is fixed, so that a commit fails only for what it has changed.
-// HEADGATE_TEST_SEED names another number, or is "random" for a fresh seed in each test.
+// Package seed provides the seed for randomized tests. By default it is fixed, so that an unrelated commit cannot fail by chance.
+// Set HEADGATE_TEST_SEED to another number, or to "random" for a new seed in each test.
 package seed
 
 import (
@@ -14,7 +14,7 @@ import (
 
 const variable = "HEADGATE_TEST_SEED"
 
-// Of returns the seed for a test, and logs how to repeat it. There is room to count up from a fresh seed.
+// Of returns the seed for a test, and logs how to reproduce it. A random seed has only 63 bits, so callers can add to it safely.
 func Of(tb testing.TB) uint64 {
 	tb.Helper()
 	seed := uint64(1)
@@ -38,7 +38,8 @@ func Rand(tb testing.TB) *rand.Rand {
 	return rand.New(rand.NewPCG(Of(tb), 0))
 }
 
-// Keys returns those of a map in an order that the seed sets. Cases that share a server range over it, not over the map.
+// Keys returns the keys of a map, shuffled by the seed. Test cases that share a server should use it, because unlike the
+// iteration order of a map, this order is reproducible.
 func Keys[V any](tb testing.TB, cases map[string]V) []string {
 	tb.Helper()
 	keys := slices.Sorted(maps.Keys(cases))

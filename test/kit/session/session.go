@@ -1,5 +1,5 @@
-// Package session makes the session cookie of the method oidc without a provider, for tests and benchmarks that need a user who is logged
-// in. It shares no code with the product, so it also pins the format that hosts of different releases must agree on.
+// Package session creates the session cookie of an OIDC login without an identity provider, for tests and benchmarks that need a
+// logged-in user. It shares no code with the product, so it also pins the cookie format that different releases must agree on.
 package session
 
 import (
@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Login is a method oidc. Policy is "namespace/name".
+// Login holds the OIDC settings of an EdgePolicy. Policy is its "namespace/name".
 type Login struct {
 	Policy, Issuer, ClientID, ClientSecret string
 	// CookieDomain is "" for a session on one host. AccessToken is "" unless the policy forwards it.
@@ -43,6 +43,7 @@ func (l Login) Cookie(scheme, host string, claims map[string]any) string {
 		place = "domain " + l.CookieDomain
 	}
 	text := must(json.Marshal(fields))
+	// The associated data binds the encrypted cookie to its policy, scheme, and host or domain.
 	sealed := sealer.Seal(nil, nil, text, []byte(strings.Join([]string{"session", l.Policy, id, scheme, place}, "\n")))
 	if scheme == "https" {
 		name = securePrefix + name
@@ -52,7 +53,7 @@ func (l Login) Cookie(scheme, host string, claims map[string]any) string {
 
 func must[T any](value T, err error) T {
 	if err != nil {
-		panic(err) // the key has a valid length, and the claims are those of a test
+		panic(err) // unreachable: the key length is valid, and test claims are plain JSON
 	}
 	return value
 }

@@ -15,9 +15,9 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Announcements are the ARP announcements that come to a machine: for each address when it was heard first from whom.
+// Announcements records the gratuitous ARP packets that a host receives. A gateway sends them when it takes over a virtual IP address.
 type Announcements struct {
-	mu    sync.Mutex // guards heard
+	mu    sync.Mutex // guards firstSeen
 	heard map[announced]time.Time
 }
 
@@ -29,7 +29,7 @@ type announced struct {
 // bufferBytes holds the announcements of a thousand addresses.
 const bufferBytes = 8 << 20
 
-// Announced begins to listen on a machine; it ends with the test.
+// RecordAnnouncements listens for gratuitous ARP in a namespace until the test ends.
 func Announced(t testing.TB, n *netns.Namespace) *Announcements {
 	t.Helper()
 	a := &Announcements{heard: map[announced]time.Time{}}
@@ -58,7 +58,7 @@ func packetSocket() (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("packet socket: %w", err)
 	}
-	// The reader looks now and then whether it is to stop.
+	// The receive timeout lets the reader check regularly whether it must stop.
 	timeout := unix.NsecToTimeval(int64(50 * time.Millisecond))
 	return fd, errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferBytes),
@@ -77,7 +77,8 @@ func (a *Announcements) read(fd int, stop <-chan struct{}) {
 		if err != nil || n < arpBytes {
 			continue
 		}
-		// RFC 826: the sender's addresses follow 14 bytes of Ethernet and 8 of ARP, then the target's.
+		// The sender's MAC and IP follow the 14-byte Ethernet header and 8 bytes of ARP (RFC 826). In a gratuitous ARP, the sender's IP
+		// equals the target IP.
 		sender, ip, target := b[22:28], b[28:32], b[38:42]
 		if [4]byte(ip) != [4]byte(target) {
 			continue
@@ -91,6 +92,7 @@ func (a *Announcements) read(fd int, stop <-chan struct{}) {
 	}
 }
 
+// arpBytes is the size of an Ethernet frame with an IPv4 ARP packet.
 const arpBytes = 42
 
 // By lists when each address was first announced by a hardware address.

@@ -11,12 +11,13 @@ import (
 	"time"
 )
 
-// Routed is a VIP of both families outside all networks of the lab. number is the last part of its addresses.
+// Routed returns a dual-stack virtual IP (VIP) outside the lab's subnets, which is reachable only through BGP routes.
+// number is the last part of its addresses.
 func Routed(name string, number int, settings string) VIP {
 	return VIP{Name: name, Addresses: []string{fmt.Sprint("198.51.100.", number), fmt.Sprint("2001:db8:ffff::", number)}, Settings: settings}
 }
 
-// Addrs are the addresses of a VIP that has no prefixes.
+// Addrs parses the addresses of a VIP. They must be written without a prefix length.
 func (v VIP) Addrs() (list []netip.Addr) {
 	for _, text := range v.Addresses {
 		list = append(list, netip.MustParseAddr(text))
@@ -24,8 +25,8 @@ func (v VIP) Addrs() (list []netip.Addr) {
 	return list
 }
 
-// AwaitRoutes waits until the router sends the addresses to exactly these hosts, which are in the order of the lab. Next hops of IPv6 may be
-// link-local, so they are only counted.
+// AwaitRoutes waits until the router has exactly these hosts as next hops for the addresses. Pass the hosts in the order of Lab.Hosts.
+// IPv6 next hops may be link-local addresses, so they are only counted.
 func (l *Lab) AwaitRoutes(t testing.TB, addresses []netip.Addr, hosts ...*Host) {
 	t.Helper()
 	var want []netip.Addr
@@ -59,7 +60,7 @@ func (h *Host) Accepted(t testing.TB) int {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	rows := strings.Split(string(text), "\nTcp:") // the names, then the values
+	rows := strings.Split(string(text), "\nTcp:") // the first "Tcp:" row has the counter names, and the second their values
 	n, err := strconv.Atoi(strings.Fields(rows[2])[slices.Index(strings.Fields(rows[1]), "PassiveOpens")])
 	if err != nil {
 		t.Fatal(err)

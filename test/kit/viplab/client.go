@@ -19,30 +19,31 @@ import (
 // Attempt is one new TCP connection with one request.
 type Attempt struct {
 	Began, Ended time.Time
-	Error        string // "" for an answer
+	Error        string // "" if the request succeeded
 }
 
-// Client opens a new connection in each interval and waits for a line of the proxy, whatever becomes of the
-// others. It ends with the test. As most clients do it lets the server close first, whose kernel then remembers the
-// connection (TIME_WAIT), while the client's uses the port again.
+// Client measures how long a virtual IP address is unreachable during a failover. It starts a new attempt at a fixed interval,
+// without waiting for earlier attempts, until the test ends.
+//
+// Like most clients, it lets the server close first. The TIME_WAIT state is then on the server, and the client can reuse its port.
 type Client struct {
 	to       unix.Sockaddr
 	domain   int
 	interval time.Duration
-	limit    time.Duration // of an attempt
-	last     chan struct{} // closed: no more attempts
+	limit    time.Duration // for one attempt
+	last     chan struct{} // closed to stop new attempts
 	stop     chan struct{}
 	ended    chan struct{}
 
 	mu       sync.Mutex // guards what follows
 	attempts []Attempt
-	landed   time.Time // all attempts that began before have ended
-	failure  error     // of the client itself
+	landed   time.Time // all attempts that began before this time have ended
+	failure  error     // an error of the client itself, not of an attempt
 
-	// Owned by the goroutine.
+	// Only the goroutine that calls run uses these fields.
 	epoll int
 	open  map[int]*connection
-	queue []*connection // those under way, the oldest first
+	queue []*connection // the attempts in progress, the oldest first
 }
 
 type connection struct {
@@ -52,28 +53,30 @@ type connection struct {
 	done  bool
 }
 
-// What an attempt ends with that took too long.
+// The errors of an attempt that timed out.
 const (
 	noAnswer     = "no answer"
 	noConnection = "no connection"
 )
 
-// attemptLimit is how long an attempt may take.
+// attemptTimeout is the default timeout of an attempt, and always the timeout for connecting.
 const attemptLimit = 300 * time.Millisecond
 
+// The lab's proxies have no routes, so a 404 counts as success.
 const (
 	request = "GET / HTTP/1.1\r\nHost: lab.test\r\nConnection: close\r\n\r\n"
 	answer  = "HTTP/1.1 404"
 )
 
-// NewClient begins to ask port 80 of an address from a namespace, every interval.
+// NewClient starts sending a request from the namespace to port 80 of ip at every interval.
 func NewClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval time.Duration) *Client {
 	t.Helper()
 	return NewPatientClient(t, n, ip, interval, attemptLimit)
 }
 
-// NewPatientClient is NewClient with more time for the answer, which a busy proxy may need. Connecting gets no more time: the kernels
-// do it however busy the machine is, and a lost SYN is sent again only after a second. So each lost SYN is a failed attempt.
+// NewClientWithTimeout is like NewClient, with a longer timeout for the response, which a busy proxy may need. The connect timeout stays
+// short, because the kernel completes a handshake even under load. A lost SYN is retransmitted only after a second, so it always
+// counts as a failed attempt.
 func NewPatientClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval, limit time.Duration) *Client {
 	t.Helper()
 	const port = 80
@@ -98,7 +101,7 @@ func NewPatientClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval,
 	return c
 }
 
-// Cut gives all attempts that ended since the last Cut, in the order of their ends.
+// Cut returns and forgets all attempts that have ended since the last Cut, in the order in which they ended.
 func (c *Client) Cut(t testing.TB) []Attempt {
 	t.Helper()
 	c.mu.Lock()
@@ -111,7 +114,7 @@ func (c *Client) Cut(t testing.TB) []Attempt {
 	return all
 }
 
-// Land waits until the attempts that are under way have ended. New ones go on.
+// AwaitInFlight waits until the attempts that are now in progress have ended. New attempts keep starting.
 func (c *Client) Land(t testing.TB) {
 	t.Helper()
 	now := time.Now()
@@ -122,7 +125,7 @@ func (c *Client) Land(t testing.TB) {
 	})
 }
 
-// Finish begins no more attempts, waits for those under way, and gives all since the last Cut.
+// Finish stops starting attempts, waits for the attempts in progress, and returns all attempts since the last Cut.
 func (c *Client) Finish(t testing.TB) []Attempt {
 	t.Helper()
 	close(c.last)
@@ -130,7 +133,7 @@ func (c *Client) Finish(t testing.TB) []Attempt {
 	return c.Cut(t)
 }
 
-// Flying is how long an attempt of NewClient may be under way; a Cut after that has all that began before.
+// MaxAttemptTime is the longest that an attempt of NewClient can take. After that time, Cut includes all earlier attempts.
 const Flying = attemptLimit + 50*time.Millisecond
 
 func (c *Client) run() error {
@@ -161,7 +164,7 @@ func (c *Client) run() error {
 				return err
 			}
 			next = next.Add(c.interval)
-			if now.Sub(next) > attemptLimit { // this thread did not run: what it missed is not made up for
+			if now.Sub(next) > attemptLimit { // this thread was stalled; skip the missed attempts
 				next = now
 			}
 		}
@@ -178,7 +181,7 @@ func (c *Client) run() error {
 	}
 }
 
-// wait is the timeout of epoll, in milliseconds.
+// epollTimeout returns the milliseconds until the next attempt is due.
 func wait(next time.Time) int {
 	if left := time.Until(next); left > 0 {
 		return max(1, int(left.Milliseconds()))
@@ -216,7 +219,7 @@ func (c *Client) progress(conn *connection) {
 	case errors.Is(err, unix.EAGAIN):
 	case conn.done && (n == 0 || err != nil):
 		delete(c.open, conn.fd)
-		_ = unix.Close(conn.fd) // the server has done so
+		_ = unix.Close(conn.fd) // the server has closed its side
 	case conn.done:
 	case err != nil:
 		c.end(conn, "read: "+err.Error())
@@ -264,7 +267,7 @@ func (c *Client) expire() {
 	c.landed = landed
 }
 
-// connected asks the kernel where no request was sent yet: this thread may not have run for a while.
+// connected reports whether the TCP handshake is complete. It asks the kernel, because a stalled thread may have missed the event.
 func (conn *connection) connected() bool {
 	if conn.sent {
 		return true
@@ -273,10 +276,10 @@ func (conn *connection) connected() bool {
 	return err == nil
 }
 
-// end gives a connection up. It leaves no TIME_WAIT here: ports would run out.
+// abort resets a connection and records the failure. A reset leaves no TIME_WAIT, which would use up the client's ports.
 func (c *Client) end(conn *connection, why string) {
 	delete(c.open, conn.fd)
-	_ = unix.SetsockoptLinger(conn.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // of a socket it never fails
+	_ = unix.SetsockoptLinger(conn.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // cannot fail on a valid socket
 	_ = unix.Close(conn.fd)
 	c.note(conn, why)
 }
@@ -288,16 +291,17 @@ func (c *Client) note(conn *connection, why string) {
 	c.attempts = append(c.attempts, Attempt{conn.began, time.Now(), why})
 }
 
-// Damage is what a client noticed.
+// Damage summarizes the failures that a Client has seen.
 type Damage struct {
 	Attempts, Failed int
-	// Refused are those of Failed that ended with an error, and not in silence.
+	// Refused counts the failed attempts that ended with an error instead of a timeout.
 	Refused int
-	// Outage runs from the beginning of the first attempt that failed to the end of the first success that began after
-	// the last failure had begun; 0 without a failure. Where nothing succeeded any more it runs to the end, and Lasting is true.
+	// Outage is the time from the start of the first failed attempt until the first success after the last failure. It is 0 if nothing
+	// failed.
+	// If the service never recovered, Outage runs to the end of the last attempt, and Lasting is true.
 	Outage  time.Duration
 	Lasting bool
-	First   string // error
+	First   string // the error of the first failed attempt
 }
 
 func (d Damage) String() string {
@@ -307,7 +311,7 @@ func (d Damage) String() string {
 	return fmt.Sprintf("%d of %d failed in %s (%d with an error, the first with %q)", d.Failed, d.Attempts, d.Outage.Round(time.Millisecond), d.Refused, d.First)
 }
 
-// Assess sums attempts up.
+// Assess summarizes a list of attempts.
 func Assess(attempts []Attempt) Damage {
 	d := Damage{Attempts: len(attempts)}
 	var first, last, end time.Time
@@ -346,21 +350,21 @@ func Assess(attempts []Attempt) Damage {
 	return d
 }
 
-// Flows are connections that stay open, with a request on each now and then.
+// Flows is a set of long-lived connections, each of which sends a request every 100 ms. It shows which connections survive a failover.
 type Flows struct {
 	stop  chan struct{}
 	wait  sync.WaitGroup
-	mu    sync.Mutex // guards dead and asked
-	dead  []string   // why, one for each that is cut
+	mu    sync.Mutex // guards failures and lastSuccess
+	dead  []string   // the error of each broken connection
 	asked map[int]time.Time
 	n     int
-	limit time.Duration // of an answer
+	limit time.Duration // for one response
 }
 
 const (
-	// flowPause is between two requests of one connection.
+	// flowPause is the time between two requests of one connection.
 	flowPause = 100 * time.Millisecond
-	// flowLimit is how long an answer may take: TCP sends again meanwhile.
+	// flowTimeout is the timeout for a response. It leaves time for TCP retransmissions.
 	flowLimit = 5 * time.Second
 )
 
@@ -370,7 +374,7 @@ func OpenFlows(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) *Flows
 	return OpenPatientFlows(t, from, ip, n, flowLimit)
 }
 
-// OpenPatientFlows is OpenFlows with more time for each answer, which a busy proxy may need.
+// OpenFlowsWithTimeout is like OpenFlows, with a longer timeout for each response, which a busy proxy may need.
 func OpenPatientFlows(t testing.TB, from *netns.Namespace, ip netip.Addr, n int, limit time.Duration) *Flows {
 	t.Helper()
 	f := &Flows{stop: make(chan struct{}), asked: map[int]time.Time{}, n: n, limit: limit}
@@ -382,14 +386,13 @@ func OpenPatientFlows(t testing.TB, from *netns.Namespace, ip netip.Addr, n int,
 	return f
 }
 
-// Open opens n connections from a namespace to port 80 of an address, and says nothing on them. They are closed when the
-// test ends.
+// Open opens n idle connections from a namespace to port 80 of an address. They are closed when the test ends.
 func Open(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) []net.Conn {
 	t.Helper()
 	var conns []net.Conn
 	t.Cleanup(func() {
 		for _, conn := range conns {
-			_ = conn.Close() // its user may have done it
+			_ = conn.Close() // it may already be closed
 		}
 	})
 	if err := from.Do(func() error {
@@ -407,8 +410,7 @@ func Open(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) []net.Conn 
 	return conns
 }
 
-// Answered sends a request on each of some connections and says how many get an answer, and why the first one of the
-// others gets none.
+// CountResponding sends a request on each connection. It returns how many got a response, and the first error.
 func Answered(conns []net.Conn) (int, string) {
 	answered, why := 0, ""
 	for _, conn := range conns {
@@ -421,7 +423,7 @@ func Answered(conns []net.Conn) (int, string) {
 	return answered, why
 }
 
-// Close ends them; twice is not an error.
+// Close closes all connections. It may be called more than once.
 func (f *Flows) Close() {
 	f.mu.Lock()
 	select {
@@ -456,7 +458,7 @@ func (f *Flows) run(i int, conn net.Conn) {
 	}
 }
 
-// ask sends one request and reads to the end of the answer, which has no more than one packet.
+// sendRequest sends one request and reads the response, which fits into one packet.
 func ask(conn net.Conn, limit time.Duration) error {
 	if err := conn.SetDeadline(time.Now().Add(limit)); err != nil {
 		return err
@@ -472,8 +474,8 @@ func ask(conn net.Conn, limit time.Duration) error {
 	return err
 }
 
-// Survivors waits until every connection was cut or has got the answer to a request that was sent after the moment, and
-// counts those that live. The text is why the first one was cut.
+// Survivors waits until every connection has either broken or completed a request that began after since.
+// It returns the number of working connections, and the error of the first broken connection.
 func (f *Flows) Survivors(t testing.TB, since time.Time) (int, string) {
 	t.Helper()
 	for deadline := time.Now().Add(2 * f.limit); ; rest() {
