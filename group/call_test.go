@@ -45,7 +45,9 @@ func TestCallAllReportsEachHostSeparately(t *testing.T) {
 			members:   []string{"working", "older", "hung", "refusing"},
 			olderHost: "older",
 			handlers: map[string]http.Handler{
-				"working":  Handler(func(_ context.Context, request Message[int]) Message[int] { return Message[int]{Head: request.Head + 1} }),
+				"working": Handler(func(_ context.Context, request Message[int]) Message[int] {
+					return Message[int]{Head: request.Head + 1}
+				}),
 				"refusing": Handler(func(context.Context, Message[int]) Message[int] { return Message[int]{Error: "not ready"} }),
 			},
 		}

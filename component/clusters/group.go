@@ -152,7 +152,8 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	// A host that lists no clusters serves only the home of its file.
 	serves := cmp.Or(result.Response.Serves, Record{}.HomeAmong(clusters))
 	if serves != m.wantedFingerprint() {
-		p.Error = fmt.Sprintf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations", p.Name)
+		p.Error = fmt.Sprintf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations",
+			p.Name)
 	}
 	return p
 }
