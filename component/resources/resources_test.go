@@ -123,15 +123,19 @@ func TestSourcePortsOfRealConnections(t *testing.T) {
 	}
 }
 
+// socketRowEnd has the columns of /proc/net/tcp that follow the state, up to the inode.
+const socketRowEnd = " 00000000:00000000 00:00000000 00000000 0 0 0\n"
+
 func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 	const local = "0: B80D0120000000000000000001000000:"
 	const remote = " B80D0120000000000000000002000000:0050 "
+	row := func(port, state string) string { return local + port + remote + state + socketRowEnd }
 	upstreams := []*model.Upstream{upstreamAt("shop/web/80", "[2001:db8::2]:80")}
 	for reuse, want := range map[string]int64{"0": 2, "1": 1, "2": 2} {
 		proc := fakeProc(t, map[string]string{
 			"sys/" + portRangeSysctl:    "32768 60999",
 			"sys/net/ipv4/tcp_tw_reuse": reuse,
-			"net/tcp6":                  local + "9000" + remote + "01\n" + local + "9001" + remote + "06\n" + local + "01BB" + remote + "01\n",
+			"net/tcp6":                  row("9000", "01") + row("9001", "06") + row("01BB", "01"),
 		})
 		if got := findBusiestEndpoint(t.Context(), proc, upstreams); got.ports != want {
 			t.Errorf("tcp_tw_reuse=%s: %d ports, want %d", reuse, got.ports, want)
@@ -140,8 +144,8 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 }
 
 func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
-	const toPod = "0: 010200C0:9000 020200C0:0050 06\n"
-	const fromClient = "0: 010200C0:01BB 070200C0:9000 01\n"
+	const toPod = "0: 010200C0:9000 020200C0:0050 06" + socketRowEnd
+	const fromClient = "0: 010200C0:01BB 070200C0:9000 01" + socketRowEnd
 	proc := fakeProc(t, map[string]string{
 		"sys/" + portRangeSysctl:               "32768 60999",
 		"sys/net/netfilter/nf_conntrack_count": "80",
