@@ -98,7 +98,8 @@ var libraries = map[string]string{
 const migrationIO = "migrate/clusterinput migrate/fileinput migrate/outputdir"
 
 // pureHelpers are the only packages of internal/ that gateway/ may import. The others read files, sockets or the clock.
-const pureHelpers = "internal/shell internal/sorted internal/spelling internal/textfile internal/units"
+// Of internal/retry, gateway/ may use only Backoff, which TestGoFiles checks.
+const pureHelpers = "internal/retry internal/shell internal/sorted internal/spelling internal/textfile internal/units"
 
 // The pure folders only compute, and import none of the impure packages.
 const (

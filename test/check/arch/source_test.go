@@ -78,7 +78,7 @@ func faults(fset *token.FileSet, f *ast.File) []fault {
 			if needsReason(called) && !commented[line] && !commented[line-1] {
 				report(n, called+" without its reason in a comment beside it")
 			}
-			if pure && (called == "time.Now" || called == "time.Since") {
+			if pure && (called == "time.Now" || called == "time.Since" || strings.HasPrefix(called, "retry.Sleep")) {
 				report(n, called+" in a pure package: take the time as an argument")
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"headgate/gateway/bgpconfig"
+	"headgate/internal/retry"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
@@ -98,7 +99,8 @@ func (h *host) until(t *testing.T, what string, holds func() bool) {
 func until(t *testing.T, what string, state func() string, holds func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(2 * viplab.WaitTimeout)
-	for pause := 5 * time.Millisecond; !holds(); pause = min(2*pause, 200*time.Millisecond) {
+	backoff := retry.Backoff{Initial: 5 * time.Millisecond, Max: 200 * time.Millisecond}
+	for pause := backoff.Initial; !holds(); pause = backoff.Next(pause) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: not so: %s", what, state())
 		}
