@@ -19,6 +19,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These constants are the W3C trace context that a client sends. The format is 00-<trace ID>-<parent span ID>-<flags>, and the flags
+// 01 mean "sampled".
 const (
 	clientTrace     = "4bf92f3577b34da6a3ce929d0e0e4736"
 	clientSpan      = "00f067aa0ba902b7"
@@ -26,7 +28,7 @@ const (
 	unsampledParent = "traceparent: 00-" + clientTrace + "-" + clientSpan + "-00"
 )
 
-// serviceOfAddresses is a Service with an endpoint at each address.
+// serviceWithEndpoints returns the manifests of a Service that has an endpoint at each host:port address.
 func serviceOfAddresses(name string, addresses ...string) string {
 	text := fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {ports: [{name: web, port: 80}]}\n", name)
 	for i, address := range addresses {
@@ -36,7 +38,8 @@ func serviceOfAddresses(name string, addresses ...string) string {
 	return text
 }
 
-// moodyService has two endpoints that behave as the path says.
+// startFlakyService starts two backends and returns the manifests of their Service, "moody". The request path selects a fault, such as
+// /fail or /hang. The response header Seen holds the traceparent header that the backend received.
 func moodyService(t *testing.T) string {
 	var seen sync.Map
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -59,14 +62,23 @@ func moodyService(t *testing.T) string {
 	return serviceOfAddresses("moody", a.Listener.Addr().String(), b.Listener.Addr().String())
 }
 
+// This test checks the trace context that backends receive, and the spans that the gateway exports to an OpenTelemetry collector.
+//
+// awaitSpans takes a request path and the expected span names. "GET /cart, pick, GET" stands for the server span (spans[0]), the
+// choice of an endpoint (spans[1]) and the request to that endpoint (spans[2]). A retry adds another "pick, GET". A suffix such as
+// "!503" is the error type of a failed span.
+//
+// The word "hush" marks secrets, and "quiet" marks requests that must not be traced. Neither word may reach the collector.
 func TestTracing_Integration(t *testing.T) {
 	t.Parallel()
 	c := startCollector(t)
 	settings := func(more string) string {
 		return fmt.Sprintf("tracing: {endpoint: 'http://%s', interval: 20ms, %s}", c.address, more)
 	}
+	// share is the sampling rate. At 0%, a request is only exported for a special reason, such as a sampled parent or an error.
 	g := start(t, settings("share: 0%, propagateUnsampled: true"))
 	_, port, _ := net.SplitHostPort(g.echo("echo").Address)
+	// hostIngress routes <name>.test to a Service. pairs holds annotation names and values.
 	site := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
 	}
@@ -79,6 +91,7 @@ func TestTracing_Integration(t *testing.T) {
 		site("trusting", "echo", "enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", "true"),
 		site("guarded", "echo", "auth-url", "http://moody.default.svc/", "auth-response-headers", "Seen"),
 		site("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
+	// contextAtBackend sends a request and returns the trace headers that the backend received.
 	sent := func(url string, header ...string) (traceparent, tracestate string) {
 		h := g.wants(url, "200 echo", header...).Echo.Header
 		return strings.Join(h.Values("Traceparent"), ","), h.Get("Tracestate")
@@ -101,6 +114,8 @@ func TestTracing_Integration(t *testing.T) {
 		if got, state := sent("http://shop.test/cart/quiet", unsampledParent, "tracestate: a=1"); "traceparent: "+got != unsampledParent || state != "a=1" {
 			t.Errorf("the backend got %q and %q", got, state)
 		}
+		// Each row is an Ingress name, followed by request headers. The trace context is missing, malformed or not trusted, so each request
+		// must get a new trace ID, which is got[3:35].
 		seen := map[string]bool{clientTrace: true}
 		for _, r := range [][]string{
 			{"shop"}, {"shop"}, {"shop"}, {"shop", sampledParent + "0", "tracestate: a=1"}, {"wary", sampledParent, "tracestate: a=1"},
@@ -144,9 +159,11 @@ func TestTracing_Integration(t *testing.T) {
 		}
 		g.wants("http://closed.test/closed", "502")
 		const failed = "GET / !502, pick, GET !connect_failed"
-		c.await(g, "/closed", failed, failed+", pick !retry_refused") // OpenResty asks the balancer once more (spare_try.lua)
+		// OpenResty calls the balancer once more after the last attempt (see spare_try.lua), which adds a span.
+		c.await(g, "/closed", failed, failed+", pick !retry_refused")
 		g.wants("http://late.test/hang", "504", sampledParent)
 		c.await(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
+		// A request without a route has only a server span, and an overlong User-Agent is omitted from it.
 		g.wants("http://unknown.test/nowhere", "404", sampledParent, "User-Agent: "+strings.Repeat("a", 5000))
 		c.await(g, "/nowhere", "GET")[0].has(t, "user_agent.original=<nil>")
 	})
@@ -162,9 +179,10 @@ func TestTracing_Integration(t *testing.T) {
 			t.Errorf("spans: %+v", s)
 		}
 	})
+	// `headgate top` is the live overview of a host's traffic.
 	g.scene("top names the route that fails", func(*testing.T) {
 		var o overview.Overview
-		g.await("figures and an item for empty.test", func() bool {
+		g.await("traffic figures for shop.test and a warning about empty.test", func() bool {
 			g.wants("http://empty.test/", "503")
 			g.wants("http://shop.test/cart", "200 echo")
 			out, err := g.Command("top", "-o", "json").Output()
@@ -198,6 +216,7 @@ func TestTracing_Integration(t *testing.T) {
 	})
 	g.scene("off", func(t *testing.T) {
 		reload("")
+		// Only exemplars need the OpenMetrics format, which ends with "# EOF".
 		if got, _ := sent("http://named.test/quiet"); got != "" || strings.Contains(scrape(), "# EOF") {
 			t.Errorf("the backend got %q, or the metrics are still OpenMetrics", got)
 		}

@@ -10,16 +10,21 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// asksServer sends a request that must be admitted after so many questions to the authentication server.
+// expectAuthCalls sends a request, and checks that it succeeds after exactly wantCalls calls to the authentication server. Zero calls
+// mean that the gateway used a cached decision.
 func (g *gateway) asksServer(s backendServer, times int64, r httpclient.Request) {
 	g.t.Helper()
 	before := s.Count()
 	if a := g.ask(r); a.Status != http.StatusOK || s.Count()-before != times {
-		g.t.Errorf("%+v: status %d after %d questions, want 200 after %d", r, a.Status, s.Count()-before, times)
+		g.t.Errorf("%+v: status %d after %d calls to the authentication server, want 200 after %d", r, a.Status, s.Count()-before, times)
 	}
 }
 
-// A check decides about the request that is served, also where every client is a trusted proxy.
+// Access control must evaluate the host and path by which the request is routed, even if forwarding headers name a different host or
+// path. Here the test client counts as a trusted proxy, so the gateway would normally believe such headers.
+//
+// In all cases, echoIngress(name, annotation, value, ...) routes <name>.test to a backend that echoes the request, and the header
+// signedIn makes the authentication server allow the request.
 func TestChecksBehindProxies(t *testing.T) {
 	t.Parallel()
 	runAuthCases(t, trusting+"globalAuth: {url: '"+authURL+"'}\n", map[string]func(*gateway, backendServer){
@@ -28,7 +33,7 @@ func TestChecksBehindProxies(t *testing.T) {
 	})
 }
 
-// misleading describes another request in every way that a server may believe.
+// withForgedHeaders appends forged values for the headers from which a server might read the original host, path or method.
 func misleading(more ...string) []string {
 	for _, name := range []string{
 		"X-Original-Host", "X-Original-Forwarded-Host", "X-Host", "X-Forwarded-Server", "Forwarded", "X-Forwarded-URI", "X-Forwarded-Prefix",
@@ -54,10 +59,13 @@ func serverGetsRoutedHost(g *gateway, s backendServer) {
 		g.notMisled(s.Last())
 		g.carries(s.Last().Header, "X-Original-URL", "http://"+host+"/a", "X-Forwarded-Host", host)
 	}
+	// The gateway also normalizes the host: "H.test." becomes "h.test".
 	g.carries(g.wants("http://H.test./a", "302", misleading()...).Header, "Location", "https://h.test/start?rd=http://h.test%2Fa")
 	g.carries(s.Last().Header, "X-Original-URL", "http://h.test/a", "X-Host", "h.test")
 }
 
+// X-Forwarded-Host normally replaces the Host that the backend receives. It must not do so if it names a protected host (admin.test),
+// because the request has not passed that host's access control. An unprotected or unknown host (www.test, cdn.test) is passed on.
 func backendGetsCheckedHost(g *gateway, _ backendServer) {
 	g.applyAuth(protected("h"), protected("admin"), protected("copied", inLocation, "proxy_set_header X-Real-IP 192.0.2.1;"),
 		protected("ban", "enable-global-auth", "false", inLocation, "if ($http_host = admin.test) { return 403; }"),
@@ -76,6 +84,7 @@ func backendGetsCheckedHost(g *gateway, _ backendServer) {
 	}
 }
 
+// Conditions in nginx snippets and the targets of redirects must ignore X-Forwarded-Host too.
 func rulesGetRoutedHost(g *gateway, _ backendServer) {
 	g.applyAuth(protected("ban", inLocation, "if ($http_host = ban.test) { return 403; }"), protected("root", "app-root", "/app"),
 		protected("moved", inLocation, "return 302 /app;"), protected("tls", "force-ssl-redirect", "true"))
@@ -89,15 +98,18 @@ func rulesGetRoutedHost(g *gateway, _ backendServer) {
 	}
 }
 
-// edgeGateway is a Gateway on the port of the Ingresses.
+// edgeGateway returns the manifests of the Gateway "edge" and its class. The Gateway shares its HTTP port with the Ingresses.
 func (g *gateway) edgeGateway() string {
 	_, port, _ := strings.Cut(g.HTTP, ":")
-	return `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
+	return `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate},
+	    spec: {controllerName: headgate.io/ingress}}
 ---
-{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: ` + port + `, protocol: HTTP}]}}
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge},
+    spec: {gatewayClassName: headgate, listeners: [{name: http, port: ` + port + `, protocol: HTTP}]}}
 `
 }
 
+// The ExternalAuth filter of an HTTPRoute must not pass on forged values, even for headers that allowedHeaders lists.
 func routeAuthGetsRoutedHost(g *gateway, s backendServer) {
 	g.applyAuth(protected("admin"), g.edgeGateway(), `apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -113,7 +125,8 @@ spec:
           externalAuth:
             protocol: HTTP
             backendRef: {name: auth, port: 80}
-            http: {allowedHeaders: [Verdict, Forwarded, X-Forwarded-Host, X-Forwarded-Port, X-Forwarded-Prefix, X-Original-Forwarded-Host, X-Original-URL]}
+            http: {allowedHeaders: [Verdict, Forwarded, X-Forwarded-Host, X-Forwarded-Port, X-Forwarded-Prefix,
+                X-Original-Forwarded-Host, X-Original-URL]}
 `)
 	g.wants("http://route.test/a", "200 echo", misleading(signedIn)...)
 	g.notMisled(s.Last())
@@ -123,21 +136,25 @@ spec:
 	}
 }
 
+// A cached authentication decision must not be reused for other credentials, even if auth-cache-key does not include them.
 func verdictsStayWithCredentials(g *gateway, s backendServer) {
 	cached := func(name, key string) string { return protected(name, "auth-url", authURL, "auth-cache-key", key) }
 	g.applyAuth(cached("path", "$cookie_sess$request_uri"), cached("cookie", "$cookie_sess"), cached("constant", "$host"))
 
-	// A session in parts leaves the cookie of the key empty.
+	// A large session is split into the cookies sess_0, sess_1 and so on. $cookie_sess is then empty, as it is for an anonymous client,
+	// but the two clients must not share a cache entry.
 	g.wants("http://path.test/report", "401")
 	g.wants("http://path.test/report", "200 echo", signedIn, "Cookie: sess_0=good")
 	g.wants("http://path.test/report", "401")
 
+	// A decision also covers other paths only if the key names a credential and omits $request_uri, as on cookie.test.
 	for host, otherPath := range map[string]int64{"path.test": 1, "cookie.test": 0, "constant.test": 1} {
 		url := "http://" + host + "/a"
 		with := func(more ...string) []string { return append(more, signedIn, "Cookie: sess=1") }
 		g.asksServer(s, 1, httpclient.Request{URL: url, Header: with()})
 		g.asksServer(s, 0, httpclient.Request{URL: url, Header: with("Accept: text/css")})
 		g.asksServer(s, otherPath, httpclient.Request{URL: url + "b", Header: with()})
+		// Each of these requests differs in a way that could change the decision, so each gets its own cache entry.
 		for _, other := range []httpclient.Request{
 			{URL: url, Header: []string{signedIn, "Cookie: sess=1; sess_0=good"}},
 			{URL: url, Header: with("Authorization: Bearer good")}, {URL: url, Header: with("X-Any-Key: good")},
@@ -150,12 +167,16 @@ func verdictsStayWithCredentials(g *gateway, s backendServer) {
 	}
 }
 
-// The gateway removes these headers unless a trusted proxy sent them.
+// The gateway removes headers such as CF-Connecting-IP and X-Forwarded-User unless a trusted proxy sent them. An nginx snippet that
+// denies or limits requests by such a header must still work, but no snippet may copy the value to the backend.
 func TestBansOnRemovedHeaders(t *testing.T) {
 	t.Parallel()
+	// The client is not a trusted proxy in either configuration. Its X-Forwarded-User satisfies an allow rule only in the first
+	// configuration, which has no trusted proxies at all.
 	for config, admitted := range map[string]string{"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403"} {
 		g := start(t, config)
 		const address, user, ban = "CF-Connecting-IP: 203.0.113.5", "X-Forwarded-User: ann", `if ($http_cf_connecting_ip != "") { return 403; }`
+		// Both maps hold snippets by the name of their Ingress.
 		bans := map[string]string{
 			"tunnel": ban,
 			"set":    `set $a ""; if ($http_cf_connecting_ip ~ "^(203)") { set $a $1; } if ($a = 203) { return 403; }`,

@@ -21,16 +21,17 @@ import (
 	"headgate/vip/speaker"
 )
 
-// host holds the raw facts from which the daemon derives its conditions.
+// host holds the raw facts from which the daemon derives its conditions. A condition is a named health problem of a gateway host, such
+// as DiskFull. This file lists a way to cause each condition, and consumers_test.go checks how the conditions are reported.
 type host struct {
 	admin.Status
-	vip     vipclient.Status
-	served  symptoms.Inventory
+	vip     vipclient.Status   // reported by the process that manages the virtual IP addresses (VIPs)
+	served  symptoms.Inventory // the numbers of routes, upstreams and endpoints
 	failing []traffic.RouteFigures
 	builds  symptoms.BuildTimer
 }
 
-// healthyHost returns the standby of a pair.
+// healthyHost returns the host edge1 without any fault. It is the standby for edge2, which owns the VIP.
 func healthyHost() *host {
 	h := &host{served: symptoms.Inventory{Routes: 40, Upstreams: 20, Endpoints: 60}}
 	h.Status = admin.Status{
@@ -46,13 +47,16 @@ func healthyHost() *host {
 	return h
 }
 
+// worseThanPartner returns a change that makes the host's served state worse than the state of edge2, for example by missing routes.
 func servesWorse(fault served.Fault) func(*host) {
 	return func(h *host) { h.Conditions = servedstate.Conditions(served.Finding{Fault: fault, Partner: "edge2"}) }
 }
 
+// neverClosed is a stub which reports that the gateway does not reject a route's requests on purpose (fail closed).
 func neverClosed(traffic.RouteKey) string { return "" }
 
-// status combines the facts as the daemon does. A second earlier, the host was healthy.
+// status combines the facts as the daemon does. It first records a healthy state one second earlier, so that a drop in the number of
+// routes or endpoints counts as a sudden loss.
 func (h *host) status() admin.Status {
 	var losses symptoms.Losses
 	losses.Observe(h.Time.Add(-time.Second), healthyHost().served)
@@ -63,7 +67,8 @@ func (h *host) status() admin.Status {
 	return s
 }
 
-// effect is what a condition does to the exit codes. The table states it independently of the catalog, because scripts rely on it.
+// exitCodeEffect says whether a condition makes `headgate status` and `headgate doctor` exit with an error. Users' scripts rely on the
+// exit codes, so the tables below repeat them instead of reading them from health.Catalog.
 type effect int
 
 const (
@@ -72,6 +77,7 @@ const (
 	statusAndDoctorFail
 )
 
+// cause is a test case: apply changes a healthy host so that it has exactly the condition named by code.
 type cause struct {
 	code   health.Code
 	effect effect
@@ -82,6 +88,7 @@ func causes() []cause {
 	return slices.Concat(sourceCauses(), hostCauses(), vipCauses(), outsideCauses())
 }
 
+// sourceCauses covers faults in reading and applying the Kubernetes objects.
 func sourceCauses() []cause {
 	return []cause{
 		{health.SourceNotSynced, statusFails, func(h *host) { h.Source = admin.Source{Error: "refused"} }},
@@ -111,6 +118,7 @@ func sourceCauses() []cause {
 	}
 }
 
+// hostCauses covers faults of the host's processes, resources and configuration.
 func hostCauses() []cause {
 	return []cause{
 		{health.ProxyUnreachable, statusAndDoctorFail, func(h *host) { h.Proxy.Reachable = false }},
@@ -161,6 +169,7 @@ func hostCauses() []cause {
 	}
 }
 
+// vipCauses covers faults that the VIP process reports.
 func vipCauses() []cause {
 	return []cause{
 		{health.VIPWithoutOwner, statusAndDoctorFail, func(h *host) {
@@ -209,6 +218,7 @@ func vipCauses() []cause {
 	}
 }
 
+// externalCauses covers faults outside this host's own processes: in other hosts of the group, in backends and in plugins.
 func outsideCauses() []cause {
 	return []cause{
 		{health.MemberDown, noFailure, func(h *host) { h.vip.Members[0].Alive = false }},
@@ -239,6 +249,7 @@ func outsideCauses() []cause {
 	}
 }
 
+// failingHookOn returns a status in which the hook that assigns the VIP to the given host fails.
 func failingHookOn(owner string) *vipclient.Hook {
 	return &vipclient.Hook{Assignments: []floating.Assignment{{VIP: "web", Owner: owner, State: floating.Failing, Error: "exit status 1"}}}
 }

@@ -1,5 +1,7 @@
-// Package conditions checks that every place that shows the health of a host tells the same truth. One table derives each condition
-// from raw facts in this process. The tests in faults_test.go cause real faults on a running gateway.
+// Package conditions tests how a gateway host reports its conditions, which are named health problems such as DiskFull. All consumers
+// of the conditions must agree: `headgate status`, `doctor`, `top`, the dashboard, the metrics, systemd and the health grade.
+//
+// The table in causes_test.go simulates each condition in-process. The tests in faults_test.go cause real faults on a running gateway.
 package conditions
 
 import (
@@ -84,7 +86,7 @@ func mustContain(t *testing.T, output string, parts ...string) {
 	}
 }
 
-// expectation is the only condition of a host. Each method checks one consumer.
+// expectation describes the single condition that the host should report. Each method checks one consumer.
 type expectation struct {
 	health.Condition
 	effect effect
@@ -145,7 +147,7 @@ func (e expectation) inMetrics(t *testing.T, h *host) {
 
 func (e expectation) inSystemd(t *testing.T, h *host) {
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // Run then reports once
+	cancel() // with a cancelled context, notify.Run reports once and returns
 	var sent []string
 	product.Must(t, notify.Run(ctx, h.status, func() uint64 { return 0 }, func(message string) error {
 		sent = append(sent, message)
@@ -154,6 +156,8 @@ func (e expectation) inSystemd(t *testing.T, h *host) {
 	mustContain(t, strings.Join(sent, "\n"), "STATUS="+string(e.state)+": "+e.Message)
 }
 
+// checkGrade checks the health grade, which decides whether a host hands its virtual IPs to a healthier host. Only the conditions in
+// the map lower the grade, each with the given reason (grade.Fact). All others leave the best grade, Current.
 func (e expectation) inGrade(t *testing.T, h *host) {
 	fact, lowers := map[health.Code]grade.Fact{
 		health.SourceNotSynced:   grade.Source,

@@ -28,7 +28,8 @@ spec:
 		name, annotations)
 }
 
-// startGateway serves two routes to a pod that refuses connections. The host is ok, because no client has tried yet.
+// startGateway starts a gateway with two routes to a pod that refuses connections. The host still reports itself as healthy, because
+// no request has failed yet. Each test then causes a real fault, and waits for the matching health condition.
 func startGateway(t *testing.T, settings string) *product.Gateway {
 	g := product.NewGateway(t, settings)
 	g.Write("class.yaml", product.Class("edge"))
@@ -45,7 +46,8 @@ func awaitOK(t *testing.T, g *product.Gateway) {
 	g.Await(t, "the host is ok", func(s admin.Status) bool { return s.State == health.OK })
 }
 
-// awaitAttention waits for a condition that must neither fail `headgate status` nor lower the grade.
+// awaitAttention waits until `headgate status` shows a condition as a warning ("needs attention"). The command must still succeed, and
+// the host must keep the best health grade, so that it does not cause a failover.
 func awaitAttention(t *testing.T, g *product.Gateway, code health.Code, message string) {
 	t.Helper()
 	s := g.Await(t, string(code), func(s admin.Status) bool { return s.Conditions.Has(code) })
@@ -77,6 +79,7 @@ func TestLostEndpointsAndRoutesAreNamed(t *testing.T) {
 	awaitAttention(t, g, health.NoEndpoints, "no route has an endpoint")
 	g.Remove("routes.yaml")
 	awaitAttention(t, g, health.MostRoutesLost, "0 of 2 are left")
+	// `headgate accept` confirms that the routes were deleted on purpose.
 	mustContain(t, g.Output("accept"), "accepted: ")
 	awaitOK(t, g)
 }
@@ -96,7 +99,7 @@ func TestAFailingPluginTaskIsNamed(t *testing.T) {
 func TestWorkerCrashesAreCountedButReloadsAreNot(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	g.ProxyIsKilled = true
+	g.ProxyIsKilled = true // tells the fixture to expect crash messages from nginx
 	before := g.Status(t).Proxy.Generation
 	g.Configure("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 3}")
 	product.Must(t, g.Command("reload").Run())

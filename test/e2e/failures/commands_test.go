@@ -12,6 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This test installs four Ingresses that fail for different reasons: a wrong backend port, a rate limit, an IP allow-list and a
+// missing class. The diagnostic commands and the logs must name each reason. Every Ingress serves <name>.test.
 func TestCommandsNameTheCause(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "")
@@ -22,7 +24,8 @@ func TestCommandsNameTheCause(t *testing.T) {
 	cause{name: "classless", edit: [2]string{"  ingressClassName: edge\n", ""}}.install(t, s)
 	s.Start()
 	s.Settle(t)
-	// Some commands show only the last half minute, so the routes must keep failing.
+	// command returns a function that runs a headgate command and returns its output. Some commands show only the last 30 seconds, so the
+	// function first sends ten more requests to each of two failing routes.
 	command := func(args ...string) func() string {
 		return func() string {
 			get("/app", 10)(t, s, "port.test")
@@ -51,6 +54,7 @@ func TestCommandsNameTheCause(t *testing.T) {
 	awaitParts(t, s.Log.String, "request failed", "reason=connection-refused", "endpoint=127.0.0.")
 }
 
+// nginx buffers a large request body in a temporary folder. Moving that folder away causes an error inside nginx.
 func TestAnErrorOfNginxItself(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "")
@@ -72,7 +76,7 @@ func TestARestartRemembersASuddenLoss(t *testing.T) {
 	s.Write("routes.yaml", ingress("a"), ingress("b"))
 	s.Start()
 	s.Settle(t)
-	s.Write("routes.yaml", product.Class("other"))
+	s.Write("routes.yaml", product.Class("other")) // overwrites both Ingresses with an unrelated object
 	reportsLoss := func(status admin.Status) bool { return status.Conditions.Has(health.MostRoutesLost) }
 	s.Await(t, "the report of the loss", reportsLoss)
 

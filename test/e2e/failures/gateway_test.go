@@ -36,6 +36,8 @@ spec:
   - {matches: [{path: {value: /busy}}], retry: {attempts: 2, codes: [503]}, backendRefs: [{name: busy, port: 80}]}
 `
 
+// The gateway records a reason for every failed request. This test causes the failures that need a Gateway API object or a TLS
+// handshake. It expects the reasons for requests in the access log, and the reasons for handshakes in the metrics.
 func TestReasonsOfGatewayAPIAndTLS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, `
@@ -52,10 +54,10 @@ loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.1/32]}]}`)
 	for _, name := range []string{"hang", "stall", "refuse", "busy"} {
 		client.Get(t.Context(), "http://"+name+".test:8080/"+name)
 	}
-	client.Get(t.Context(), "http://other-port.test/")
-	httpclient.To("127.0.0.1").Get(t.Context(), "https://unknown.test/")
-	client.Get(t.Context(), "https://unknown.test:8443/")
-	client.Get(t.Context(), "https://broken.test:8443/")
+	client.Get(t.Context(), "http://other-port.test/")                   // no-listener: the Gateway does not listen on port 80
+	httpclient.To("127.0.0.1").Get(t.Context(), "https://unknown.test/") // unknown-server-name: rejectUnknownNames applies
+	client.Get(t.Context(), "https://unknown.test:8443/")                // no-tls-listener: no listener has this hostname
+	client.Get(t.Context(), "https://broken.test:8443/")                 // no-certificate: the listener's Secret is missing
 
 	s.awaitLine(t, logLine{"hang.test", "endpoint-timeout", 504})
 	s.awaitLine(t, logLine{"stall.test", "response-timeout", 200})

@@ -22,20 +22,21 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A cause is one way to make a request fail. It gets its own Ingress, Service and host name.
+// failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case
+// gets its own Ingress, Service and hostname.
 type cause struct {
 	reason failure.Reason // empty for a request that must count as a success
 	status int
-	// name is needed if a reason has several causes.
+	// name defaults to the reason. Set it if several cases have the same reason.
 	name string
 
-	annotations []string
+	annotations []string // "key=value" annotations of the Ingress
 	service     product.Service
-	handler     http.HandlerFunc // of the pod; nil echoes the request
-	endpoints   []string         // in place of the pod
+	handler     http.HandlerFunc // the backend's handler; nil echoes the request
+	endpoints   []string         // if not nil, the Service gets these addresses and no backend starts
 	policy      string           // the spec of an EdgePolicy
-	plugin      string           // Lua code
-	edit        [2]string        // a replacement in the manifests
+	plugin      string           // the Lua source of a plugin for the route
+	edit        [2]string        // {old, new} text to replace in the Ingress manifest
 	send        sender           // nil sends one GET
 	// unrouted is true if the request ends before it has a route.
 	unrouted bool
@@ -58,6 +59,7 @@ const (
 // Nothing listens on these addresses in the test's network namespace.
 var refusing = []string{"127.0.0.1:81", "127.0.0.2:81", "127.0.0.3:81"}
 
+// gatewayCases lists requests that the gateway itself rejects.
 func gatewayCauses() []cause {
 	withTLS := func(name string) [2]string {
 		return [2]string{"  rules:", "  tls: [{hosts: [" + name + ".test], secretName: tls}]\n  rules:"}
@@ -75,7 +77,7 @@ func gatewayCauses() []cause {
 		{
 			reason: "regex-failed", status: 503, annotations: with("use-regex=true"), unrouted: true,
 			edit: [2]string{"/app, pathType: Prefix", `"/(a|aa)+$", pathType: ImplementationSpecific`},
-			send: get("/"+strings.Repeat("a", 60)+"b", 1),
+			send: get("/"+strings.Repeat("a", 60)+"b", 1), // makes the regular expression backtrack excessively
 		},
 		{reason: "loop-detected", status: 500, annotations: with("configuration-snippet=rewrite ^ /app/again last;")},
 		{reason: "fixed-response", status: 410, policy: "respond: {status: 410, body: gone}"},
@@ -122,6 +124,7 @@ func gatewayCauses() []cause {
 	}
 }
 
+// backendCases lists failures during the exchange with a backend, followed by similar requests that must count as successes.
 func backendCauses() []cause {
 	return []cause{
 		{
@@ -170,7 +173,7 @@ func backendCauses() []cause {
 	}
 }
 
-// causedElsewhere names the tests of the reasons that need a special host.
+// testedElsewhere maps each reason that needs a special setup to the file that tests it.
 var causedElsewhere = map[failure.Reason]string{
 	"no-listener":           "gateway_test.go",
 	"unknown-server-name":   "gateway_test.go",
@@ -195,6 +198,7 @@ func TestEveryReasonHasACause(t *testing.T) {
 	}
 }
 
+// install starts the case's backend, and writes its manifests and its plugin.
 func (c cause) install(t *testing.T, s *site) {
 	if c.plugin != "" {
 		product.Replace(t, s.Path("plugins/"+c.id()+".lua"), c.plugin)
@@ -212,13 +216,14 @@ func (c cause) install(t *testing.T, s *site) {
 	s.Write(c.id()+".yaml", strings.Replace(ingress(c.id(), c.annotations...), c.edit[0], c.edit[1], 1), c.service.At(c.endpoints...))
 }
 
-// installSharedObjects writes the objects that the causes refer to by name.
+// installSharedObjects writes the Services and Secrets that the cases refer to by name.
 func installSharedObjects(t *testing.T, s *site) {
 	ca := product.Issue(t, nil, "ca")
 	h2 := httptest.NewUnstartedServer(&backend.Backend{})
 	h2.EnableHTTP2 = true
 	h2.StartTLS()
 	t.Cleanup(h2.Close)
+	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list.
 	protectedPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
 	s.Write("shared.yaml",
 		product.Service{Name: "auth-401"}.At(pod(t, respondWith(401))),
@@ -234,6 +239,7 @@ func installSharedObjects(t *testing.T, s *site) {
 func TestReasonsOfTheGateway(t *testing.T) { checkCauses(t, gatewayCauses()) }
 func TestReasonsOfTheBackend(t *testing.T) { checkCauses(t, backendCauses()) }
 
+// runFailureCases sends the requests of all cases to one gateway in parallel, and then checks the reason recorded for each case.
 func checkCauses(t *testing.T, causes []cause) {
 	t.Parallel()
 	collector := (&backend.Backend{Handler: respondWith(200)}).Start(t)
@@ -281,6 +287,7 @@ func needModSecurity(t *testing.T) {
 	needs.OrSkip(t, needs.File("/usr/lib/nginx/modules/ngx_http_modsecurity_module.so", "make deps"))
 }
 
+// checkReports checks that the reason appears in the traces, the metrics, the daemon's log and the status.
 func (c cause) checkReports(t *testing.T, s *site, collector *backend.Backend) {
 	route := ""
 	if !c.unrouted {

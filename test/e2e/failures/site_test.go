@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	}, product.Headgate))
 }
 
-// site is a gateway with a JSON access log.
+// testGateway is a gateway with a JSON access log and a folder for plugins.
 type site struct {
 	*product.Gateway
 	accessLog string
@@ -41,7 +41,8 @@ func newSite(t *testing.T, settings string) *site {
 	return s
 }
 
-// ingress routes NAME.test/app to the Service NAME. An annotation is "key=value", and a key without a slash is one of ingress-nginx.
+// ingress returns an Ingress that routes <name>.test/app to the Service <name>. Each annotation has the form "key=value". A key
+// without a slash gets the prefix of ingress-nginx.
 func ingress(name string, annotations ...string) string {
 	var entries []string
 	for _, annotation := range annotations {
@@ -84,7 +85,7 @@ func (s *site) awaitLine(t *testing.T, want logLine) {
 	})
 }
 
-// awaitParts waits until one line of a text contains all the parts.
+// awaitLineContaining calls read repeatedly until a single line of its result contains all the parts.
 func awaitParts(t *testing.T, read func() string, parts ...string) {
 	t.Helper()
 	product.Eventually(t, func() error {
@@ -106,6 +107,7 @@ func (s *site) metrics(t *testing.T) func() string {
 	return func() string { return s.Scrape(t.Context()).Body }
 }
 
+// startBackend starts an HTTP server and returns its address. With a nil handler, the server echoes each request.
 func pod(t *testing.T, handler http.HandlerFunc) string {
 	return (&backend.Backend{Handler: handler}).Start(t).Address
 }
@@ -122,7 +124,7 @@ func stallInBody(w http.ResponseWriter, r *http.Request) {
 	hang(w, r)
 }
 
-// writeAndClose sends bytes in place of a proper response.
+// writeAndClose returns a handler that writes raw text to the connection and closes it, for example to send a malformed response.
 func writeAndClose(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
@@ -132,10 +134,10 @@ func writeAndClose(text string) http.HandlerFunc {
 	}
 }
 
-// A sender makes the requests of a case. The access log judges their outcome, so it ignores errors.
+// A sender sends the requests of a test case. It ignores failed requests, because the test reads their outcome from the access log.
 type sender func(t *testing.T, s *site, host string)
 
-// secretQuery must appear in no log.
+// secretQuery is appended to requests, to check that the daemon never logs a query string.
 const secretQuery = "?token=hunter2"
 
 func get(path string, times int, header ...string) sender {
@@ -146,7 +148,8 @@ func get(path string, times int, header ...string) sender {
 	}
 }
 
-// raw sends a request that a proper client would not send, and leaves the connection open. rest follows the Host header.
+// sendRaw returns a sender that writes a possibly malformed request, and keeps the connection open until the gateway closes it.
+// afterHostHeader holds the remaining headers and the body.
 func raw(method, rest string) sender {
 	return func(t *testing.T, s *site, host string) {
 		conn, err := net.Dial("tcp", s.HTTP)

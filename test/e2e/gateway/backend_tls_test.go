@@ -17,7 +17,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// securePod answers with what it knows of the connection, and remembers the paths that have reached it.
+// startTLSPod starts an HTTPS backend whose certificate is signed by ca. Its response body is "<protocol> <SNI name>", followed by the
+// common name of the client certificate, if any. The response header From holds the connection's source address. The backend stores
+// each request path in receivedPaths.
 func (s *site) securePod(ca *tls.Certificate, reached *sync.Map) net.Addr {
 	certificate := product.Sign(s.t, ca, nil, &x509.Certificate{
 		DNSNames: []string{"pod.shop.test", "*.pods.test"}, URIs: []*url.URL{{Scheme: "spiffe", Host: "cluster", Path: "/shop"}},
@@ -37,10 +39,12 @@ func (s *site) securePod(ca *tls.Certificate, reached *sync.Map) net.Addr {
 	return server.Listener.Addr()
 }
 
+// backendPolicy returns a BackendTLSPolicy for the named Service. validation holds the YAML fields of spec.validation.
 func backendPolicy(name, validation string) string {
 	return fmt.Sprintf(`{kind: BackendTLSPolicy, metadata: {name: %s}, spec: {targetRefs: [{group: "", kind: Service, name: %[1]s}], validation: {%s}}}`+"\n---\n", name, validation)
 }
 
+// routeToService returns an HTTPRoute that sends the path /<name> to the Service <name>.
 func routeOfService(name string) string {
 	return fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge}],
  rules: [{matches: [{path: {value: /%[1]s}}], backendRefs: [{name: %[1]s, port: 80}]}]}}`+"\n---\n", name)
@@ -48,7 +52,8 @@ func routeOfService(name string) string {
 
 const trustCA = `caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}], `
 
-// All Services have the same pod, so a connection that one policy has verified lies ready for the next.
+// Each case has its own Service and policy, but all Services point to the same pod. The test therefore also fails if a keep-alive
+// connection that was verified under one policy is reused under another.
 func TestBackendTLSPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -58,6 +63,8 @@ func TestBackendTLSPolicy(t *testing.T) {
 	s.gateway()
 	s.bundle("ca", ca)
 	const sans, h2 = trustCA + "hostname: sni.test, subjectAltNames: ", "appProtocol: kubernetes.io/h2c"
+	// portFields is extra YAML for the Service's port. An empty validation means that the Service has no policy. An empty wantBody means
+	// that the request must not reach the pod.
 	type policyCase struct{ name, port, validation, want, body string }
 	cases := []policyCase{
 		{"unverified", "appProtocol: https", "", "200", "HTTP/1.1 "},
@@ -72,27 +79,30 @@ func TestBackendTLSPolicy(t *testing.T) {
 		{"system", "", "wellKnownCACertificates: System, hostname: pod.shop.test", "502", ""},
 		{"no-ca", "appProtocol: https", `caCertificateRefs: [{group: "", kind: Secret, name: none}], hostname: pod.shop.test`, "500", ""},
 	}
-	for i := range 34 { // more than there are pools
+	for i := range 34 { // more policies than the proxy has connection pools
 		name := fmt.Sprint("n", i)
 		cases = append(cases, policyCase{name, "", trustCA + "hostname: " + name + ".pods.test", "200", "HTTP/1.1 " + name + ".pods.test"})
 	}
 	var objects strings.Builder
 	for _, c := range cases {
 		s.service(c.name, pod, c.port)
-		if objects.WriteString(routeOfService(c.name)); c.validation != "" {
+		objects.WriteString(routeOfService(c.name))
+		if c.validation != "" {
 			objects.WriteString(backendPolicy(c.name, c.validation))
 		}
 	}
 	s.apply("routes", objects.String())
+	// Reusing one client connection sends all requests to the same nginx worker, and thus through the same backend connection pools.
 	oneWorker := s.transport(nil)
 	defer oneWorker.CloseIdleConnections()
 	s.eventually(func() error {
 		r := httpclient.Request{URL: "http://a.test/name", Via: oneWorker}
 		if a, b := s.send(r).Header.Get("From"), s.send(r).Header.Get("From"); a == "" || a != b {
-			return fmt.Errorf("no connection is kept: %q, %q", a, b)
+			return fmt.Errorf("the backend connection is not reused: %q, %q", a, b)
 		}
 		return nil
 	})
+	// In the second round, the pools hold the connections of the first round.
 	for range 2 {
 		for _, c := range cases {
 			got := s.await(httpclient.Request{URL: "http://a.test/" + c.name, Via: oneWorker}, c.want)
@@ -101,12 +111,15 @@ func TestBackendTLSPolicy(t *testing.T) {
 			}
 		}
 	}
+	// Replacing the CA must take effect in spite of pooled connections. A bundle that includes the right CA works again.
 	s.bundle("ca", product.Issue(s.t, nil, "another"))
 	s.await(httpclient.Request{URL: "http://a.test/name", Via: oneWorker}, "502")
 	s.bundle("ca", product.Issue(s.t, nil, "another"), ca)
 	s.await(httpclient.Request{URL: "http://a.test/name", Via: oneWorker}, "200")
 }
 
+// Two Gateways share a route and a backend. Only the Gateway "known" has a client certificate, so only its requests may present that
+// certificate. It returns 500 until the certificate's Secret exists.
 func TestClientCertificateOfEachGateway(t *testing.T) {
 	t.Parallel()
 	s, other := newSite(t), newSite(t)
@@ -136,6 +149,7 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 	}
 }
 
+// The first policy misspells hostname as hostName. Requests must get 500 until the policy is corrected.
 func TestAPolicyThatCannotBeReadClosesItsBackend(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
