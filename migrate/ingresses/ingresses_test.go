@@ -17,7 +17,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// ingress takes pairs of annotation and value.
+// newIngress returns an Ingress in the namespace "shop" that has TLS and one rule for host and path. pairs alternates annotation names
+// and values. A name without a slash gets the prefix of ingress-nginx.
 func ingress(t *testing.T, name, host, path string, pairs ...string) *snapshot.Ingress {
 	t.Helper()
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}
@@ -35,6 +36,8 @@ func ingress(t *testing.T, name, host, path string, pairs ...string) *snapshot.I
 	return in
 }
 
+// translate converts Ingresses to Gateway API objects for the Gateway edge/public. In the result, Closed lists the rules that fail
+// closed with status 500, Lost lists the features that were not converted, and Notes lists small differences.
 func translate(t *testing.T, all ...*snapshot.Ingress) *ingresses.Migration {
 	t.Helper()
 	m, err := ingresses.Translate(&snapshot.Snapshot{Ingresses: all}, ingresses.Options{Gateway: snapshot.Key{Namespace: "edge", Name: "public"}})
@@ -44,6 +47,7 @@ func translate(t *testing.T, all ...*snapshot.Ingress) *ingresses.Migration {
 	return m
 }
 
+// specOf decodes the spec of a generated object into the type T.
 func specOf[T any](t *testing.T, o ingresses.Object) (spec T) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(report.Compact(o.Spec)), &spec); err != nil {
@@ -52,6 +56,7 @@ func specOf[T any](t *testing.T, o ingresses.Object) (spec T) {
 	return spec
 }
 
+// Each map value holds the annotations of an Ingress, and its key is a JSON fragment that the converted objects must contain.
 func TestAnnotationsBecomePolicies(t *testing.T) {
 	for want, pairs := range map[string][]string{
 		`{"clients":{"allow":["192.0.2.0/24"]}}`:      {"whitelist-source-range", "192.0.2.0/24"},
@@ -73,6 +78,8 @@ func TestAnnotationsBecomePolicies(t *testing.T) {
 	}
 }
 
+// Each Ingress has an IP allow-list, which can become a policy, and a second access restriction, which cannot be converted. The route
+// must fail closed, because the allow-list alone would admit too many requests.
 func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
 	for _, other := range [][]string{
 		{"auth-url", "http://auth.shop.svc/check"}, {"auth-tls-secret", "shop/ca"}, {"configuration-snippet", "deny all;"},
@@ -86,6 +93,9 @@ func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
 	}
 }
 
+// An Ingress that restricts access must never become an unprotected route. Each restricted Ingress is converted alone, and together
+// with unrestricted Ingresses for the same host. Every resulting rule must reference a policy, by annotation or by filter. A TLSRoute
+// counts as unprotected.
 func TestAccessControlNeverOpens(t *testing.T) {
 	for _, pairs := range [][]string{
 		{"whitelist-source-range", "10.0.0.0/8"}, {"denylist-source-range", "10.0.0.0/8"}, {"whitelist-source-range", "wrong"},
@@ -111,12 +121,13 @@ func TestAccessControlNeverOpens(t *testing.T) {
 				}
 			}
 			if open {
-				t.Errorf("%q, input %d: something is open", pairs, i)
+				t.Errorf("%q, input %d: a route has no access control", pairs, i)
 			}
 		}
 	}
 }
 
+// Every known annotation must change the output, either because it is converted or because the output lists it as not converted.
 func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 	text := func(pairs ...string) string {
 		out, err := translate(t, ingress(t, "web", "a.test", "/", pairs...)).YAML()
@@ -125,7 +136,8 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 		}
 		return string(out)
 	}
-	// These do nothing alone, or their examples say what holds anyway.
+	// Annotations whose names contain one of these fragments are exempt. They have no effect without another annotation, or their example
+	// value equals the default.
 	const idle = "canary- cors- proxy-ssl- session-cookie- -redirect-code preserve-trailing-slash ssl-redirect x-forwarded-prefix"
 	plain := text()
 	for _, a := range all.Annotations() {
@@ -139,6 +151,7 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 	}
 }
 
+// A Gateway holds at most 64 listeners. One HTTP listener and 70 HTTPS listeners therefore leave 7 for a ListenerSet.
 func TestManyHostsGoIntoListenerSets(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 70 {

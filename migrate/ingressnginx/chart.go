@@ -12,11 +12,12 @@ import (
 	"headgate/migrate/report"
 )
 
-// chart derives the objects of the official Helm chart from its values. It covers the parts that a migration reads, and does not run Helm.
+// chart derives the Kubernetes objects that the official Helm chart of ingress-nginx would create from a release's values. It covers
+// only the parts that a migration reads, and does not run Helm.
 type chart struct {
 	framework.Release
 	namespace string
-	// fullName begins the names of all objects, and name is that of the controller's workload, ConfigMap and Service.
+	// fullName is the prefix of all object names. controllerName names the controller's workload, ConfigMap and Service.
 	fullName, name string
 }
 
@@ -35,12 +36,13 @@ func newChart(r framework.Release) *chart {
 	return c
 }
 
+// truncateName shortens a name to the maximum length of a DNS label, as the chart does.
 func asLabel(name string) string {
 	const longest = 63
 	return strings.TrimSuffix(name[:min(len(name), longest)], "-")
 }
 
-// textOf writes a value as a template of Helm would.
+// formatValue converts a Helm value to a string, as a Helm template would. A missing value becomes "".
 func textOf(f framework.Field) string {
 	if text, isText := f.Peek().(string); isText || !f.Exists() {
 		return text
@@ -56,15 +58,18 @@ func textsOf(f framework.Field) map[string]string {
 	return texts
 }
 
+// valueOr returns the Helm value at a dotted path, such as "controller.name", or fallback if that value is missing or empty.
 func (c *chart) text(path, byDefault string) string {
 	return cmp.Or(textOf(c.Values.Get(path)), byDefault)
 }
 
-// on and off report whether a switch was set to that position.
+// isEnabled and isDisabled report whether a value is explicitly set to true or to false. Both return false for a missing value, so
+// !isDisabled tests an option that is on by default.
 func (c *chart) on(path string) bool  { return c.text(path, "") == "true" }
 func (c *chart) off(path string) bool { return c.text(path, "") == "false" }
 
-// number returns an invalid value unchanged, so that the object that has it is reported.
+// intOrString converts text to an int if possible. Any other text stays a string, so that an invalid number is reported later as a
+// mistake in the object that contains it.
 func number(text string) any {
 	if n, err := strconv.Atoi(text); err == nil {
 		return n
@@ -97,6 +102,7 @@ func (c *chart) object(apiVersion, kind, name string, annotations map[string]str
 	return manifest
 }
 
+// manifests returns all objects that the chart would create and that matter to the migration.
 func (c *chart) manifests() []framework.Map {
 	all := append(c.configMaps(), c.workload())
 	all = append(all, c.services()...)
@@ -191,7 +197,8 @@ func (c *chart) args() []string {
 	return args
 }
 
-// chartPort is a port of the controller. outer is that of its Services, and target is a name or a number.
+// chartPort is a port of the controller, with its number in the container, on the node and in the Services. targetPort is the
+// Services' reference to the container port, by name or by number.
 type chartPort struct{ name, protocol, container, host, outer, target string }
 
 func (c *chart) ports() (all []chartPort) {
@@ -215,6 +222,7 @@ func (c *chart) ports() (all []chartPort) {
 	return all
 }
 
+// workload returns the controller's Deployment or DaemonSet.
 func (c *chart) workload() framework.Map {
 	ports := []framework.Map{{"name": "webhook", "containerPort": number(c.text("controller.admissionWebhooks.port", "8443"))}}
 	for _, p := range c.ports() {
@@ -275,7 +283,7 @@ func (c *chart) services() (all []framework.Map) {
 	return all
 }
 
-// service makes one Service from the values below a path.
+// service builds a Service from the Helm values below path, for example "controller.service.internal".
 func (c *chart) service(name, path string) framework.Map {
 	var ports []framework.Map
 	for _, p := range c.ports() {

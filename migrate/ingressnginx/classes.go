@@ -15,21 +15,25 @@ import (
 	"headgate/migrate/settings"
 )
 
-// group is the migration of several controllers to one group of edge hosts. Each controller becomes an entry of ingressClasses.
+// groupMigration migrates several ingress-nginx controllers to one group of edge hosts, the machines that run headgate. Each
+// controller becomes a class: an entry of ingressClasses in headgate.yaml, with its own addresses.
 type group struct {
-	// The embedded migration has the configuration and the report. Its controller is the one whose ConfigMap all classes share.
+	// The embedded migration holds the merged configuration and the report. It belongs to the primary controller, whose ConfigMap all
+	// classes share.
 	*migration
 	// parts has one migration for each controller.
 	parts []*migration
 }
 
-// migrateGroup derives the keys of each controller on its own, merges them, and then judges each controller by the merged file.
+// migrateGroup derives the configuration keys for each controller separately, and merges them into one headgate.yaml. It then reports
+// how each controller's behaviour would change under the merged file.
 func migrateGroup(in *Input, controllers []*controller, o Options) (*Report, error) {
 	g := &group{}
 	all := in.snapshot()
 	for _, old := range controllers {
 		part := newMigration(in, all, old, o)
-		part.report.Findings = part.report.Findings[len(in.findings):] // the group reports those of the input
+		// Drop the findings about the input, because the group reports them only once.
+		part.report.Findings = part.report.Findings[len(in.findings):]
 		part.class = &config.IngressClass{}
 		part.deriveKeys()
 		g.parts = append(g.parts, part)
@@ -47,8 +51,8 @@ func migrateGroup(in *Input, controllers []*controller, o Options) (*Report, err
 	return g.finish()
 }
 
-// leader returns the controller whose ConfigMap supplies the settings that nginx has only once. One that trusts no proxy goes first,
-// because its settings cannot let the clients of another class forge their IP addresses.
+// primary returns the migration of the controller whose ConfigMap supplies nginx's global settings. It prefers a controller that
+// trusts no proxy, because such settings cannot let the clients of another class forge their IP addresses.
 func (g *group) leader() *migration {
 	if at := slices.IndexFunc(g.parts, func(part *migration) bool { return !part.trustsProxy() }); at >= 0 {
 		return g.parts[at]
@@ -56,6 +60,7 @@ func (g *group) leader() *migration {
 	return g.parts[0]
 }
 
+// configureClasses builds the merged headgate.yaml, with one class for each controller.
 func (g *group) configureClasses() error {
 	if err := g.checkCompatible(); err != nil {
 		return err
@@ -86,8 +91,8 @@ func (g *group) configureClasses() error {
 	return nil
 }
 
-// checkCompatible refuses the controllers for which one configuration could publish an Ingress without its access control, or on the
-// wrong address.
+// checkCompatible returns an error if two controllers cannot share a configuration, because an Ingress could then be served without
+// its access control or on the wrong address.
 func (g *group) checkCompatible() error {
 	for i, a := range g.parts {
 		for _, b := range g.parts[:i] {
@@ -108,7 +113,7 @@ func (g *group) checkCompatible() error {
 	return nil
 }
 
-// mergeKeys writes the keys on which the controllers agree, and asks for the others.
+// mergeKeys merges every configuration key that was derived for at least one controller.
 func (g *group) mergeKeys() {
 	var keys []string
 	for _, part := range g.parts {
@@ -123,6 +128,8 @@ func (g *group) mergeKeys() {
 	}
 }
 
+// mergeKey sets a key if all controllers need the same value, or if their values can be combined. Otherwise it adds a finding that
+// asks the user to decide. The origin of a key is a text that explains where its value comes from.
 func (g *group) mergeKey(key string) {
 	var origin string
 	var values [][]string
@@ -156,7 +163,8 @@ func (g *group) mergeKey(key string) {
 	}
 }
 
-// askToIgnoreSnippets is for controllers of which only some run snippets. In headgate.yaml, the key would apply to all classes.
+// askToIgnoreSnippets handles the case that only some controllers run the nginx snippets of Ingresses. The key "snippets" in
+// headgate.yaml would apply to all classes, so the user is asked to forbid snippets in the ConfigMaps of the other controllers.
 func (g *group) askToIgnoreSnippets() {
 	for _, part := range g.parts {
 		key, _ := config.ParseKey(part.class.ConfigMap)
@@ -169,7 +177,8 @@ func (g *group) askToIgnoreSnippets() {
 	}
 }
 
-// assignAddresses takes those of Options.ClassAddresses, or else those of the controller's Service.
+// assignAddresses gives each class its IP addresses. It takes them from --class-address if given, otherwise from the controller's
+// Service, and uses a placeholder as a last resort.
 func (g *group) assignAddresses() error {
 	for _, pair := range g.ClassAddresses {
 		name, text, _ := strings.Cut(pair, "=")
@@ -191,7 +200,8 @@ func (g *group) assignAddresses() error {
 				"to run beside ingress-nginx on a free address first, "+advice)
 			continue
 		}
-		// Without any address, the class would be served together with the others. This network is reserved for documentation.
+		// A class without an address would be served together with the other classes. The placeholder comes from 198.51.100.0/24, which is
+		// reserved for documentation.
 		class.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{198, 51, 100, byte(i + 1)})}
 		g.say(NotServed, "class "+class.Name, "its address is not known, so headgate.yaml has a placeholder; "+advice)
 	}
@@ -212,8 +222,9 @@ func (m *migration) movableAddresses() []netip.Addr {
 	return all
 }
 
-// dropSharedNames takes from a class what several controllers answer to, such as the chart's default of --ingress-class. Such
-// Ingresses are then not served at all, which is safer than a guess.
+// dropAmbiguousNames removes the aliases of a class that another controller also serves, such as the chart's default for
+// --ingress-class. It treats the option to serve Ingresses without a class in the same way. The affected Ingresses are then not served
+// by this class, which is safer than guessing their class.
 func (g *group) dropSharedNames(part *migration) {
 	others := slices.DeleteFunc(slices.Clone(g.parts), func(other *migration) bool { return other == part })
 	part.class.Aliases = slices.DeleteFunc(part.class.Aliases, func(name string) bool {
@@ -227,7 +238,7 @@ func (g *group) dropSharedNames(part *migration) {
 	}
 }
 
-// collect adds the findings and verdicts of one controller to the report.
+// mergeReport adds one controller's report to the group's report, without duplicates.
 func (g *group) collect(part *migration) {
 	r := &g.report
 	for _, f := range part.report.Findings {
@@ -239,7 +250,8 @@ func (g *group) collect(part *migration) {
 		at := slices.IndexFunc(r.Ingresses, func(known Ingress) bool { return known.Namespace == ing.Namespace && known.Name == ing.Name })
 		if at < 0 {
 			r.Ingresses = append(r.Ingresses, ing)
-		} else if !part.takes(snapshot.Key{Namespace: ing.Namespace, Name: ing.Name}) { // two controllers serve it, and this one loses it
+		} else if !part.takes(snapshot.Key{Namespace: ing.Namespace, Name: ing.Name}) {
+			// Two controllers serve this Ingress today. Keep the verdict for the controller whose class will no longer serve it.
 			r.Ingresses[at] = ing
 		}
 	}
@@ -258,7 +270,8 @@ func (g *group) collect(part *migration) {
 	}
 }
 
-// planGroup hands the status over in one step, because status.enabled holds for all classes. The clients then move class by class.
+// planGroup writes the migration steps and their rollback. headgate takes over writing the status of all Ingresses in one step,
+// because status.enabled applies to all classes. The clients then move one class at a time.
 func (g *group) planGroup() {
 	g.planManualChanges()
 	var comparisons []string
@@ -302,7 +315,8 @@ func (m *migration) setClass() {
 			class.Aliases = append(class.Aliases, other.Name)
 		}
 	}
-	// An alias also selects the Ingresses that have it in spec.ingressClassName, and those may belong to another controller.
+	// Add the value of --ingress-class as an alias, unless an IngressClass has that name: an alias also matches spec.ingressClassName, so
+	// it could capture the Ingresses of another controller. Add the flag's default value only if an Ingress uses it.
 	value := m.old.class()
 	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == value }
 	isClass := func(c *snapshot.IngressClass) bool { return c.Name == value }
@@ -317,7 +331,8 @@ func (m *migration) setClass() {
 	class.DefaultCertificate = m.old.flag("default-ssl-certificate")
 }
 
-// restrictClass turns the source ranges of the controller's Service into a policy of its class. block.cidrs would apply to all classes.
+// restrictClass turns the source ranges of the controller's Service into an EdgePolicy for its class. The key block.cidrs is no
+// alternative, because it applies to all classes. reason becomes the beginning of the finding's message.
 func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-source-ranges"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
@@ -330,7 +345,7 @@ func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 		"clients 403; restrict TCP and UDP ports in the firewall of the edge hosts, and note that a policy turns TLS passthrough off",
 		"headgate crd | kubectl apply -f -", "echo '"+manifest+"' | kubectl apply -f -")
 
-	// The verdicts assume that the policy exists.
+	// Add the policy to the known objects, so that the Ingresses are evaluated as if the user had already created it.
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
 	policy := &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: key}, Spec: json.RawMessage(report.Compact(spec))}
 	kind.Patch(m.all, map[snapshot.Key]snapshot.Object{key: policy})

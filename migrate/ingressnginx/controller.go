@@ -16,6 +16,7 @@ import (
 	"headgate/migrate/report"
 )
 
+// controllerBinary is the name of the ingress-nginx executable.
 const program = "nginx-ingress-controller"
 
 // workload has the fields that Deployments and DaemonSets share.
@@ -27,15 +28,15 @@ type workload struct {
 	} `json:"spec"`
 }
 
-// controller is a workload that runs ingress-nginx.
+// controller is a Deployment or DaemonSet that runs ingress-nginx, and that the migration replaces with headgate.
 type controller struct {
 	snapshot.Key
 	kind, version string
 	replicas      int32
 	pod           corev1.PodTemplateSpec
-	// index is that of the controller's container.
+	// containerIndex is the position of the ingress-nginx container among the pod's containers.
 	index int
-	// flags has the arguments by name, with variables expanded. A switch without a value is "true".
+	// flags holds the command-line flags by name, with variables expanded. A boolean flag without a value is stored as "true".
 	flags map[string]string
 }
 
@@ -49,7 +50,8 @@ var (
 	variable      = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
 )
 
-// controller returns nil if the workload runs something else.
+// asController returns the workload as an ingress-nginx controller, which it recognizes by the command or the image. It returns nil if
+// the workload runs something else or has an invalid name.
 func (w *workload) controller(ref Ref) *controller {
 	if _, valid := config.ParseKey(ref.Key.String()); !valid {
 		return nil
@@ -75,7 +77,8 @@ func (w *workload) controller(ref Ref) *controller {
 	return nil
 }
 
-// commandLine also splits the script of a shell that starts the controller.
+// commandLine returns a container's command and arguments as one list. If a shell starts the controller (sh -c "..."), the script is
+// split into words, and $NAME and ${NAME} are rewritten to the Kubernetes syntax $(NAME).
 func commandLine(c corev1.Container) []string {
 	var words []string
 	for _, word := range slices.Concat(c.Command, c.Args) {
@@ -91,7 +94,8 @@ func commandLine(c corev1.Container) []string {
 
 var shellVariable = regexp.MustCompile(`\$\{?(\w+)\}?`)
 
-// environment has the variables that the manifest itself determines. Those from Secrets are never looked up.
+// environment returns the container's environment variables whose values follow from the manifest alone. Variables that come from
+// Secrets are never looked up.
 func environment(c corev1.Container, namespace string) map[string]string {
 	env := map[string]string{}
 	for _, v := range c.Env {
@@ -107,7 +111,7 @@ func environment(c corev1.Container, namespace string) map[string]string {
 	return env
 }
 
-// expand replaces $(NAME) as the kubelet does: an unknown one stays, and $$ stands for $.
+// expandVariables replaces $(NAME) as the kubelet does: a reference to an unknown variable stays unchanged, and $$ becomes $.
 func expand(text string, env map[string]string) string {
 	return variable.ReplaceAllStringFunc(text, func(found string) string {
 		if found == "$$" {
@@ -120,7 +124,7 @@ func expand(text string, env map[string]string) string {
 	})
 }
 
-// parseFlags reads --name=value, --name value and --switch. The last one of a name counts.
+// parseFlags accepts the forms --name=value, --name value and, for booleans, --name. If a flag is repeated, its last value wins.
 func parseFlags(words []string, env map[string]string) map[string]string {
 	flags := map[string]string{}
 	known := knownFlags()
@@ -130,7 +134,8 @@ func parseFlags(words []string, env map[string]string) map[string]string {
 			continue
 		}
 		name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
-		name, _, _ = strings.Cut(name, " ") // "--name value" in one word must not show the value
+		// A manifest may have "--name value" in one argument. Cut off the value, which may be secret, because the report prints flag names.
+		name, _, _ = strings.Cut(name, " ")
 		f, isKnown := known[name]
 		switch {
 		case hasValue:
@@ -167,14 +172,14 @@ func isTrue(text string) bool {
 
 func (c *controller) class() string { return c.flag("ingress-class") }
 
-// atLeast reports whether the controller is known to have version 1.minor or a later one.
+// versionAtLeast reports whether the controller is known to have version 1.<minor> or later.
 func (c *controller) atLeast(minor int) bool {
 	var own int
 	_, err := fmt.Sscanf(c.version, "1.%d", &own)
 	return err == nil && own >= minor
 }
 
-// listControllers has one line for each, with the flag that selects it.
+// listControllers formats the controllers for an error message. Each line shows the --controller flag that selects one controller.
 func (in *Input) listControllers() string {
 	var list strings.Builder
 	for _, c := range in.controllers {
@@ -183,7 +188,7 @@ func (in *Input) listControllers() string {
 	return list.String()
 }
 
-// choose finds the controller that name stands for. Without a name, it returns all.
+// selectControllers returns the controller with the given [kind/]namespace/name, or all controllers if name is empty.
 func (in *Input) choose(name string) ([]*controller, error) {
 	slices.SortFunc(in.controllers, func(a, b *controller) int { return Ref{a.kind, a.Key}.compare(Ref{b.kind, b.Key}) })
 	var fitting []*controller
@@ -208,7 +213,8 @@ func (in *Input) choose(name string) ([]*controller, error) {
 	return nil, errors.New(text)
 }
 
-// reviewPod reports what the pods of the controller have besides their flags.
+// reviewPod reports the parts of the installation that are not migrated: files mounted below /etc/nginx, sidecars, and the controllers
+// that the user has not selected.
 func (m *migration) reviewPod() {
 	for _, mount := range m.old.container().VolumeMounts {
 		if strings.Contains(mount.MountPath+"/", "/etc/nginx/") {

@@ -19,15 +19,17 @@ import (
 	"headgate/migrate/report"
 )
 
-// comparison finds the differences that headgate does not report as problems, because to it they are none.
+// comparison finds the cases in which headgate serves an Ingress differently from ingress-nginx. These Ingresses are valid for
+// headgate, so its usual validation does not report them.
 type comparison struct {
 	*migration
+	// builtHosts holds the virtual hosts that headgate would serve, by hostname.
 	built map[string]model.Host
 	paths map[[2]string]bool // host and path of every rule
 	// serverSnippets has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
 	serverSnippets map[string][]snapshot.Key
 	endpoints      map[snapshot.Key][]*snapshot.EndpointSlice
-	// risky are the annotations for which the controller ignores an Ingress.
+	// risky lists the annotations above the controller's annotations-risk-level. ingress-nginx ignores an Ingress that uses any of them.
 	risky []string
 }
 
@@ -54,7 +56,8 @@ func (m *migration) newComparison(listed []*snapshot.Ingress, result *compose.Re
 	return c
 }
 
-// riskyAnnotations follows annotations-risk-level, whose default was Critical before version 1.12. An unknown level counts as Low.
+// riskyAnnotations returns the annotations whose risk exceeds the setting annotations-risk-level. The setting defaults to High since
+// ingress-nginx 1.12. Earlier versions default to Critical, which allows all annotations. An unknown level counts as Low.
 func (m *migration) riskyAnnotations() (names []string) {
 	const highSince = 12
 	level := m.setting("annotations-risk-level")
@@ -74,6 +77,7 @@ func (m *migration) riskyAnnotations() (names []string) {
 	return names
 }
 
+// ingressPaths yields the hostname and path of every rule of an Ingress.
 func paths(ing *snapshot.Ingress) iter.Seq2[string, networkingv1.HTTPIngressPath] {
 	return func(yield func(string, networkingv1.HTTPIngressPath) bool) {
 		for _, rule := range ing.Spec.Rules {
@@ -186,7 +190,9 @@ func (c *comparison) ofBackends(ing *snapshot.Ingress) (findings []Finding) {
 	for _, backend := range backends(ing) {
 		key := snapshot.Key{Namespace: ing.Namespace, Name: backend.Name}
 		service, exists := c.in.objects["Service"][key].(*snapshot.Service)
-		if exists || !c.in.live { // files lack the Services that Helm charts create
+		// If the input comes from files, a missing Service may still exist, because Helm charts create Services. Check its network policies
+		// anyway.
+		if exists || !c.in.live {
 			port := netpol.Port{Number: backend.Port.Number, Name: backend.Port.Name}
 			findings = append(findings, c.in.policies.Review(key, port)...)
 		}
@@ -205,7 +211,8 @@ func (c *comparison) ofBackends(ing *snapshot.Ingress) (findings []Finding) {
 	return findings
 }
 
-// lacksPort finds endpoints that were written by hand, and that only ingress-nginx matches by the number of their port.
+// missingEndpointPort detects a Service without a selector whose manually written EndpointSlices lack the name of the Service port.
+// ingress-nginx still matches such ports by number, but headgate matches them only by name.
 func (c *comparison) lacksPort(s *snapshot.Service, port networkingv1.ServiceBackendPort) (name string, lacks bool) {
 	at := slices.IndexFunc(s.Ports, func(p snapshot.ServicePort) bool {
 		return port.Name != "" && p.Name == port.Name || int32(p.Number) == port.Number

@@ -13,7 +13,8 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// product tells the frame which kinds and which chart belong to ingress-nginx.
+// product describes ingress-nginx to the shared migration framework: its Helm chart, its images, and the Kubernetes kinds that must be
+// read in addition to the common ones.
 func product() framework.Product {
 	p := framework.Product{Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", program}}
 	common := append(framework.Kinds(nil), framework.SecretKind())
@@ -25,8 +26,8 @@ func product() framework.Product {
 	return p
 }
 
-// AddFiles adds the objects that Kustomize, Flux and Argo CD would deploy from some files. It returns the Helm releases of ingress-nginx
-// among them, for AddReleases.
+// AddFiles adds to the migration's input the objects that Kustomize, Flux and Argo CD would deploy from the given files. It returns
+// the Helm releases of ingress-nginx that it has found, which the caller can pass to AddReleases.
 func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	files.KeepVariables = true
 	files.ReportAllSyntaxErrors = true
@@ -37,12 +38,14 @@ func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 		in.addDocument(d)
 	}
 	if len(in.controllers) == 0 {
+		// No manifest defines a controller, so try the Helm values files that no release references.
 		files.AddLoneValues(shared, []framework.Product{product()})
 	}
 	in.findings = append(in.findings, shared.Findings...)
 	return shared.Releases(product())
 }
 
+// addDocument adds one object. If an Ingress or a controller could not be read reliably, it also adds a finding with the reason.
 func (in *Input) addDocument(d gitops.Document) {
 	ref, added := in.addRaw(d.Raw)
 	if !added {
@@ -53,14 +56,14 @@ func (in *Input) addDocument(d gitops.Document) {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: d.Unreliable})
 	}
 	for i := range in.faults[ref] {
-		if d.Built { // the line of the fault is one of Kustomize's output
+		// In a generated document, such as Kustomize's output, an error's line number matches no file. Point to the document's source instead.
+		if d.Built {
 			in.faults[ref][i].Origin = d.Origin
 		}
 	}
 }
 
-// AddReleases adds the objects that the chart would create for each release, unless the input already has its controller.
-// Do not call it if a cluster is read, because the cluster has the real objects.
+// AddReleases adds the objects that the chart would create for each release. It skips releases whose controller is already in the input.
 func (in *Input) AddReleases(releases []framework.Release) {
 	written := slices.Clone(in.controllers)
 	for _, r := range releases {
@@ -78,7 +81,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 					"or pass the output of 'helm get manifest'"})
 		}
 		for _, manifest := range c.manifests() {
-			objects, _ := manifests.Split(source.Origin, []byte(report.Compact(manifest))) // JSON has no syntax errors
+			objects, _ := manifests.Split(source.Origin, []byte(report.Compact(manifest))) // generated JSON cannot have syntax errors
 			for _, raw := range objects {
 				raw.Origin = source.Origin
 				in.addDocument(gitops.Document{Raw: raw, Built: true})
@@ -87,7 +90,8 @@ func (in *Input) AddReleases(releases []framework.Release) {
 	}
 }
 
-// withVariables returns a report in which the stand-ins of variables are replaced by the variables again, such as ${DOMAIN}.
+// restoreVariables puts variables such as ${DOMAIN} back into the report and the generated files. They were replaced with placeholders
+// when the input files were read.
 func (in *Input) withVariables(r *Report) (*Report, error) {
 	restore := cmp.Or(in.restore, strings.NewReplacer()).Replace
 	r.Config = []byte(restore(string(r.Config)))

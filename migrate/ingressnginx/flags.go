@@ -6,15 +6,18 @@ import (
 	"strings"
 )
 
-// controllerFlag describes a flag. Its value is never shown, because it may be a licence key or a URL with a password.
+// controllerFlag describes how the migration treats a command-line flag of ingress-nginx. The report never shows a flag's value,
+// because the value may be a licence key or a URL with a password.
 type controllerFlag struct {
 	isSwitch bool
-	// note says what becomes of a flag that sets no key of headgate.yaml; level says whether that needs a person.
+	// note explains to the user what happens to a flag that is not converted. It is empty for converted flags.
+	// level is Alike if the note is only informational, and Different if the user must review a change in behaviour.
 	note  string
 	level Level
 }
 
-// knownFlags has every flag of ingress-nginx v1.15, and those of its logging library. A name that ends in "?" is a switch.
+// knownFlags returns every flag of ingress-nginx v1.15 and of its logging library. In the lists below, a trailing "?" marks a boolean
+// flag.
 func knownFlags() map[string]controllerFlag {
 	flags := map[string]controllerFlag{}
 	add := func(level Level, names, note string) {
@@ -23,7 +26,7 @@ func knownFlags() map[string]controllerFlag {
 			flags[name] = controllerFlag{isSwitch, note, level}
 		}
 	}
-	// These go into headgate.yaml, the verdicts or the plan.
+	// These flags need no note, because they are reflected in headgate.yaml, in the report on each Ingress or in the migration plan.
 	add(Alike, `configmap tcp-services-configmap udp-services-configmap ingress-class controller-class ingress-class-by-name?
 		watch-ingress-without-class? watch-namespace watch-namespace-selector annotations-prefix default-ssl-certificate default-backend-service
 		publish-service publish-status-address update-status? http-port https-port`, "")
@@ -58,7 +61,7 @@ func knownFlags() map[string]controllerFlag {
 	return flags
 }
 
-// reviewFlags reports the flags without a counterpart. Those with the same note share a finding.
+// reviewFlags reports the controller's flags that have no counterpart in headgate. Flags with the same note share one finding.
 func (m *migration) reviewFlags() {
 	known := knownFlags()
 	var order []controllerFlag
@@ -69,9 +72,9 @@ func (m *migration) reviewFlags() {
 		case !isKnown:
 			f = controllerFlag{note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different}
 		case f.note == "", f.level != Alike && f.isSwitch && !m.old.on(name):
-			continue
+			continue // the flag is converted, or the feature that would differ is turned off
 		}
-		f.isSwitch = false
+		f.isSwitch = false // group by note and level only
 		if names[f] == nil {
 			order = append(order, f)
 		}

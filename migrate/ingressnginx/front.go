@@ -21,11 +21,13 @@ import (
 	"headgate/migrate/settings"
 )
 
-// front is how clients reach the controller.
+// exposure describes how clients outside the cluster reach the ingress-nginx controller today. The migration derives headgate's listen
+// ports and allowed client networks from it.
 type front struct {
-	// service is nil if clients reach the ports of the nodes directly, or if the input lacks it.
+	// service is the main Service in front of the controller. It is nil if clients connect directly to the nodes' ports, or if the input
+	// does not contain the Service.
 	service *corev1.Service
-	// others also lead to the controller from outside of the cluster.
+	// otherServices are further Services that expose the controller outside the cluster.
 	others    []*corev1.Service
 	addresses []string
 }
@@ -39,13 +41,15 @@ func (f front) name() string {
 	return keyOf(f.service).String()
 }
 
+// subject names the Service as the subject of a finding in the report.
 func (f front) subject() string { return "Service " + f.name() }
 
 func (f front) isLoadBalancer() bool {
 	return f.service != nil && f.service.Spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
-// inCloud reports whether a provider's load balancer has the address, which no VIP can take over.
+// isCloudLoadBalancer reports whether the address belongs to a cloud provider's load balancer, so that headgate cannot take it over as
+// a virtual IP (VIP). The signs are a status without an IP address, or a provider's annotation.
 func (f front) inCloud() bool {
 	return f.isLoadBalancer() && (slices.ContainsFunc(f.service.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == "" }) ||
 		slices.ContainsFunc(slices.Collect(maps.Keys(f.service.Annotations)), func(name string) bool {
@@ -58,9 +62,11 @@ func (c *controller) selectedBy(s *corev1.Service) bool {
 	return s.Namespace == c.Namespace && len(s.Spec.Selector) > 0 && labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(c.pod.Labels))
 }
 
-// findFront prefers the Service of --publish-service, and then a load balancer.
+// findExposure finds the Services that expose the controller. As the main Service, it prefers the one in --publish-service, and then a
+// LoadBalancer. If that yields no address, the addresses come from the status of an Ingress.
 func (m *migration) findFront() front {
 	published, _ := config.ParseKey(m.old.flag("publish-service"))
+	// The rank is the index of the first true condition, so the preferred Service sorts first.
 	rank := func(s *corev1.Service) int {
 		return slices.Index([]bool{keyOf(s) == published, s.Spec.Type == corev1.ServiceTypeLoadBalancer, true}, true)
 	}
@@ -86,7 +92,8 @@ func (m *migration) findFront() front {
 	return f
 }
 
-// addressesOf takes those that a manifest asks for if there is no status.
+// externalAddresses returns a Service's load balancer addresses and external IPs. If the Service has no status, as in a manifest file,
+// it uses the load balancer addresses that the Service requests.
 func addressesOf(s *corev1.Service) []string {
 	var all []string
 	for _, entry := range s.Status.LoadBalancer.Ingress {
@@ -98,12 +105,13 @@ func addressesOf(s *corev1.Service) []string {
 	return append(all, s.Spec.ExternalIPs...)
 }
 
+// pinnedAddresses returns the addresses that a Service requests from MetalLB, Cilium or kube-vip by annotation.
 func pinnedAddresses(s *corev1.Service) string {
 	return cmp.Or(s.Annotations[snapshot.MetalLBPrefix+"loadBalancerIPs"], s.Annotations[snapshot.OldMetalLBPrefix+"loadBalancerIPs"],
 		s.Annotations["lbipam.cilium.io/ips"], s.Annotations["kube-vip.io/loadbalancerIPs"])
 }
 
-// target returns the port of the controller's container to which a port of a Service leads.
+// targetPort returns the number of the container port to which a Service port forwards.
 func (c *controller) target(p corev1.ServicePort) string {
 	for _, own := range c.container().Ports {
 		if p.TargetPort.StrVal != "" && own.Name == p.TargetPort.StrVal {
@@ -115,7 +123,8 @@ func (c *controller) target(p corev1.ServicePort) string {
 
 func itoa(n int32) string { return strconv.Itoa(int(n)) }
 
-// outerPorts returns the ports at which clients reach a port of the controller. known is false if the input does not say.
+// externalPorts returns the ports through which clients reach a container port of the controller. known is false if the input does not
+// show how the controller is exposed.
 func (m *migration) outerPorts(protocol corev1.Protocol, inner string) (ports []string, known bool) {
 	if m.front.service != nil {
 		known = true
@@ -137,7 +146,8 @@ func (m *migration) outerPorts(protocol corev1.Protocol, inner string) (ports []
 	return ports, known
 }
 
-// setListeners takes the ports that clients use. --http-port and --https-port are those inside of the pod.
+// setListeners makes headgate listen on the ports that clients use today. These can differ from --http-port and --https-port, which
+// are the ports inside the pod.
 func (m *migration) setListeners() {
 	for _, l := range [][2]string{{"http", "80"}, {"https", "443"}} {
 		scheme := l[0]
@@ -164,18 +174,19 @@ func (m *migration) setListeners() {
 	}
 }
 
-// trustsProxy reports whether the ConfigMap lets a proxy in front name the client.
+// trustsProxy reports whether the controller's ConfigMap trusts a proxy in front of it to supply the client IP.
 func (m *migration) trustsProxy() bool {
 	return isTrue(m.setting("use-proxy-protocol")) || isTrue(m.setting("use-forwarded-headers")) || isTrue(m.setting("enable-real-ip"))
 }
 
-// hidesClients reports whether the controller sees the addresses of nodes in place of those of clients.
+// hidesClientIPs reports whether the controller sees node IPs instead of client IPs, because kube-proxy rewrites the source address.
 func (m *migration) hidesClients() bool {
 	return m.front.service != nil && m.front.service.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal &&
 		!m.old.pod.Spec.HostNetwork && !m.trustsProxy()
 }
 
-// setSourceRanges blocks all other clients. An allow-list in ingressDefaults would not do, because an annotation replaces it.
+// setSourceRanges carries over the Service's loadBalancerSourceRanges by blocking all networks outside them. An allow-list in
+// ingressDefaults would not be enough, because an Ingress could override it with an annotation.
 func (m *migration) setSourceRanges() {
 	if !m.front.isLoadBalancer() {
 		return
@@ -212,7 +223,7 @@ func (m *migration) setSourceRanges() {
 	}
 }
 
-// parseNetworks leaves out what is neither a network nor an address.
+// parseNetworks parses CIDRs and single IP addresses, and skips invalid entries.
 func parseNetworks(texts []string) []netip.Prefix {
 	var all []netip.Prefix
 	for _, text := range texts {
@@ -225,7 +236,8 @@ func parseNetworks(texts []string) []netip.Prefix {
 	return all
 }
 
-// outside returns the largest networks within whole that overlap none of the given ones.
+// subtractNetworks returns the largest prefixes within whole that overlap none of the given networks. For example, 10.0.0.0/8 minus
+// 10.0.0.0/9 is 10.128.0.0/9.
 func outside(whole netip.Prefix, networks []netip.Prefix) []netip.Prefix {
 	if !slices.ContainsFunc(networks, whole.Overlaps) {
 		return []netip.Prefix{whole}
@@ -233,13 +245,14 @@ func outside(whole netip.Prefix, networks []netip.Prefix) []netip.Prefix {
 	if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Bits() <= whole.Bits() && n.Overlaps(whole) }) {
 		return nil
 	}
+	// whole is partly covered, so recurse into its two halves. Setting the first bit after the prefix gives the upper half.
 	bytes := whole.Addr().AsSlice()
 	bytes[whole.Bits()/8] |= 0x80 >> (whole.Bits() % 8)
-	upper, _ := netip.AddrFromSlice(bytes) // it has the length of an address
+	upper, _ := netip.AddrFromSlice(bytes) // cannot fail, because bytes came from an address
 	return append(outside(netip.PrefixFrom(whole.Addr(), whole.Bits()+1), networks), outside(netip.PrefixFrom(upper, whole.Bits()+1), networks)...)
 }
 
-// reviewFront reports what changes for clients and for whatever stands between them and the controller.
+// reviewExposure reports what changes for clients, and for load balancers in front of the controller.
 func (m *migration) reviewFront() {
 	f := m.front
 	_, known := m.outerPorts(corev1.ProtocolTCP, "")
@@ -272,7 +285,8 @@ func (m *migration) reviewFront() {
 	m.reviewPorts("udp-services-configmap", corev1.ProtocolUDP)
 }
 
-// reviewPorts compares the keys of tcp-services or udp-services, on which headgate listens, with the ports that clients use.
+// reviewPorts checks the ConfigMap tcp-services or udp-services, whose keys are port numbers. headgate listens on exactly these ports,
+// so each key that clients cannot reach under the same number today is reported.
 func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 	key, _ := config.ParseKey(m.old.flag(flag))
 	found := m.all.ConfigMap(key)

@@ -1,6 +1,7 @@
-// Package ingressnginx turns an installation of ingress-nginx into headgate.yaml, the roles for it, and a report on what the move
-// changes. Its verdicts come from the build that the daemon runs. It reads neither files nor a cluster, and copies no value of a
-// Secret, annotation or ConfigMap that could hold a credential.
+// Package ingressnginx converts an installation of ingress-nginx into headgate.yaml, the RBAC roles that headgate needs, and a report
+// on the changes in behaviour. To predict how each Ingress will be served, it runs the same code as the headgate daemon. The caller
+// supplies the objects: the package reads neither files nor a cluster. It never copies a value that could hold a credential from a
+// Secret, annotation or ConfigMap.
 package ingressnginx
 
 import (
@@ -17,19 +18,19 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// Options are the choices of the person who migrates.
+// Options holds the user's choices for a migration.
 type Options struct {
 	// Controller is [kind/]namespace/name of a Deployment or DaemonSet. With "", all controllers are migrated.
 	Controller string
-	// ClassAddresses holds CLASS=ADDRESS for the classes that several controllers become.
+	// ClassAddresses holds CLASS=ADDRESS pairs. It applies if there are several controllers, each of which becomes an ingress class.
 	ClassAddresses []string
-	// Set holds key=value for headgate.yaml, with lists separated by commas. It wins over what is derived.
+	// Set holds key=value pairs for headgate.yaml, with lists separated by commas. They override the derived values.
 	Set []string
-	// Accepted are the differences that the person has found harmless.
+	// Accepted lists the differences that the user has declared harmless.
 	Accepted report.Accepted
-	// Difference returns what the compatibility page says of an annotation, and whether ingress-nginx has it.
+	// Difference returns the manual's compatibility note for an annotation, and whether ingress-nginx knows that annotation.
 	Difference func(annotation string) (string, bool)
-	// Now is the time at which certificates are judged.
+	// Now is the time at which the validity of certificates is checked.
 	Now time.Time
 }
 
@@ -44,10 +45,11 @@ type Controller struct {
 	Addresses []string `json:"addresses,omitempty"`
 }
 
-// Report is the result of Migrate. Findings and Ingresses begin with what needs a person most.
+// Report is the result of Migrate. Findings and Ingresses are sorted with the most serious entries first. Plan lists the migration
+// steps, and WayBack lists the steps of a rollback.
 type Report struct {
 	Controller Controller `json:"controller"`
-	// Controllers is set if there are several. Controller is then the one whose ConfigMap all classes share.
+	// Controllers is set only if several controllers are migrated. Controller is then the one whose ConfigMap all classes share.
 	Controllers []Controller        `json:"controllers,omitempty"`
 	Summary     report.Summary      `json:"summary"`
 	Findings    []Finding           `json:"findings"`
@@ -57,35 +59,36 @@ type Report struct {
 	Plan        []Step              `json:"plan"`
 	WayBack     []Step              `json:"wayBack"`
 
-	// Config is the content of headgate.yaml, and Roles that of rbac.yaml.
+	// Config is the content of headgate.yaml, and Roles is the content of rbac.yaml.
 	Config, Roles []byte `json:"-"`
 }
 
-// Ready reports whether nothing needs a person.
+// Ready reports whether the migration needs no manual decision or change.
 func (r *Report) Ready() bool {
 	return report.Decisions(r.Findings)+r.Summary.Different+r.Summary.NotServed == 0
 }
 
-// migration is one call of Migrate.
+// migration holds the state of one controller's migration.
 type migration struct {
 	Options
 	in    *Input
 	all   *snapshot.Snapshot
-	old   *controller
-	front front
-	// class is the controller's entry of ingressClasses if it is one of several, and otherwise nil.
+	old   *controller // the ingress-nginx controller that is replaced
+	front front       // how clients reach that controller today
+	// class is the controller's entry of ingressClasses in headgate.yaml. It is nil unless several controllers are migrated together.
 	class *config.IngressClass
-	// built is what headgate would serve.
+	// built holds the routes and problems that headgate would compute from the objects.
 	built *compose.Result
-	// file is what headgate.yaml says, and effective the same with the ConfigMap of ingress-nginx under it.
+	// file is the generated headgate.yaml. effective also has the settings from the ingress-nginx ConfigMap that file does not override.
 	file      settings.File
 	effective config.Config
-	// name is that of headgate's ServiceAccount.
+	// accountName is the name of headgate's ServiceAccount.
 	name   string
 	report Report
 }
 
-// Migrate fails if the input holds no controller that fits the options, or if these are wrong. Several controllers become several classes.
+// Migrate converts the selected controllers and returns the report. If there are several controllers, each becomes an ingress class.
+// It returns an error if the options are invalid or match no controller in the input.
 func Migrate(in *Input, o Options) (*Report, error) {
 	controllers, err := in.choose(o.Controller)
 	switch {
@@ -113,7 +116,7 @@ func newMigration(in *Input, all *snapshot.Snapshot, old *controller, o Options)
 	return m
 }
 
-// review compares the controller with what headgate.yaml would serve.
+// review reports the differences between the controller's behaviour and headgate's behaviour under the generated configuration.
 func (m *migration) review() {
 	m.reviewFlags()
 	m.reviewPod()
@@ -122,7 +125,7 @@ func (m *migration) review() {
 	m.reviewFront()
 }
 
-// finish adds the files to the report.
+// finish completes the report: it adds the generated files, applies the accepted differences and sorts the findings.
 func (m *migration) finish() (_ *Report, err error) {
 	if m.report.Config, err = m.configText(); err != nil {
 		return nil, err
@@ -145,12 +148,13 @@ func (m *migration) describeController() Controller {
 	return c
 }
 
-// say adds a finding on the installation.
+// addFinding adds a finding about the installation as a whole. lines are printed below the message, for example commands to run.
 func (m *migration) say(level Level, subject, message string, lines ...string) {
 	m.report.Findings = append(m.report.Findings, Finding{Level: level, Subject: subject, Message: message, Lines: lines})
 }
 
-// roles allow writing the status already, so that no later step needs other ones.
+// renderRoles returns the content of rbac.yaml. The roles allow status updates from the start, so that the user need not change them
+// when a later step turns status updates on.
 func (m *migration) roles() []byte {
 	options := rbac.From(m.file.Config)
 	options.Status = true
