@@ -1,5 +1,5 @@
-// Package metallb translates the pools of MetalLB and its BGP objects into the sections loadBalancer and bgp of headgate.yaml, and says what will be different
-// for each Service. It reads and writes nothing; `headgate migrate metallb` runs it.
+// Package metallb translates MetalLB's address pools and BGP objects into the loadBalancer and bgp sections of headgate.yaml. It also
+// reports how each Service would behave differently. The package does no I/O; `headgate migrate metallb` calls it.
 package metallb
 
 import (
@@ -16,15 +16,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Migration is the result. Its JSON is what `headgate migrate metallb -o json` prints.
+// Migration is the result of Translate. `headgate migrate metallb -o json` prints it as JSON.
 type Migration struct {
 	// Config is YAML for headgate.yaml.
 	Config string `json:"config"`
-	// Lost is what would not be served. Notes are differences that need a look.
+	// Lost describes the objects and features that headgate would not serve. Notes describes differences that the user should review.
 	Lost  []string `json:"lost"`
 	Notes []string `json:"notes"`
 }
 
+// loadBalancerSection is the loadBalancer section of the generated headgate.yaml.
 type section struct {
 	Class        string        `yaml:"class,omitempty"`
 	WithoutClass bool          `yaml:"withoutClass"`
@@ -32,7 +33,7 @@ type section struct {
 	Pools        []config.Pool `yaml:"pools"`
 }
 
-// Translate fails if there is no pool at all.
+// Translate converts the MetalLB objects in a snapshot. It returns an error if the input has no address pool.
 func Translate(objects *snapshot.Snapshot) (Migration, error) {
 	m := Migration{Lost: []string{}, Notes: []string{}}
 	for _, f := range objects.Faults {
@@ -64,7 +65,7 @@ func Translate(objects *snapshot.Snapshot) (Migration, error) {
 	return m, nil
 }
 
-// String gives YAML, with the findings as comments.
+// String returns the generated YAML, preceded by the findings as comments.
 func (m Migration) String() string {
 	var b strings.Builder
 	comment := func(label string, lines []string) {
@@ -85,7 +86,8 @@ func (m *Migration) note(format string, args ...any) {
 	m.Notes = append(m.Notes, fmt.Sprintf(format, args...))
 }
 
-// pools takes those of one namespace, as MetalLB does: the usual one, or else the first.
+// convertPoolsAndBGP returns the address pools and the BGP configuration. Like MetalLB, it reads only one namespace: metallb-system if
+// that has a pool, and otherwise the namespace of the first pool.
 func (m *Migration) pools(s *snapshot.Snapshot) ([]ipam.Pool, *config.BGP) {
 	usual := slices.IndexFunc(s.IPAddressPools, func(p *snapshot.IPAddressPool) bool { return p.Namespace == "metallb-system" })
 	namespace := s.IPAddressPools[max(usual, 0)].Namespace
@@ -94,6 +96,7 @@ func (m *Migration) pools(s *snapshot.Snapshot) ([]ipam.Pool, *config.BGP) {
 			m.lose("IPAddressPool %s: only the pools of namespace %s are taken; give those of one installation", p.Key, namespace)
 		}
 	}
+	// The passwords and node selectors of BGP peers cannot be carried over to headgate.yaml, so parse a copy without them.
 	bare := *s
 	bare.BGPPeers = portable(s.BGPPeers)
 	read := ipam.WithMetalLB(nil, &bare, namespace)
@@ -109,7 +112,8 @@ func (m *Migration) pools(s *snapshot.Snapshot) ([]ipam.Pool, *config.BGP) {
 	return read.Pools, m.bgp(read, s, namespace)
 }
 
-// services reports on the load balancers, and finds the classes that MetalLB serves.
+// reviewServices reports how each LoadBalancer Service would be affected. It returns the settings that these Services need: the load
+// balancer class, and whether to enable direct server return. The caller adds the pools.
 func (m *Migration) services(all []*snapshot.Service, pools []ipam.Pool) section {
 	var out section
 	classes := map[string]bool{}

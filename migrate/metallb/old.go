@@ -31,7 +31,7 @@ type oldConfig struct {
 		BFDProfile    string        `yaml:"bfd-profile"`
 		Multihop      bool          `yaml:"ebgp-multihop"`
 		NodeSelectors []any         `yaml:"node-selectors"`
-		Password      yaml.Node     // of any type, so that no error quotes it
+		Password      yaml.Node     // A yaml.Node accepts any type, so a decoding error can never quote the password.
 	}
 	Communities map[string]string `yaml:"bgp-communities"`
 	BFDProfiles []struct {
@@ -49,7 +49,8 @@ type oldAdvertisement struct {
 	Communities []string
 }
 
-// withOldConfig adds the objects that such ConfigMaps stand for.
+// withLegacyConfig converts each legacy ConfigMap in the snapshot into the custom resources that newer MetalLB versions use, such as
+// IPAddressPool and BGPPeer. It returns the snapshot with these objects added.
 func (m *Migration) withOldConfig(s snapshot.Snapshot) snapshot.Snapshot {
 	for _, c := range s.ConfigMaps {
 		if !strings.Contains(c.Data["config"], "address-pools") {
@@ -82,6 +83,7 @@ func (old *oldConfig) addPools(s *snapshot.Snapshot, named func(string) snapshot
 		if p.Protocol == "layer2" {
 			s.L2Advertisements = append(s.L2Advertisements, &snapshot.L2Advertisement{Meta: meta, PoolSelection: only})
 		} else if p.Protocol == "bgp" && p.Advertisements == nil {
+			// A BGP pool that lists no advertisements gets one with the default settings.
 			p.Advertisements = []oldAdvertisement{{}}
 		}
 		for _, a := range p.Advertisements {

@@ -8,22 +8,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// foreignPolicy is a network policy whose rules are not judged. We only leave out those that clearly do not concern a Service.
+// thirdPartyPolicy is a network policy whose rules this package cannot evaluate, such as a CiliumNetworkPolicy. The user is asked to
+// review it for each Service, unless it clearly does not apply to that Service.
 type foreignPolicy struct {
-	// name has the kind, and namespace is "" for a policy of the whole cluster.
+	// name includes the kind, as in "CiliumNetworkPolicy shop/web". namespace is "" for a cluster-wide policy.
 	name, namespace string
 	// specs is empty if the policy cannot be decoded.
 	specs []foreignSpec
 }
 
-// foreignSpec has the fields that the kinds of Cilium, Calico, Antrea and the admin policies have in common.
+// thirdPartySpec holds the fields that show whether a Cilium, Calico, Antrea or admin network policy can affect incoming traffic.
 type foreignSpec struct {
 	Ingress     []any    `json:"ingress"`
 	IngressDeny []any    `json:"ingressDeny"`
 	Egress      []any    `json:"egress"`
 	EgressDeny  []any    `json:"egressDeny"`
 	Types       []string `json:"types"`
-	// EndpointSelector is Cilium's.
+	// EndpointSelector selects the pods. Only Cilium policies have it.
 	EndpointSelector struct {
 		MatchLabels map[string]string `json:"matchLabels"`
 	} `json:"endpointSelector"`
@@ -47,6 +48,7 @@ func readForeign(kind Kind, key snapshot.Key, manifest []byte) foreignPolicy {
 	return policy
 }
 
+// mayRestrict reports whether the policy might block traffic to the target pods in a namespace. In doubt it returns true.
 func (p foreignPolicy) mayRestrict(namespace string, target pods) bool {
 	if p.namespace != "" && p.namespace != namespace {
 		return false
@@ -54,7 +56,8 @@ func (p foreignPolicy) mayRestrict(namespace string, target pods) bool {
 	return len(p.specs) == 0 || slices.ContainsFunc(p.specs, func(s foreignSpec) bool { return s.concernsIngress() && s.maySelect(target) })
 }
 
-// concernsIngress is true for a policy without any rule, too, because Calico then denies all incoming traffic.
+// concernsIngress reports whether the policy applies to incoming traffic. That includes a policy without any rule, because Calico then
+// denies all incoming traffic.
 func (s foreignSpec) concernsIngress() bool {
 	if len(s.Types) > 0 {
 		return slices.Contains(s.Types, "Ingress")
@@ -62,8 +65,8 @@ func (s foreignSpec) concernsIngress() bool {
 	return len(s.Ingress)+len(s.IngressDeny) > 0 || len(s.Egress)+len(s.EgressDeny) == 0
 }
 
-// maySelect is false only if the pods are known to have another value of a label. Cilium adds labels of its own, so a missing one
-// proves nothing.
+// maySelect reports whether the policy might select the target pods. It returns false only if the pods have one of the selector's
+// labels with a different value. A missing label proves nothing, because Cilium adds its own labels to pods.
 func (s foreignSpec) maySelect(target pods) bool {
 	for key, wanted := range s.EndpointSelector.MatchLabels {
 		key = strings.TrimPrefix(strings.TrimPrefix(key, "k8s:"), "any:")

@@ -1,7 +1,8 @@
-// Package netpol finds the network policies that would lock the edge hosts out of a Service. A gateway that runs in pods is usually
-// admitted by its namespace or its labels, but headgate connects from outside the cluster, so only a rule for its addresses admits it.
+// Package netpol finds the network policies that would block traffic from the edge hosts (the machines that run headgate) to a Service.
+// Policies usually allow an in-cluster gateway by its namespace or labels. headgate connects from outside the cluster, so it needs a
+// rule that allows its IP addresses.
 //
-// The package judges Kubernetes' NetworkPolicy. It reports the policies of Cilium, Calico and others as not judged.
+// The package evaluates Kubernetes' standard NetworkPolicy. It only lists the policies of Cilium, Calico and others for manual review.
 package netpol
 
 import (
@@ -23,7 +24,7 @@ import (
 // Kind is a kind of object that the package reads.
 type Kind struct {
 	Group, Kind, Resource string
-	// Cluster is set if its objects have no namespace.
+	// Cluster is true for a cluster-scoped kind.
 	Cluster bool
 }
 
@@ -92,7 +93,8 @@ func New() *Policies {
 	}
 }
 
-// SetEdgeHosts takes the entries of gossip.members. Names are ignored, because a policy can only admit addresses.
+// SetEdgeHosts sets the IP addresses from which headgate connects. members is the setting gossip.members of headgate.yaml, with
+// entries such as "192.0.2.1" or "192.0.2.2:7946". Hostnames are ignored, because a policy can only allow IP addresses.
 func (p *Policies) SetEdgeHosts(members []string) {
 	p.edges = nil
 	for _, member := range members {
@@ -104,7 +106,8 @@ func (p *Policies) SetEdgeHosts(members []string) {
 	}
 }
 
-// Add takes an object as JSON. A policy that cannot be decoded is reported as not judged, and any other such object is ignored.
+// Add records a policy, Service or workload, given as JSON. If a policy cannot be decoded, Review lists it for manual review. Other
+// objects that cannot be decoded are ignored.
 func (p *Policies) Add(namespace string, manifest []byte) {
 	var head metav1.PartialObjectMetadata
 	if json.Unmarshal(manifest, &head) != nil {
@@ -143,11 +146,11 @@ type Port struct {
 	UDP    bool
 }
 
-// Review returns what keeps, or may keep, the edge hosts from a port of a Service.
+// Review returns findings about the policies that block, or might block, traffic from the edge hosts to a port of a Service.
 func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Finding) {
 	spec, known := p.services[service]
 	if known && len(spec.Selector) == 0 {
-		return nil // its endpoints are no pods, or not the pods of its namespace
+		return nil // A Service without a selector does not point to pods of its own namespace.
 	}
 	all := p.podsOf(service.Namespace, spec, port)
 	worst := verdict{admits: yes}
@@ -182,6 +185,7 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 	return findings
 }
 
+// missingInputAdvice tells the user which additional input would allow an undecided policy to be evaluated.
 func (p *Policies) adviceOnDoubt() string {
 	const objects = "add the Services and their workloads to the input"
 	if len(p.edges) == 0 {
@@ -190,7 +194,8 @@ func (p *Policies) adviceOnDoubt() string {
 	return objects
 }
 
-// admitEdges returns the command that adds a policy for the edge hosts. It needs the selector of the Service.
+// allowEdgeHostsCommand returns a kubectl command that creates a NetworkPolicy to allow traffic from the edge hosts to the Service's
+// pods. It returns nil if the Service's selector is unknown.
 func (p *Policies) admitEdges(service snapshot.Key, spec corev1.ServiceSpec) []string {
 	if len(spec.Selector) == 0 {
 		return nil

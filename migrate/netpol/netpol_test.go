@@ -19,6 +19,7 @@ const (
 	bothEdges      = `from: [{ipBlock: {cidr: 192.0.2.0/24}}]`
 )
 
+// networkPolicy returns the YAML of a standard NetworkPolicy with the given pod selector and ingress rules.
 func policy(selector string, rules ...string) string {
 	const format = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, spec: {podSelector: {%s}, ingress: [%s]}}`
 	return fmt.Sprintf(format, selector, strings.Join(rules, ", "))
@@ -28,7 +29,8 @@ func foreign(apiVersion, kind, spec string) string {
 	return fmt.Sprintf(`{apiVersion: %s, kind: %s, metadata: {name: p}, spec: {%s}}`, apiVersion, kind, spec)
 }
 
-// review returns the levels of the findings on shop/web.
+// review loads the YAML objects, and checks whether the edge hosts (headgate's machines, whose addresses are in members) can reach
+// port 80 of the Service shop/web. It returns the levels of the findings, separated by spaces.
 func review(t *testing.T, members []string, objects ...string) string {
 	t.Helper()
 	policies := netpol.New()
@@ -47,27 +49,29 @@ func review(t *testing.T, members []string, objects ...string) string {
 	return strings.Join(levels, " ")
 }
 
+// Each policy is reviewed twice: with and without the StatefulSet in the input. Without it, the pods' label "tier" and the name of
+// their port are unknown, so a policy that depends on them must be left to the user for review.
 func TestPoliciesThatLockTheEdgeHostsOut(t *testing.T) {
 	const admitted, lockedOut, notJudged = "", "notServed", "different"
 	const cilium, calico = "cilium.io/v2", "crd.projectcalico.org/v1"
 	const front = "matchLabels: {tier: front}"
 	for name, c := range map[string]struct{ policy, withWorkload, withoutWorkload string }{
-		"only the old gateway":   {policy("", fromOldGateway), lockedOut, lockedOut},
-		"no rule":                {policy(""), lockedOut, lockedOut},
-		"all clients":            {policy("", "{}"), admitted, admitted},
-		"another port is open":   {policy("", fromOldGateway, "{ports: [{port: 9090}]}"), lockedOut, lockedOut},
-		"the Service's own port": {policy("", "{ports: [{port: 80}]}"), lockedOut, lockedOut},
-		"the port over UDP":      {policy("", "{ports: [{port: 8080, protocol: UDP}]}"), lockedOut, lockedOut},
-		"a range of ports":       {policy("", "{"+bothEdges+", ports: [{port: 8000, endPort: 9000}]}"), admitted, admitted},
-		"a named port":           {policy("", "{"+bothEdges+", ports: [{port: http}]}"), admitted, notJudged},
-		"one of two edge hosts":  {policy("", "{from: [{ipBlock: {cidr: 192.0.2.0/24, except: [192.0.2.2/32]}}]}"), lockedOut, lockedOut},
-		"a label of the pods":    {policy(front, fromOldGateway), lockedOut, notJudged},
-		"an open one by a label": {policy(front, "{}"), admitted, admitted},
-		"other pods":             {policy("matchLabels: {app: db}"), admitted, admitted},
-		"only egress":            {foreign("networking.k8s.io/v1", "NetworkPolicy", "policyTypes: [Egress]"), admitted, admitted},
-		"an invalid one":         {foreign("networking.k8s.io/v1", "NetworkPolicy", "ingress: all"), notJudged, notJudged},
-		"Cilium":                 {foreign(cilium, "CiliumNetworkPolicy", "ingress: [{}]"), notJudged, notJudged},
-		"Cilium, for egress":     {foreign(cilium, "CiliumNetworkPolicy", "egress: [{}]"), admitted, admitted},
+		"only the old gateway":    {policy("", fromOldGateway), lockedOut, lockedOut},
+		"no rule":                 {policy(""), lockedOut, lockedOut},
+		"all clients":             {policy("", "{}"), admitted, admitted},
+		"another port is open":    {policy("", fromOldGateway, "{ports: [{port: 9090}]}"), lockedOut, lockedOut},
+		"the Service's own port":  {policy("", "{ports: [{port: 80}]}"), lockedOut, lockedOut},
+		"the port over UDP":       {policy("", "{ports: [{port: 8080, protocol: UDP}]}"), lockedOut, lockedOut},
+		"a range of ports":        {policy("", "{"+bothEdges+", ports: [{port: 8000, endPort: 9000}]}"), admitted, admitted},
+		"a named port":            {policy("", "{"+bothEdges+", ports: [{port: http}]}"), admitted, notJudged},
+		"one of two edge hosts":   {policy("", "{from: [{ipBlock: {cidr: 192.0.2.0/24, except: [192.0.2.2/32]}}]}"), lockedOut, lockedOut},
+		"a label of the pods":     {policy(front, fromOldGateway), lockedOut, notJudged},
+		"all clients, by a label": {policy(front, "{}"), admitted, admitted},
+		"other pods":              {policy("matchLabels: {app: db}"), admitted, admitted},
+		"only egress":             {foreign("networking.k8s.io/v1", "NetworkPolicy", "policyTypes: [Egress]"), admitted, admitted},
+		"an invalid policy":       {foreign("networking.k8s.io/v1", "NetworkPolicy", "ingress: all"), notJudged, notJudged},
+		"Cilium":                  {foreign(cilium, "CiliumNetworkPolicy", "ingress: [{}]"), notJudged, notJudged},
+		"Cilium, for egress":      {foreign(cilium, "CiliumNetworkPolicy", "egress: [{}]"), admitted, admitted},
 		"Cilium, for other pods": {
 			foreign(cilium, "CiliumNetworkPolicy", "endpointSelector: {matchLabels: {app: db}}, ingress: [{}]"), admitted, admitted,
 		},

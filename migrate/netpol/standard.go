@@ -12,7 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// answer is a truth value that may be unknown. The order makes min a logical and, and max a logical or.
+// This file evaluates standard Kubernetes NetworkPolicies, to find out whether the edge hosts (the machines that run headgate) may
+// connect to a Service's pods. The input can be incomplete, so the result can be unknown.
+
+// tristate is a truth value that may be unknown. The values are ordered so that min is AND, max is OR, and yes-x is NOT x.
 type answer int
 
 const (
@@ -31,14 +34,16 @@ func answerOf(holds bool) answer { //nolint:revive // flag-parameter: this conve
 // pods describes the pods of one workload behind a port of a Service.
 type pods struct {
 	labels labels.Set
-	// complete is false if the input lacks the workload. The pods may then have more labels, and the name or number of the port is unknown.
+	// hasTemplate is false if the input lacks the workload's pod template. The pods may then have more labels than the Service selects,
+	// and either the name or the number of their port is unknown.
 	complete   bool
 	portNumber int32
 	portName   string
 	protocol   corev1.Protocol
 }
 
-// podsOf returns at least one entry. spec is empty if the input lacks the Service.
+// podsOf returns an entry for each workload that a Service selects. If the input has no such workload, it returns a single entry that
+// is derived from the Service alone. spec is empty if the input lacks the Service.
 func (p *Policies) podsOf(namespace string, spec corev1.ServiceSpec, port Port) (all []pods) {
 	target := pods{labels: spec.Selector, protocol: corev1.ProtocolTCP}
 	if port.UDP {
@@ -66,6 +71,7 @@ func (p *Policies) podsOf(namespace string, spec corev1.ServiceSpec, port Port) 
 	return all
 }
 
+// withTemplate returns a copy of p with the labels, port name and port number filled in from a pod template.
 func (p pods) completedBy(template corev1.PodTemplateSpec) pods {
 	p.labels = template.Labels
 	p.complete = true
@@ -99,7 +105,7 @@ func (p pods) selectedBy(written *metav1.LabelSelector) answer {
 	return result
 }
 
-// listensOn reports whether the port of a rule is the target of the Service.
+// matchesPort reports whether a port entry of a policy rule covers the pods' target port.
 func (p pods) listensOn(port networkingv1.NetworkPolicyPort) answer {
 	switch {
 	case *cmp.Or(port.Protocol, new(corev1.ProtocolTCP)) != p.protocol:
@@ -114,13 +120,14 @@ func (p pods) listensOn(port networkingv1.NetworkPolicyPort) answer {
 	return perhaps
 }
 
-// verdict says whether all edge hosts may connect, and otherwise which policies are in the way.
+// verdict says whether all edge hosts may connect. If not, policies names the policies that block or might block them.
 type verdict struct {
 	admits   answer
 	policies []string
 }
 
-// judge follows Kubernetes' rule: a pod that any policy selects accepts only what one of those policies admits.
+// evaluate decides whether all edge hosts may connect to the target pods. It follows Kubernetes' rule: a pod that any policy selects
+// is isolated, and accepts only the traffic that at least one of the selecting policies allows.
 func (p *Policies) judge(namespace string, target pods) verdict {
 	edges := p.edges
 	if len(edges) == 0 {
@@ -142,12 +149,15 @@ func (p *Policies) judge(namespace string, target pods) verdict {
 			isolated = max(isolated, selected)
 			v.policies = append(v.policies, policy.Name)
 		}
+		// This host may connect if a policy admits it, or if the pods are not isolated.
 		v.admits = min(v.admits, max(admitted, yes-isolated))
 	}
 	v.policies = slices.Compact(slices.Sorted(slices.Values(v.policies)))
 	return v
 }
 
+// rulesAdmit reports whether any rule allows both the edge host's address and the target port. An empty list of sources or ports in a
+// rule allows all.
 func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, target pods) answer {
 	result := no
 	for _, rule := range rules {
@@ -163,7 +173,7 @@ func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, 
 	return result
 }
 
-// blockHas takes the zero Addr for an unknown address.
+// ipBlockContains reports whether an ipBlock includes an edge host's address. The zero Addr means that the address is unknown.
 func blockHas(block *networkingv1.IPBlock, edge netip.Addr) answer {
 	contains := func(cidr string) bool {
 		network, err := netip.ParsePrefix(cidr)

@@ -12,7 +12,12 @@ import (
 	"headgate/migrate/framework"
 )
 
-// addCondition narrows the match of a location. nginx compares values in any letter case.
+// This file converts the conditions and actions of a VirtualServer's routes into a Gateway API rule, which a location builds.
+// A field that cannot be converted is reported with Close (the rule then rejects all requests), Differs (the rule behaves differently)
+// or Note.
+
+// addCondition adds a condition on a header, cookie, query parameter or method to the rule's match. As in nginx, a plain value is
+// case-insensitive, "~" starts a regular expression, and "~*" starts a case-insensitive regular expression.
 func (l *location) addCondition(field framework.Field) {
 	m := &l.Matches[0]
 	value := field.Get("value").Text()
@@ -50,7 +55,8 @@ func (l *location) addCondition(field framework.Field) {
 	}
 }
 
-// rank is greater for the match that goes first among those of one path.
+// precedence orders matches with the same path as Gateway API does; the highest value wins. A method counts most, then the number of
+// headers, then the number of query parameters.
 func (l *location) rank() int {
 	m := l.Matches[0]
 	method := 0
@@ -60,7 +66,7 @@ func (l *location) rank() int {
 	return method<<16 + len(m.Headers)<<8 + len(m.QueryParams)
 }
 
-// act reads the action or the splits of a route or a match.
+// convertAction converts the action, or the weighted traffic splits, of a VirtualServer's route or match.
 func (l *location) act(holder framework.Field) {
 	action := holder.Get("action")
 	splits := holder.Get("splits").Items()
@@ -73,6 +79,7 @@ func (l *location) act(holder framework.Field) {
 		l.pass(action)
 	}
 	for _, split := range splits {
+		// Convert each split on a copy of the location with an empty rule, so that its filters can be attached to its backend alone.
 		own := *l
 		own.Rule = &framework.Rule{}
 		own.Matches = slices.Clone(l.Matches)
@@ -84,6 +91,7 @@ func (l *location) act(holder framework.Field) {
 		l.From = append(l.From, own.From...)
 		l.SessionPersistence = cmp.Or(l.SessionPersistence, own.SessionPersistence)
 		l.Retry = cmp.Or(l.Retry, own.Retry)
+		// Keep the settings that the split changed outside the rule, such as timeouts.
 		own.Rule = l.Rule
 		*l = own
 	}
@@ -114,8 +122,9 @@ func (l *location) redirect(field framework.Field, url string, status int) {
 	l.Filters = append(l.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to})
 }
 
+// addFixedResponse converts a "return" action into a policy that responds without calling a backend.
 func (l *location) respond(field framework.Field) {
-	// The body ends up between quotes in nginx.conf.
+	// The controller writes the body into nginx.conf as a quoted string, so resolve the escape sequences as nginx would.
 	body := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`, `\\`, `\`).Replace(field.Get("body").Text())
 	if strings.Contains(body, "${") {
 		field.Get("body").Differs("its variables are not filled in")
@@ -130,7 +139,8 @@ func (l *location) respond(field framework.Field) {
 	l.check(field, l.of.Name+"-answer", framework.Map{"respond": answer})
 }
 
-// upstream finds the one that a field names. The second result is missing if there is none.
+// findUpstream looks up a name in spec.upstreams, and returns a backend reference and the upstream's definition. For an unknown name,
+// it makes the rule fail closed and returns zero values.
 func (l *location) upstream(name framework.Field) (gatewayv1.HTTPBackendRef, framework.Field) {
 	for _, upstream := range l.of.Get("spec.upstreams").Items() {
 		if upstream.Get("name").Text() == name.Text() {
@@ -145,7 +155,7 @@ func (l *location) upstream(name framework.Field) (gatewayv1.HTTPBackendRef, fra
 	return gatewayv1.HTTPBackendRef{}, framework.Field{}
 }
 
-// pass reads an action that sends requests to an upstream.
+// convertProxyAction converts a "pass" or "proxy" action, which sends requests to an upstream.
 func (l *location) pass(action framework.Field) {
 	proxy := action.Get("proxy")
 	name := action.Get("pass")
@@ -173,7 +183,7 @@ func (l *location) pass(action framework.Field) {
 		framework.SetHeader(l.ResponseHeaders(), hidden, "")
 	}
 	for _, header := range proxy.Get("responseHeaders.add").Items() {
-		header.Get("always").AcceptBool() // errors get it either way
+		header.Get("always").AcceptBool() // headgate always adds the header, even to error responses.
 		l.addResponseHeader(header, header.Get("name").Text(), header.Get("value").Text())
 	}
 	for _, key := range []string{"responseHeaders.pass", "responseHeaders.ignore"} {
@@ -183,6 +193,7 @@ func (l *location) pass(action framework.Field) {
 	}
 }
 
+// convertUpstream converts an upstream's protocol, load balancing, retries, limits, session cookie and health check.
 func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream framework.Field) {
 	var tls, grpc framework.Field
 	if field := upstream.Get("tls.enable"); field.Bool() {
@@ -194,6 +205,7 @@ func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream frame
 	l.speak(backend, tls, grpc)
 	l.balance(backend, upstream.Get)
 	l.retry(func(rest string) framework.Field { return upstream.Get("next-upstream" + rest) })
+	// Each pair is a field of the upstream and the nginx directive that it sets.
 	for _, pair := range [][2]string{
 		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"}, {"buffer-size", "proxy_buffer_size"},
 	} {
@@ -205,7 +217,7 @@ func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream frame
 		}
 	}
 	if cookie := upstream.Get("sessionCookie"); cookie.Get("enable").Bool() {
-		lifetime, _ := parseTime(cookie.Get("expires").Text()) // otherwise the cookie lasts for the session
+		lifetime, _ := parseTime(cookie.Get("expires").Text()) // A missing or invalid time results in a session cookie.
 		l.keepSessions(cookie, lifetime)
 	}
 	if health := upstream.Get("healthCheck"); health.Get("enable").Bool() {

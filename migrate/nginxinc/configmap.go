@@ -7,14 +7,17 @@ import (
 	"headgate/migrate/framework"
 )
 
-// isDefault reports whether an entry of the ConfigMap is the default of the annotation of that name.
+// isAnnotationDefault reports whether a key of the controller's ConfigMap sets the default for the Ingress annotation of the same name.
 func isDefault(key string) bool {
 	return strings.HasPrefix(key, "hsts") || slices.Contains([]string{
 		"proxy-hide-headers", "add-header", "ssl-redirect", "redirect-to-https", "http-redirect-code", "location-snippets", "server-snippets",
 	}, key)
 }
 
+// convertConfigMap converts the entries of the NGINX Ingress Controller's ConfigMap into settings of headgate.yaml, and reports the
+// entries that have no equivalent. Raw nginx configuration might restrict access, so it makes the affected routes fail closed.
 func (c *converter) readConfigMap(entries framework.Field) {
+	// Both tables map a key of the ConfigMap to a key of headgate.yaml.
 	plain := map[string]string{
 		"ssl-ciphers": "tls.ciphers", "keepalive-requests": "http.keepAliveRequests", "proxy-protocol": "listeners.proxyProtocol", "server-tokens": "headers.serverTokens",
 	}
@@ -24,7 +27,7 @@ func (c *converter) readConfigMap(entries framework.Field) {
 	}
 	for _, key := range entries.Keys() {
 		switch field := entries.Key(key); {
-		case isDefault(key):
+		case isDefault(key): // These keys are converted together with each Ingress.
 		case key == "proxy-protocol" || key == "server-tokens":
 			c.Set(field, plain[key], strings.ToLower(field.Text()))
 		case plain[key] != "":
@@ -52,12 +55,12 @@ func (c *converter) readConfigMap(entries framework.Field) {
 	}
 }
 
-// globalKeys lists the keys of the ConfigMap that put directives around all HTTP routes.
+// globalSnippetKeys lists the ConfigMap keys that hold raw nginx configuration for all HTTP routes.
 func globalKeys() []string {
 	return []string{"main-template", "http-snippets", "ingress-template", "virtualserver-template"}
 }
 
-// globalCode returns the entries that put directives around all routes of an object.
+// globalSnippets returns the ConfigMap entries whose raw nginx configuration applies to all routes of an object.
 func (c *converter) globalCode(o *framework.Object) (fields []framework.Field) {
 	keys := globalKeys()
 	if o.Kind == kindTransport {
@@ -71,6 +74,7 @@ func (c *converter) globalCode(o *framework.Object) (fields []framework.Field) {
 	return fields
 }
 
+// isTuningOnly reports whether a ConfigMap key has no effect on responses, as is true of log formats and buffer sizes.
 func changesNoAnswer(key string) bool {
 	return slices.ContainsFunc([]string{
 		"log", "worker-", "hash-", "buffer", "temp-file", "zone", "resolver-", "otel-", "keepalive", "http2", "real-ip-", "ssl-dhparam", "ssl-prefer-", "usage-report",

@@ -14,17 +14,22 @@ import (
 	"headgate/migrate/ingresses"
 )
 
+// mergeableType returns "master", "minion" or, for an ordinary Ingress, "". The NGINX Ingress Controller can merge the Ingresses of a
+// host: one master defines the host and its TLS settings, and the minions add paths.
 func mergeableType(o *framework.Object) string {
 	return o.Annotation(org + "mergeable-ingress-type").Text()
 }
 
-// ingress looks up the annotations of an Ingress. Its master is the Ingress itself unless it is a minion.
+// ingress converts one Ingress and its annotations. Reading an input field marks it as converted, as do Use and the Accept methods;
+// unread fields are reported to the user. Calling Close on a field makes its routes fail closed.
 type ingress struct {
 	*converter
+	// object is the Ingress. master is its master if it is a minion, and otherwise the Ingress itself.
 	own, master *framework.Object
 }
 
-// ofServer returns an annotation that a minion cannot set, or its default.
+// serverAnnotation returns an annotation that applies to the whole host, and that a minion therefore cannot set. It falls back to the
+// default from the ConfigMap.
 func (in ingress) ofServer(name string) framework.Field {
 	if field := in.own.Annotation(org + name); in.own != in.master && field.Exists() {
 		field.Note("the controller ignores it on a minion")
@@ -32,7 +37,7 @@ func (in ingress) ofServer(name string) framework.Field {
 	return in.orDefault(in.master.Annotation(org+name), name)
 }
 
-// inherited returns an annotation of the Ingress, or else that of its master, or its default.
+// inherited returns an annotation of the Ingress. It falls back to the master's annotation, and then to the default from the ConfigMap.
 func (in ingress) inherited(name string) framework.Field {
 	field := in.own.Annotation(org + name)
 	ofMaster := in.master.Annotation(org + name)
@@ -53,6 +58,7 @@ func (c *converter) orDefault(field framework.Field, name string) framework.Fiel
 	return field
 }
 
+// convertIngresses converts all Ingresses into routes. It groups the routes by master and hostname, like nginx's server blocks.
 func (c *converter) convertIngresses() {
 	type hostOf struct {
 		master *framework.Object
@@ -86,7 +92,7 @@ func (c *converter) convertIngresses() {
 	}
 }
 
-// readMaster marks the fields of a master, which has a host and no paths.
+// markMasterConverted marks the fields of a master as converted. A master has a host but no paths, so it gets no route of its own.
 func (c *converter) readMaster(master *framework.Object) {
 	master.Get("spec.ingressClassName").AcceptText()
 	for _, entry := range master.Get("spec.tls").Items() {
@@ -99,7 +105,8 @@ func (c *converter) readMaster(master *framework.Object) {
 	}
 }
 
-// joinMaster gives a minion the listeners of its master, and returns that. Without one, it closes the minion and returns the minion.
+// joinMaster attaches a minion's route to the listeners of its master, and returns the master. If there is no master, it makes the
+// route fail closed and returns the minion.
 func (c *converter) joinMaster(r *framework.Route, host string) *framework.Object {
 	master := c.ownerOf(r.Source, host)
 	if master == nil || mergeableType(master) != "master" {
@@ -114,12 +121,14 @@ func (c *converter) joinMaster(r *framework.Route, host string) *framework.Objec
 		}
 	}
 	for _, name := range master.Annotations("external-dns.") {
+		// Copy the map before changing it. Unlike maps.Clone, this also turns nil into an empty map.
 		r.Annotations = maps.Collect(maps.All(r.Annotations))
 		r.Annotations[name] = master.Annotation(name).Text()
 	}
 	return master
 }
 
+// convertRoute applies the annotations to each rule of a route, and adds the route to its server.
 func (in ingress) convertRoute(r *framework.Route, s *server) {
 	in.listen(r)
 	s.redirect = in.redirectStatus(r)
@@ -145,6 +154,7 @@ func (in ingress) convertRoute(r *framework.Route, s *server) {
 	s.parts = append(s.parts, p)
 }
 
+// applyListenPorts replaces the route's listeners with one for each port in the annotations listen-ports and listen-ports-ssl.
 func (in ingress) listen(r *framework.Route) {
 	httpPorts := in.ofServer("listen-ports")
 	httpsPorts := in.ofServer("listen-ports-ssl")
@@ -171,6 +181,7 @@ func (in ingress) listen(r *framework.Route) {
 	}
 }
 
+// redirectStatus returns the status code of the redirect from HTTP to HTTPS, or 0 if the redirect is turned off.
 func (in ingress) redirectStatus(r *framework.Route) int {
 	status := cmp.Or(in.ofServer("http-redirect-code").Int(), movedPermanently)
 	withTLS := in.ofServer("ssl-redirect")
@@ -188,7 +199,8 @@ func (in ingress) redirectStatus(r *framework.Route) int {
 	return status
 }
 
-// convertPath returns the path if it is a prefix.
+// convertPath sets the match of one Ingress path, and applies the annotations to its rule. It returns the path for a prefix match, and
+// "" for an exact match or a regular expression.
 func (in ingress) convertPath(l *location) (prefix string) {
 	path := l.From[0].Get("path").Text()
 	kind := l.From[0].Get("pathType").Text()
@@ -245,13 +257,14 @@ func entryFor(field framework.Field, service string) []string {
 
 func (in ingress) convertBackend(l *location, backend gatewayv1.HTTPBackendRef) {
 	service := string(backend.Name)
+	// ifListed returns the named annotation if it lists this Service, and otherwise an empty field.
 	listing := func(name string) framework.Field {
 		if field := in.own.Annotation(org + name); slices.Contains(list(field.Text()), service) {
 			return field
 		}
 		return framework.Field{}
 	}
-	listing("websocket-services") // they always work
+	listing("websocket-services") // Only mark it as converted: headgate always allows WebSockets.
 	l.speak(backend, listing("ssl-services"), listing("grpc-services"))
 	l.balance(backend, in.inherited)
 	if words := entryFor(in.own.Annotation(org+"rewrites"), service); words != nil {
@@ -263,7 +276,7 @@ func (in ingress) convertBackend(l *location, backend gatewayv1.HTTPBackendRef) 
 			var lifetime time.Duration
 			for _, word := range words {
 				if text, has := strings.CutPrefix(word, "expires="); has {
-					lifetime, _ = parseTime(text) // otherwise the cookie lasts for the session
+					lifetime, _ = parseTime(text) // An invalid time results in a session cookie.
 				}
 			}
 			l.keepSessions(field, lifetime)
@@ -271,6 +284,7 @@ func (in ingress) convertBackend(l *location, backend gatewayv1.HTTPBackendRef) 
 	}
 }
 
+// enableStickySessions turns on cookie-based session persistence. A lifetime of 0 means a session cookie.
 func (l *location) keepSessions(field framework.Field, lifetime time.Duration) {
 	field.Note("the cookie gets a name and attributes of headgate's")
 	l.SessionPersistence = &gatewayv1.SessionPersistence{}
@@ -286,13 +300,14 @@ func (in ingress) editHeaders(l *location) {
 	}
 	for _, field := range []framework.Field{in.master.Annotation(org + "proxy-set-headers"), in.own.Annotation(org + "proxy-set-headers")} {
 		for entry := range strings.SplitSeq(field.Text(), ",") {
-			if name, value, has := strings.Cut(entry, ":"); has { // a name alone passes the client's header on
+			if name, value, has := strings.Cut(entry, ":"); has { // A name without a value just forwards the client's header.
 				l.setRequestHeader(field, strings.TrimSpace(name), strings.TrimSpace(value))
 			}
 		}
 	}
 	added := l.from(in.inherited("add-header"))
 	for entry := range strings.SplitSeq(added.Text(), ",") {
+		// An entry is "Name: value" or "Name: value: always". The flag "always" is dropped.
 		name, value, _ := strings.Cut(entry, ":")
 		if rest, always := strings.CutSuffix(strings.TrimSpace(value), "always"); always && strings.HasSuffix(strings.TrimSpace(rest), ":") {
 			value = strings.TrimSuffix(strings.TrimSpace(rest), ":")
@@ -301,7 +316,7 @@ func (in ingress) editHeaders(l *location) {
 	}
 }
 
-// hsts returns no directives if it is off.
+// hsts returns the max-age and the other directives of the Strict-Transport-Security header. directives is nil if HSTS is off.
 func (in ingress) hsts() (seconds int, directives []string) {
 	const month = 30 * 24 * 60 * 60
 	seconds = month
@@ -319,6 +334,8 @@ func (in ingress) hsts() (seconds int, directives []string) {
 	return seconds, directives
 }
 
+// convertAccessControl converts the Policy references, basic authentication and rate limit of an Ingress. JWT validation and the App
+// Protect firewall cannot be converted, so they make the rule fail closed.
 func (in ingress) restrict(l *location) {
 	named := func(o *framework.Object) (refs []policyRef) {
 		for _, edition := range []string{org, plus} {

@@ -12,12 +12,14 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file keeps the controllers of a cluster apart. Each has its own class, ConfigMap and address, and one may be private.
+// This file finds the installations of the NGINX Ingress Controller in a cluster. Each has its own ingress class, ConfigMap and
+// address. Their routes must stay separate, because an installation may be meant for internal clients only.
 
 const usualClass = "nginx"
 
-// findInstallations takes the ConfigMaps that the flags of the controllers name, the entries of the Helm chart, or the ConfigMap that
-// the manifests of the product have.
+// findInstallations registers each controller and finds its ConfigMap entries. They come from the Helm values, from the ConfigMap that
+// the controller's flags name, or else from the ConfigMap nginx-config of the product's standard manifests.
+// An object fails closed if it is unclear which ConfigMap applies to it.
 func (c *converter) findInstallations() {
 	c.configMaps = map[string]framework.Field{}
 	for _, values := range c.Values() {
@@ -41,7 +43,7 @@ func (c *converter) findInstallations() {
 		}
 	}
 	for _, configMap := range c.Objects("ConfigMap") {
-		// Many applications keep files for an nginx of their own under that name.
+		// Many applications store the files of their own nginx in a ConfigMap named nginx-config. Keys such as "nginx.conf" reveal that.
 		isFile := func(key string) bool { return strings.Contains(key, ".") }
 		data := configMap.Get("data")
 		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), usualClass)
@@ -59,10 +61,10 @@ func (c *converter) findInstallations() {
 	}
 }
 
-// entriesOf returns the settings of a Helm release, which may name a ConfigMap of its own.
+// helmConfigEntries returns the ConfigMap entries of a Helm release. They are either in the values or in a custom ConfigMap.
 func (c *converter) entriesOf(values framework.Field) framework.Field {
 	custom := values.Get("controller.customConfigMap")
-	if custom.Text() == "" || c.Runs() { // the flags name it, too
+	if custom.Text() == "" || c.Runs() { // In a live cluster, readFlags finds the custom ConfigMap.
 		return values.Get("controller.config.entries")
 	}
 	named := slices.DeleteFunc(c.Objects("ConfigMap"), func(o *framework.Object) bool { return o.Name != custom.Text() })
@@ -73,7 +75,8 @@ func (c *converter) entriesOf(values framework.Field) framework.Field {
 	return named[0].Get("data")
 }
 
-// addInstallation takes the two settings that limit a controller to some namespaces: by their names, and by their labels.
+// addInstallation registers a controller for an ingress class. The last two arguments limit the namespaces that it watches, by name
+// and by label selector.
 func (c *converter) addInstallation(from framework.Field, class string, names, label framework.Setting) {
 	scope := framework.Scope{Classes: []string{class}, Namespaces: names.Namespaces()}
 	if selector := framework.Selector(label.From, label.Value); selector != nil {
@@ -90,12 +93,14 @@ func (c *converter) addInstallation(from framework.Field, class string, names, l
 	c.AddInstallation(&framework.Installation{From: from, Scope: scope})
 }
 
-// harmlessFlag matches the flags that do not decide who is admitted, or that only turn on objects which are judged by themselves.
+// harmlessFlag matches the controller flags that need no review. They either do not affect access control, or only enable kinds of
+// objects that are checked separately.
 var harmlessFlag = regexp.MustCompile(`^(enable-|nginx-(status|plus|debug|reload)|log-|leader-election|ready-status|health-status|` +
 	`prometheus-|service-insight|default-|wildcard-tls|tls-passthrough-port|app-protect-|agent|mgmt-|` +
 	`(v|report-ingress-status|external-service|ingresslink|global-configuration|disable-ipv6|include-year|ssl-dynamic-reload|` +
 	`weight-changes-dynamic-reload|watch-secret-namespace)$)`)
 
+// readFlags registers an installation and its ConfigMap from the command line of a controller's container.
 func (c *converter) readFlags(args framework.Field) {
 	flags := framework.Flags(args)
 	class := flags.Take("ingress-class").Value
@@ -103,7 +108,7 @@ func (c *converter) readFlags(args framework.Field) {
 	own := args.Object().Namespace
 	namespace, name := reference(own, flags.Take("nginx-configmaps").Value)
 	c.ListUnknown(args, flags, harmlessFlag)
-	if strings.HasPrefix(namespace, "$") {
+	if strings.HasPrefix(namespace, "$") { // a variable such as $(POD_NAMESPACE)
 		namespace = own
 	}
 	if configMap := c.Find("ConfigMap", namespace, name); configMap != nil {
@@ -124,6 +129,7 @@ func classOf(o *framework.Object) string { return cmp.Or(framework.ClassOf(o), u
 // defaultsOf returns the entries of the ConfigMap that applies to an object.
 func (c *converter) defaultsOf(o *framework.Object) framework.Field { return c.entriesFor(classOf(o)) }
 
+// entriesForClass returns the ConfigMap entries of an ingress class. If there is only one ConfigMap, it applies to all classes.
 func (c *converter) entriesFor(wanted string) framework.Field {
 	for class, entries := range c.configMaps {
 		if len(c.configMaps) == 1 || class == cmp.Or(wanted, usualClass) {
@@ -133,7 +139,8 @@ func (c *converter) entriesFor(wanted string) framework.Field {
 	return framework.Field{}
 }
 
-// gatewayOf is "" for the usual class, and for all objects while they name only one.
+// gatewayOf returns the label of the generated Gateway that serves an object, such as "internal" for the class nginx-internal. The
+// main Gateway has the label "". It serves the default class, or the only class if there is just one.
 func (c *converter) gatewayOf(o *framework.Object) string {
 	label := ""
 	if class := classOf(o); class != usualClass && (len(c.classes) > 1 || len(c.configMaps) > 1) {
@@ -142,7 +149,8 @@ func (c *converter) gatewayOf(o *framework.Object) string {
 	return c.SeparateGateway(o, framework.ClassOf(o), label)
 }
 
-// guardGateways makes gateway-wide checks of the snippets in a ConfigMap, which apply to each route that has none of its own.
+// addGatewayChecks converts the snippets (raw nginx directives) in each ConfigMap into access checks for the whole Gateway, because
+// the controller applies them to every route that has no snippet of its own.
 func (c *converter) guardGateways() {
 	for _, in := range c.OwnInstallations() {
 		entries := c.entriesFor(cmp.Or(in.Scope.Classes...))
@@ -159,7 +167,8 @@ func (c *converter) guardGateways() {
 	}
 }
 
-// guardBySnippet converts a snippet once more, for a route that does not exist yet.
+// addSnippetCheck adds a Gateway-wide check if a snippet results in a policy or cannot be converted. To find out, it converts the
+// snippet for a placeholder rule, which stands for the routes that are created after the migration.
 func (c *converter) guardBySnippet(in *framework.Installation, snippet framework.Field) {
 	later := &location{converter: c, Rule: &framework.Rule{}, of: snippet.Object()}
 	later.convertSnippet(snippet)

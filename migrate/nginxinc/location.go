@@ -16,28 +16,33 @@ import (
 	"headgate/migrate/framework"
 )
 
-// location is a rule in the making. Ingresses, VirtualServers, policies and snippets all say the same things about it.
+// location builds the Gateway API rule for one nginx location block. Ingresses, VirtualServers, Policies and snippets have the same
+// settings in different syntaxes, so their converters share these methods.
+//
+// A framework.Field argument is the input field that a setting comes from. Findings for the migration report are attached to it with
+// Note (information), Differs (the behavior changes) or Close (the rule rejects all requests).
 type location struct {
 	*converter
 	*framework.Rule
-	// of is the object that the rule comes from.
+	// source is the object that the rule comes from.
 	of *framework.Object
-	// pattern is that of a regular expression, as it was written.
+	// pattern is the location's regular expression as the user wrote it, or "" for other kinds of paths.
 	pattern string
-	// The block proxy, and a field that it comes from.
+	// These settings go into the "proxy" block of an EdgePolicy. proxySource is the last input field that set one of them.
 	maxBody, headerBuffer string
 	idle                  time.Duration
 	tuned                 framework.Field
-	// beforeRegexes is the prefix if it goes before regular expressions; with wasRegex, only before later ones.
+	// priorityPrefix is the path prefix, if it must take precedence over regular expressions (nginx's ^~). wasRegex means that the prefix
+	// replaces a regular expression, and so takes precedence only over the regular expressions that follow it.
 	beforeRegexes string
 	wasRegex      bool
-	// verifies is the policy that asks for client certificates.
+	// clientCertPolicy is the Policy that asks for client certificates. clientCA is the Secret with the CA that verifies them.
 	verifies  framework.Field
 	authority snapshot.Key
 	mode      gatewayv1.FrontendValidationModeType
 }
 
-// from returns a field, and has the findings about it reach the rule.
+// dependOn records an input field as a source of the rule, so that findings about the field apply to the rule. It returns the field.
 func (l *location) from(field framework.Field) framework.Field {
 	if field.Exists() {
 		l.From = append(l.From, field)
@@ -45,22 +50,23 @@ func (l *location) from(field framework.Field) framework.Field {
 	return field
 }
 
-// check gives the rule a policy in the namespace of a field.
+// addPolicy attaches an EdgePolicy to the rule. The policy is created in the namespace of the field's object.
 func (l *location) check(field framework.Field, name string, spec framework.Map) {
 	l.Policies = append(l.Policies, l.Policy(field, name, spec))
 }
 
-// close is for what restricts access and cannot be converted.
+// failClosed makes the rule reject all requests. Use it for a field that restricts access and cannot be converted.
 func (l *location) close(field framework.Field, format string, args ...any) {
 	l.from(field).Close(format, args...)
 }
 
-// matchRegex turns a pattern that nginx searches for into one for the whole path.
+// matchRegex makes the rule match a regular expression. nginx searches for the pattern anywhere in the path, but a route must match
+// the whole path, so unanchored ends get ".*". For example, `\.php$` becomes `.*\.php`.
 func (l *location) matchRegex(flags, pattern string) {
 	l.pattern = pattern
 	inner, anchored := strings.CutPrefix(pattern, "^")
 	switch whole, ends := strings.CutSuffix(inner, "$"); {
-	case strings.Contains(withoutGroups(pattern), "|"):
+	case strings.Contains(withoutGroups(pattern), "|"): // In "^a|b$", each anchor belongs to only one alternative.
 		inner = "(?:" + pattern + ").*"
 		anchored = false
 	case ends && !strings.HasSuffix(whole, `\`):
@@ -74,8 +80,10 @@ func (l *location) matchRegex(flags, pattern string) {
 	l.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(flags + inner)}
 }
 
+// innermostGroup matches an escaped character, a character class, or a group with nothing nested in it.
 var innermost = regexp.MustCompile(`\\.|\[[^\]]*\]|\([^()\\\[]*\)`)
 
+// withoutGroups removes all groups, character classes and escapes from a pattern, leaving only its top level.
 func withoutGroups(pattern string) string {
 	for {
 		next := innermost.ReplaceAllString(pattern, "")
@@ -87,12 +95,15 @@ func withoutGroups(pattern string) string {
 }
 
 var (
-	// restInGroup finds a pattern that keeps the rest behind a prefix in its last group.
+	// prefixThenGroup matches a pattern such as `/app(/|$)(.*)`: a literal prefix, an optional separator, and a group for the rest of the
+	// path. It captures the prefix and the separator.
 	restInGroup = regexp.MustCompile(`^\^?((?:/[\w~-]+)*)(/|/\?|\(/\|\$\)|\(\?:/\|\$\))?\(/?\.[*+]\)\$?$`)
+	// endsInGroup matches a rewrite target such as `/v2/$2`. It captures the literal part and the group number.
 	endsInGroup = regexp.MustCompile(`^([^$?]*)\$(\d)$`)
 )
 
-// rewrite replaces the whole path. A target with a group must come to replacing a prefix.
+// rewritePath converts a rewrite of the whole path. A target that refers to a capture group can be converted only if it amounts to
+// replacing a prefix, as with the pattern `/app/(.*)` and the target `/v2/$1`.
 func (l *location) rewrite(field framework.Field, target string) {
 	from := restInGroup.FindStringSubmatch(l.pattern)
 	to := endsInGroup.FindStringSubmatch(target)
@@ -100,6 +111,7 @@ func (l *location) rewrite(field framework.Field, target string) {
 	case !strings.ContainsAny(target, "$?"):
 		l.Rewrite().Path = framework.ReplacePath(target)
 	case from != nil && to != nil && to[2] == strconv.Itoa(1+strings.Count(from[2], "(/")):
+		// The target uses the pattern's last group. That is $2 if the separator is a capture group too, and otherwise $1.
 		l.Matches[0].Path = framework.Prefix(cmp.Or(from[1], "/")).Path
 		l.pattern = ""
 		l.beforeRegexes = from[1] + "/"
@@ -111,7 +123,7 @@ func (l *location) rewrite(field framework.Field, target string) {
 	}
 }
 
-// replacePrefix does what proxy_pass does with a path.
+// replacePrefix replaces the matched prefix, like nginx's proxy_pass with a path. For other kinds of matches, it replaces the whole path.
 func (l *location) replacePrefix(replacement string) {
 	l.Rewrite().Path = framework.ReplacePrefix(replacement)
 	if kind := l.Matches[0].Path.Type; kind != nil && *kind != gatewayv1.PathMatchPathPrefix {
@@ -119,7 +131,7 @@ func (l *location) replacePrefix(replacement string) {
 	}
 }
 
-// setRequestHeader leaves alone what the proxy sends anyway.
+// setRequestHeader converts a header that nginx sets on requests to the backend. It skips headers that headgate sends anyway.
 func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	usual := map[string][]string{
 		"host": {"$host", "$http_host"}, "x-real-ip": {"$remote_addr"}, "x-forwarded-for": {"$proxy_add_x_forwarded_for", "$remote_addr"},
@@ -149,12 +161,13 @@ func (l *location) addResponseHeader(field framework.Field, name, value string) 
 	}
 }
 
-// setHSTS takes the directives behind max-age as they are to be written.
+// setHSTS sets the Strict-Transport-Security header. The directives, such as "preload", are appended verbatim after max-age.
 func (l *location) setHSTS(seconds int, directives ...string) {
 	framework.SetHeader(l.ResponseHeaders(), "Strict-Transport-Security", strings.Join(append([]string{fmt.Sprint("max-age=", seconds)}, directives...), "; "))
 }
 
-// tune reads a size or a time. name is that of the directive.
+// applyProxySetting records a size or a timeout for the rule. directive is its name in nginx, such as "client_max_body_size". The read
+// and send timeouts are merged into one idle timeout, for which the longer value wins.
 func (l *location) tune(field framework.Field, name, value string) {
 	const usualHeader, longestIdle = 32 << 10, 24 * time.Hour
 	size, isSize := parseSize(value)
@@ -177,7 +190,7 @@ func (l *location) tune(field framework.Field, name, value string) {
 	l.tuned = field
 }
 
-// annotate sets an annotation on the Services of the rule.
+// annotateBackend requests the annotation headgate.io/<name> on a backend's Service.
 func (l *location) annotate(field framework.Field, backend gatewayv1.HTTPBackendRef, name, value string) {
 	l.AnnotateService(field, l.namespaceOf(backend), string(backend.Name), "headgate.io/"+name, value)
 }
@@ -189,7 +202,8 @@ func (l *location) namespaceOf(backend gatewayv1.HTTPBackendRef) string {
 	return l.of.Namespace
 }
 
-// balance reads the settings of an upstream, which have the same names in annotations and in VirtualServers.
+// convertLoadBalancing converts the balancing method and the failure and connection limits of an upstream. get looks up a setting by
+// its name, which is the same in annotations and in VirtualServers.
 func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name string) framework.Field) {
 	if method := get("lb-method"); algorithm(method) != "" {
 		l.annotate(method, backend, "load-balance", algorithm(method))
@@ -209,7 +223,8 @@ func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name strin
 	}
 }
 
-// retry reads proxy_next_upstream. get takes the rest of a name. Both proxies try another pod after an error or a time-out anyway.
+// convertRetries converts nginx's proxy_next_upstream settings. get looks one up by the suffix of its name: "", "-tries" or
+// "-timeout". Retries after an error or a timeout need no conversion, because headgate, like nginx, tries another pod by default.
 func (l *location) retry(get func(rest string) framework.Field) {
 	on := get("")
 	tries := get("-tries")
@@ -230,7 +245,8 @@ func (l *location) retry(get func(rest string) framework.Field) {
 	}
 }
 
-// speak sets the protocol of a backend. Either field is missing unless it asks for TLS, or for gRPC.
+// setBackendProtocol sets the appProtocol of a backend. tls and grpc are the input fields that enable these protocols; pass an empty
+// field for a protocol that is off.
 func (l *location) speak(backend gatewayv1.HTTPBackendRef, tls, grpc framework.Field) {
 	switch namespace, name, port := l.namespaceOf(backend), string(backend.Name), int(*backend.Port); {
 	case tls.Exists():
@@ -242,7 +258,7 @@ func (l *location) speak(backend gatewayv1.HTTPBackendRef, tls, grpc framework.F
 	}
 }
 
-// finish writes the block proxy.
+// addProxyPolicy attaches an EdgePolicy with the sizes and the timeout that applyProxySetting has recorded, if any.
 func (l *location) finish() {
 	proxy := framework.Map{}
 	for key, value := range map[string]string{"maxBodySize": l.maxBody, "headerBuffer": l.headerBuffer} {

@@ -10,15 +10,20 @@ import (
 
 const (
 	group = "k8s.nginx.org"
-	// org begins the annotations of all editions, and plus those of NGINX Plus.
+	// Annotations with orgPrefix work in all editions of the controller. Annotations with plusPrefix need NGINX Plus.
 	org, plus = "nginx.org/", "nginx.com/"
 
-	kindServer, kindServerRoute, kindTransport, kindPolicy, kindGlobal = "VirtualServer", "VirtualServerRoute", "TransportServer", "Policy", "GlobalConfiguration"
+	kindServer      = "VirtualServer"
+	kindServerRoute = "VirtualServerRoute"
+	kindTransport   = "TransportServer"
+	kindPolicy      = "Policy"
+	kindGlobal      = "GlobalConfiguration"
 
 	movedPermanently, found = 301, 302
 )
 
-// Product describes the controller.
+// Product tells the migration framework how to recognize the controller and convert its objects. The Tunes lists name the fields and
+// annotations that never restrict access. GuardingValues names the Helm values that can.
 func Product() framework.Product {
 	upstreams := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
 	return framework.Product{
@@ -41,13 +46,14 @@ func Product() framework.Product {
 	}
 }
 
-// converter is the work on one installation.
+// converter holds the state of one conversion.
 type converter struct {
 	*framework.Conversion
-	// configMaps has the entries for the class of each controller, and classes are those that objects name.
+	// configMaps maps each controller's ingress class to the entries of its ConfigMap.
 	configMaps map[string]framework.Field
-	classes    []string
-	// owners has the object that a controller serves each host from.
+	// classes lists the ingress classes that the input objects use.
+	classes []string
+	// owners maps each host of a controller to the object that the controller serves it from.
 	owners map[site]*framework.Object
 }
 
@@ -67,6 +73,8 @@ func convert(conversion *framework.Conversion) {
 	c.guardGateways()
 }
 
+// conversionTable returns the manual's table of how each feature is converted. In its notes, "closes" means that the route rejects all
+// requests, and "is listed" means that the feature is only reported to the user.
 func table() []framework.Row {
 	return []framework.Row{
 		{From: "paths, `path-regex`", To: "matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced. Regular expressions keep their order"},
