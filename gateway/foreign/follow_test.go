@@ -13,6 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// These manifests belong to an old gateway. A migration converts such "originals" into routes for headgate ("copies").
+// The tests check that a route fails closed (rejects all requests) when the old gateway later gets access rules that the route lacks.
 const (
 	originalRoute = `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {namespace: shop, name: web},
  spec: {parentRefs: [{name: lan}], hostnames: [web.test], rules: [{backendRefs: [{name: app}]}]}}`
@@ -33,6 +35,7 @@ func read(t *testing.T, documents ...string) *snapshot.Snapshot {
 	return ReadSnapshot(manifests)
 }
 
+// copyManifest returns an HTTPRoute named "copy" with one annotation that links it to its originals.
 func copyWith(namespace, annotation, value string) string {
 	return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, "+
 		"metadata: {namespace: %s, name: copy, annotations: {%s: %q}}}",
@@ -47,7 +50,7 @@ func TestACopyClosesOnlyAfterEditsOfAccess(t *testing.T) {
 	fingerprints := NewOriginals(before, NewObjects(before)).Fingerprints([]claim.Key{keyOf("HTTPRoute/shop/web"), keyOf("Gateway/shop/lan")})
 	theCopy := &claim.Claim{Kind: "HTTPRoute", Meta: &snapshot.Meta{Key: keyOf("HTTPRoute/shop/copy").Key}}
 	for _, edit := range []struct {
-		from, to string
+		from, to string // a text replacement in the originals; replacing a manifest with "{}" deletes it
 		closes   bool
 	}{
 		{openingPolicy, "{}", true},
@@ -72,6 +75,8 @@ func TestACopyClosesOnlyAfterEditsOfAccess(t *testing.T) {
 	}
 }
 
+// The original Ingress gets a new path behind the same login. Its copy already enforces that login, and keeps working.
+// Another Ingress for the same host could serve the path without the login, so it must fail closed.
 func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
 	const original = `{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {namespace: shop, name: web, annotations: {traefik.ingress.kubernetes.io/router.middlewares: login@file}},
@@ -98,6 +103,8 @@ func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
 	}
 }
 
+// A Traefik object with access rules appears after the migration. An Ingress that headgate has adopted from Traefik must fail closed
+// only if the object is in the same namespace, applies to the same host, and has not been converted or accepted.
 func TestALaterObjectClosesOnlyItsOwnNamespace(t *testing.T) {
 	adopted := &claim.Claim{
 		Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/web").Key}, ListedClass: "traefik",
@@ -108,13 +115,13 @@ func TestALaterObjectClosesOnlyItsOwnNamespace(t *testing.T) {
 		objects          string
 		closes, reported bool
 	}{
-		"same namespace":    {guardedRoute, true, true},
-		"other namespace":   {strings.Replace(guardedRoute, "shop", "bank", 1), false, true},
-		"other host":        {strings.Replace(guardedRoute, "web.test", "other.test", 1), false, true},
-		"accepted":          {strings.Replace(guardedRoute, "name", accepted, 1), false, false},
-		"copy of 0.4":       {guardedRoute + "," + copyWith("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
-		"stranger's copy":   {guardedRoute + "," + copyWith("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
-		"default TLSOption": {defaultOption, true, true},
+		"same namespace":          {guardedRoute, true, true},
+		"other namespace":         {strings.Replace(guardedRoute, "shop", "bank", 1), false, true},
+		"other host":              {strings.Replace(guardedRoute, "web.test", "other.test", 1), false, true},
+		"accepted":                {strings.Replace(guardedRoute, "name", accepted, 1), false, false},
+		"copy from release 0.4":   {guardedRoute + "," + copyWith("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
+		"copy in other namespace": {guardedRoute + "," + copyWith("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
+		"default TLSOption":       {defaultOption, true, true},
 	} {
 		s := read(t, c.objects)
 		edits := Follow(s, NewObjects(s), nil)
@@ -123,6 +130,7 @@ func TestALaterObjectClosesOnlyItsOwnNamespace(t *testing.T) {
 		}
 	}
 
+	// The administrator can also declare in headgate.yaml that the object has been replaced.
 	s := read(t, guardedRoute)
 	confirmed := claim.Replaced{Object: keyOf("IngressRoute/shop/admin"), Fingerprint: NewObjects(s).Fingerprint("IngressRoute/shop/admin")}
 	if refs := Follow(s, NewObjects(s), []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}).Closing(adopted); refs != nil {
@@ -130,6 +138,7 @@ func TestALaterObjectClosesOnlyItsOwnNamespace(t *testing.T) {
 	}
 }
 
+// The table maps a Traefik rule to its hostnames. "" means that the rule might match any host.
 func TestHostsInMatch(t *testing.T) {
 	for match, want := range map[string]string{
 		"Host(`A.test`) && PathPrefix(`/x`)":            "a.test",

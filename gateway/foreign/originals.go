@@ -12,18 +12,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A migration copies some objects of the old gateway, which are called originals. This file reduces an original to its access rules.
-// It does not work out which rule would get a request. It only makes it possible to notice that a rule was changed, removed or added.
-// Backends, timeouts, certificates and middlewares that only tune are left out, so an edit to them changes no hash.
+// `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies"). This file hashes the
+// access rules of an original, so that headgate notices when a rule is later changed, removed or added. It does not evaluate any
+// request.
+// The hashes ignore backends, timeouts, certificates and middlewares that do not restrict access, so users can edit those freely.
 
-// accessRule is one match of an original, together with all access control on it.
+// accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
 type accessRule struct {
 	hash string
-	// hashWithoutClass is set for an Ingress of the default class. The API server fills that class in, so a file may lack it.
+	// hashWithoutClass is an alternative hash for an Ingress of the default class. The API server adds that class to the object, so the
+	// manifest file that was converted may not have had it.
 	hashWithoutClass string
 	// hosts is empty if the rule may match any host.
 	hosts []string
-	// refuses is set if the rule may refuse clients.
+	// mayReject is set if the rule may reject clients.
 	refuses bool
 }
 
@@ -35,27 +37,28 @@ func hashesOf(rules []accessRule) (hashes []string) {
 	return slices.Compact(hashes)
 }
 
-// guards collects the access control of a rule.
+// accessChecks collects the access control that applies to a rule.
 type guards struct {
-	texts   []string
+	texts   []string // one string that identifies each check
 	refuses bool
 }
 
 func (g *guards) addCheck(text string) {
-	g.texts = append(slices.Clip(g.texts), text) // the rules of one object begin with the same list
+	g.texts = append(slices.Clip(g.texts), text) // Clip forces a copy, because the rules of an object share the initial list.
 	g.refuses = true
 }
 
-// on returns the rule for a match with this access control.
+// ruleFor returns the rule that combines these checks with a request matcher. The order of the checks does not affect its hash.
 func (g *guards) on(match ...string) accessRule {
 	texts := slices.Compact(slices.Sorted(slices.Values(g.texts)))
 	return accessRule{hash: shortHash(slices.Concat(match, texts)...), refuses: g.refuses}
 }
 
-// maxFiltersOfRule bounds the work on one rule. A chain that exceeds it counts as a check, whatever its members are.
+// maxFiltersOfRule limits how many filters are followed for one rule. A chain that exceeds the limit is assumed to restrict access.
 const maxFiltersOfRule = 256
 
-// addFilters adds middlewares or plugins, and the members of their chains. One that headgate cannot find counts as a check.
+// addFilters adds the Traefik middlewares or Kong plugins that restrict access, including the members of middleware chains.
+// A filter that cannot be found is assumed to restrict access.
 func (o *Objects) addFilters(g *guards, filters []claim.Key) {
 	queue := slices.Clone(filters)
 	for i := 0; i < len(queue); i++ {
@@ -71,7 +74,8 @@ func (o *Objects) addFilters(g *guards, filters []claim.Key) {
 				queue = appendNew(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, filter.Namespace)...)
 			}
 			if filter.Restricts && len(filter.Members) == 0 {
-				g.texts = append(slices.Clip(g.texts), filter.Namespace+" "+filter.Digest) // a filter may name a Secret of its namespace
+				// Include the namespace, because the filter may reference a Secret there.
+				g.texts = append(slices.Clip(g.texts), filter.Namespace+" "+filter.Digest)
 				g.refuses = g.refuses || !filter.AdmitsAll
 			}
 		}
@@ -99,11 +103,13 @@ func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 var (
 	hostMatcher = regexp.MustCompile(`\bHost\(([^)]*)\)`)
 	// onlyPaths matches a group of alternatives such as (Path(`/a`) || PathPrefix(`/b`)).
-	onlyPaths   = regexp.MustCompile(`\((Path\w*\([^()]*\)(\|\|)?)+\)`)
+	onlyPaths = regexp.MustCompile(`\((Path\w*\([^()]*\)(\|\|)?)+\)`)
+	// negatesHost matches "!Host" and the start of any negated group.
 	negatesHost = regexp.MustCompile(`![(H]`)
 )
 
-// hostsInMatch returns the hostnames in a rule of Traefik, or nil unless it is obvious that the rule matches no other host.
+// hostsInMatch returns the hostnames in a Traefik rule such as Host(`a.test`) && Path(`/x`).
+// It returns nil if the rule might also match other hosts.
 func hostsInMatch(match string) (hosts []string) {
 	match = onlyPaths.ReplaceAllString(strings.Join(strings.Fields(match), ""), "Path()")
 	for alternative := range strings.SplitSeq(match, "||") {
@@ -120,18 +126,18 @@ func hostsInMatch(match string) (hosts []string) {
 	return hosts
 }
 
-// Originals computes the fingerprints of the originals in one snapshot.
+// Originals computes the fingerprints (hashes of the access rules) of the originals in one snapshot.
 type Originals struct {
 	*Objects
 	all         *snapshot.Snapshot
 	annotations *Reader
-	// policies are those that restrict access and have targets, by namespace.
+	// policies holds, by namespace, the old gateway's policies that restrict access and have targets.
 	policies map[string][]*snapshot.ForeignPolicy
 }
 
-// NewOriginals takes a snapshot and its foreign objects.
+// NewOriginals returns the Originals of a snapshot. objects must be the index of the same snapshot.
 func NewOriginals(s *snapshot.Snapshot, objects *Objects) *Originals {
-	// The prefix is fixed, so that a fingerprint does not depend on the configuration of the host.
+	// Always use the default annotation prefix, so that a fingerprint does not depend on the host's configuration.
 	o := &Originals{Objects: objects, all: s, annotations: NewReader(""), policies: map[string][]*snapshot.ForeignPolicy{}}
 	for _, list := range s.ForeignPolicies {
 		for _, p := range list {
@@ -147,6 +153,7 @@ func routeKinds() []string {
 	return []string{"HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute"}
 }
 
+// isStandardOriginal reports whether the kind is a standard Kubernetes kind that a migration can convert.
 func isStandardOriginal(kind string) bool {
 	return kind == "Ingress" || kind == "Gateway" || slices.Contains(routeKinds(), kind)
 }
@@ -155,8 +162,8 @@ func isOriginal(kind string) bool {
 	return kind == snapshot.KindIngressRoute || isStandardOriginal(kind)
 }
 
-// Fingerprints returns the value of OriginalsAnnotation for a copy that was made from these objects. It leaves out those that headgate
-// cannot read.
+// Fingerprints returns the value of OriginalsAnnotation for a copy that was converted from these objects.
+// It skips objects that are not in the snapshot.
 func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
@@ -171,7 +178,7 @@ func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	return claim.FingerprintsOf(list)
 }
 
-// rulesOf returns nil if the original does not exist, or serves nothing. isOriginal must be true for its kind.
+// rulesOf returns the access rules of an original, or nil if it does not exist or has no routes. isOriginal must be true for its kind.
 func (o *Originals) rulesOf(key claim.Key) []accessRule {
 	if key.Kind == snapshot.KindIngressRoute {
 		return o.rulesOfIngressRoute(key)
@@ -189,7 +196,7 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 	return nil
 }
 
-// guardsOn returns the access control in the annotations of an object, and in the policies that target it.
+// checksOnObject returns the access control from an object's annotations and from the policies that target the object.
 func (o *Originals) guardsOn(key claim.Key, marks snapshot.Marks) (g guards) {
 	for _, f := range o.annotations.Read(key, marks.Annotations) {
 		if ReferredKind(f.Annotation) != "" {
@@ -242,7 +249,7 @@ func (o *Originals) rulesOfIngress(key claim.Key, in *snapshot.Ingress) (rules [
 func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
 	ofRoute := o.guardsOn(key, *route.Marked())
 	outline := snapshot.OutlineOf(route)
-	// Parents and hostnames have hashes of their own, so that adding one changes no other hash.
+	// Hash each parent and each hostname separately, so that adding one leaves the existing hashes unchanged.
 	for _, place := range slices.Concat(outline.Parents, outline.Hostnames) {
 		rules = append(rules, accessRule{hash: shortHash(place)})
 	}

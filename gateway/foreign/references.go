@@ -9,21 +9,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// traefikCRDs ends the name by which Traefik refers to an object of Kubernetes, as in "shop-auth@kubernetescrd".
+// traefikCRDSuffix marks a Traefik reference to a Kubernetes object, as in "shop-auth@kubernetescrd".
 const traefikCRDs = "@kubernetescrd"
 
 const (
 	traefikRouter = "traefik.ingress.kubernetes.io/router."
-	// RouterMiddlewares is the annotation with which an Ingress names Middlewares of Traefik.
+	// RouterMiddlewares is the annotation with which an Ingress references Traefik Middlewares.
 	RouterMiddlewares = traefikRouter + "middlewares"
 )
 
 var objectText = regexp.MustCompile(`^[A-Z][A-Za-z0-9]{0,62}/([a-z0-9-]{1,63}/)?[A-Za-z0-9][A-Za-z0-9._-]{0,252}(@[a-z]{1,32})?$`)
 
-// ValidObject reports whether a text can name a foreign object in the configuration.
+// ValidObject reports whether the text is a valid way to name another gateway product's object in headgate.yaml, such as
+// "Middleware/shop/auth" or "Middleware/auth@file".
 func ValidObject(text string) bool { return objectText.MatchString(text) }
 
-// ReferredKind returns the kind of the objects that an annotation lists, or "" if the annotation holds its rules itself.
+// ReferredKind returns the kind of the objects that an annotation of Traefik, Kong or NGINX references.
+// It returns "" if the annotation's value is not a list of references.
 func ReferredKind(annotation string) string {
 	switch annotation {
 	case RouterMiddlewares, "traefik.ingress.kubernetes.io/service.middlewares":
@@ -38,7 +40,7 @@ func ReferredKind(annotation string) string {
 	return ""
 }
 
-// referredBy lists the objects that an annotation names, in its order.
+// referencedObjects resolves the comma-separated references in a finding's annotation, and keeps their order.
 func (m Mapper) referredBy(f *Finding) []claim.Key {
 	var objects []claim.Key
 	kind := ReferredKind(f.Annotation)
@@ -57,7 +59,7 @@ func (m Mapper) referredBy(f *Finding) []claim.Key {
 	return objects
 }
 
-// keyIn reads a name that may begin with a namespace and the separator.
+// parseQualifiedName parses "name" or "namespace<separator>name".
 func keyIn(namespace, name, separator string) snapshot.Key {
 	if other, rest, found := strings.Cut(name, separator); found {
 		return snapshot.Key{Namespace: other, Name: rest}
@@ -65,7 +67,7 @@ func keyIn(namespace, name, separator string) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
-// kongPlugin prefers a KongPlugin of the namespace to a KongClusterPlugin of the same name, as Kong does.
+// resolveKongPlugin prefers a KongPlugin in the namespace to a KongClusterPlugin of the same name, as Kong does.
 func (m Mapper) kongPlugin(local claim.Key) claim.Key {
 	ofCluster := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
 	if !m.knows(local) && m.knows(ofCluster) {
@@ -74,13 +76,13 @@ func (m Mapper) kongPlugin(local claim.Key) claim.Key {
 	return local
 }
 
-// traefikObjects resolves a name such as "shop-auth@kubernetescrd". Traefik joins namespace and name with a hyphen, so "a-b-c" may mean
-// a/b-c or a-b/c. All objects that exist or are mapped under that name count.
+// resolveTraefikReference resolves a name such as "shop-auth@kubernetescrd". Traefik joins namespace and name with a hyphen, so
+// "a-b-c" may mean a/b-c or a-b/c. The result includes every matching object that exists, or that headgate.yaml lists as replaced.
 func (m Mapper) traefikObjects(kind, written, namespace string) []claim.Key {
 	name, inCluster := strings.CutSuffix(written, traefikCRDs)
 	if !inCluster {
 		if !strings.Contains(written, "@") {
-			written += "@kubernetes" // the provider of Ingresses
+			written += "@kubernetes" // In an Ingress, a name without a provider belongs to Traefik's Ingress provider.
 		}
 		return []claim.Key{{Kind: kind, Key: snapshot.Key{Name: written}}}
 	}
@@ -96,7 +98,7 @@ func (m Mapper) traefikObjects(kind, written, namespace string) []claim.Key {
 	if len(objects) > 0 {
 		return objects
 	}
-	// Nothing has that name. The guess only words the problem.
+	// No object has that name. Guess where the namespace ends, so that the error message can name an object.
 	guess := keyIn(namespace, name, "-")
 	if rest, found := strings.CutPrefix(name, namespace+"-"); found {
 		guess = snapshot.Key{Namespace: namespace, Name: rest}
@@ -106,7 +108,7 @@ func (m Mapper) traefikObjects(kind, written, namespace string) []claim.Key {
 
 func traefikName(key snapshot.Key) string { return normalizeForTraefik(key.Namespace + "-" + key.Name) }
 
-// normalizeForTraefik replaces each run of other characters than letters and digits with one hyphen.
+// normalizeForTraefik replaces each run of non-alphanumeric characters with one hyphen.
 func normalizeForTraefik(name string) string {
 	return strings.Join(strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) }), "-")
 }

@@ -10,15 +10,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// The limits of one service.
+// Limits for one Service, which is a TCP or UDP port that the kernel forwards.
 const (
-	MaxPeers    = 4096
-	MaxSources  = 4096
-	maxShares   = 256
-	maxAffinity = 24 * time.Hour
+	MaxPeers    = 4096           // backend endpoints
+	MaxSources  = 4096           // allowed client IP ranges
+	maxShares   = 256            // weighted backends
+	maxAffinity = 24 * time.Hour // timeout of client IP affinity
 )
 
-// Check says why the kernel must not be given the service.
+// Validate returns an error if the service cannot safely be turned into kernel rules.
 func (s *Service) Check() error {
 	ip := s.Address.Addr()
 	switch {

@@ -8,14 +8,17 @@ import (
 	"headgate/internal/sorted"
 )
 
+// A Service runs in two clusters: "blue" with one pod, and "green" with 30 pods. The 1021 slots of the kernel's hash table must be
+// divided by the weight and health of the clusters, regardless of their numbers of pods.
 func TestClustersShareTheSlots(t *testing.T) {
 	type share = model.ClusterShare
 	key := Key{at("192.0.2.1:80"), model.TCP}
 	for name, c := range map[string]struct {
 		blue, green share
 		bluePod     model.Peer
-		// slots counts those that refuse, those of blue and those of green.
-		slots     [3]int
+		// wantSlots is the number of slots that {refuse connections, lead to blue, lead to green}.
+		slots [3]int
+		// keepsBlue says whether blue's pod remains a peer, so that it keeps its UDP flows and its clients with affinity.
 		keepsBlue bool
 	}{
 		"weights":                 {share{Weight: 90}, share{Weight: 10}, model.Peer{}, [3]int{0, 919, 102}, true},
@@ -33,6 +36,7 @@ func TestClustersShareTheSlots(t *testing.T) {
 		}
 		stream := &model.Stream{Address: key.Address, Transport: key.Transport, Upstream: u.ID}
 		s := Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(u)}).Services[key]
+		// The port is the index: 0 for an empty slot, 1 for blue's pod, and 2 for green's pods.
 		var slots [3]int
 		for _, peer := range s.Slots() {
 			slots[peer.Port()]++

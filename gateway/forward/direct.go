@@ -9,25 +9,28 @@ import (
 	"headgate/gateway/model"
 )
 
-// Direct asks for direct return: the packets of a port go unchanged to a node, which answers the client itself.
+// Direct configures direct server return (DSR) for a port. The edge host passes packets unchanged to a Kubernetes node, and the node
+// responds directly to the client. So pods see the client's IP address.
 type Direct struct {
-	// On is set once the status of the Service has the nodes accept the address. Until then, hosts only find out whether they can do it.
+	// On is set once the Service's status tells the nodes to accept the load balancer address (ipMode: VIP).
+	// Until then, the edge hosts only test whether DSR is possible.
 	On bool `json:"on,omitempty"`
-	// Nodes get the new connections. They are sorted by address, have no port, and weigh as much as they have pods.
+	// Nodes receive the new connections. They are sorted by address and have port 0. A node's weight is its number of pods.
 	Nodes []Peer `json:"nodes,omitempty"`
-	// ClusterIP is one of IPv4, or zero. A node that answers ARP for it would also answer for the address of the port.
+	// ClusterIP is the Service's IPv4 cluster IP, or zero. It serves as a test: a node that answers ARP for it would also answer for the
+	// load balancer address, and so take that address from the edge hosts.
 	ClusterIP netip.Addr `json:"clusterIP,omitzero"`
-	// Controls has one of the service's peers for each node: a pod on that node, or its NodePort. When a node does not answer a probe,
-	// a connection to this peer shows whether direct return is at fault, or a NetworkPolicy that does not admit the edge host.
+	// Controls maps each node to an endpoint on it: a pod or the NodePort. If the node fails a DSR probe, a normal connection to this
+	// endpoint shows whether the cause is DSR, or a NetworkPolicy that blocks the edge host.
 	Controls map[netip.Addr]netip.AddrPort `json:"controls,omitempty"`
-	// HealthPort is the healthCheckNodePort of the Service, or 0. It is a TCP port that probes can use even if the Service has none.
+	// HealthPort is the Service's healthCheckNodePort, or 0. Probes can use it even if the Service has no TCP port.
 	HealthPort uint16 `json:"healthPort,omitempty"`
 }
 
-// MaxControls bounds Direct.Controls, so that a service always fits into one message to the VIP process.
+// MaxControls limits the size of Direct.Controls, so that a service fits into one message to the process that programs the kernel.
 const MaxControls = 1024
 
-// Equal reports whether two, which may be nil, have the same content.
+// Equal reports whether d and o have the same content. Either may be nil.
 func (d *Direct) Equal(o *Direct) bool {
 	if d == nil || o == nil {
 		return d == o
@@ -36,7 +39,7 @@ func (d *Direct) Equal(o *Direct) bool {
 		slices.Equal(d.Nodes, o.Nodes) && maps.Equal(d.Controls, o.Controls)
 }
 
-// Slots returns the node of each slot, or nil without nodes.
+// Slots returns the hash table with which the kernel picks a node for a connection, or nil if there are no nodes.
 func (d *Direct) Slots() []netip.AddrPort { return (&Service{Peers: d.Nodes}).Slots() }
 
 // Has reports whether a node gets new connections.
@@ -44,7 +47,8 @@ func (d *Direct) Has(node netip.Addr) bool {
 	return (&Service{Peers: d.Nodes}).Has(netip.AddrPortFrom(node, 0))
 }
 
-// NodesOf turns a list that has the address of its node for each pod into the nodes that get new connections.
+// NodesOf computes Direct.Nodes. pods has one entry for each pod, with the address of the pod's node.
+// Only the healthiest pods in the IP family of serviceIP are counted.
 func NodesOf(pods []model.Peer, like netip.Addr) (nodes []Peer) {
 	best := usable(pods, like)
 	slices.SortFunc(best, func(a, b Peer) int { return a.Address.Compare(b.Address) })
@@ -64,35 +68,37 @@ func (d *Direct) check(like netip.Addr) error {
 	}
 	for i, n := range d.Nodes {
 		ip := n.Address.Addr()
-		if !Routable(ip) || ip.Is4() != like.Is4() || n.Address.Port() != 0 || n.Weight == 0 || i >= MaxPeers || i > 0 && !d.Nodes[i-1].Address.Addr().Less(ip) {
+		valid := Routable(ip) && ip.Is4() == like.Is4() && n.Address.Port() == 0 && n.Weight > 0
+		inOrder := i == 0 || d.Nodes[i-1].Address.Addr().Less(ip)
+		if !valid || !inOrder || i >= MaxPeers {
 			return errors.New("the nodes for direct return are not sorted, routable addresses of the service's family, each with a weight")
 		}
 	}
 	return nil
 }
 
-// Verdict says whether all hosts of the group can serve a port by direct return. With the zero value, that is not known yet.
+// Verdict says whether all edge hosts can serve a port with DSR. The zero value means that the result is not known yet.
 type Verdict struct {
 	Ready bool `json:"ready,omitempty"`
-	// Obstacle says why they cannot, and what to do.
+	// Obstacle explains why DSR is impossible, and how to fix that.
 	Obstacle string `json:"obstacle,omitempty"`
-	// InUse is set while connections with direct return may be open. The nodes must keep the address for as long.
+	// InUse is set while DSR connections may still be open. The nodes must keep accepting the address during that time.
 	InUse bool `json:"inUse,omitempty"`
-	// LeftOut are the nodes that get no new connections, because they fail their probes. Fault says why, and what to do.
+	// LeftOut lists the nodes that get no new connections, because they fail their probes. Fault explains the cause and the fix.
 	LeftOut []netip.Addr `json:"leftOut,omitempty"`
 	Fault   string       `json:"fault,omitempty"`
-	// Fallback is set if no node is left, so that new connections use NAT. Unlike an Obstacle, it leaves the ipMode at VIP: only
-	// while the nodes have the address can a probe find out that the fault is gone.
+	// Fallback is set if all nodes fail their probes, so that new connections use NAT. Unlike an Obstacle, it keeps ipMode: VIP in the
+	// status, because probes can only detect a recovery while the nodes accept the address.
 	Fallback bool `json:"fallback,omitempty"`
 }
 
-// Equal reports whether both verdicts say the same.
+// Equal reports whether both verdicts have the same content.
 func (v Verdict) Equal(o Verdict) bool {
 	return v.Ready == o.Ready && v.Obstacle == o.Obstacle && v.InUse == o.InUse &&
 		v.Fault == o.Fault && v.Fallback == o.Fallback && slices.Equal(v.LeftOut, o.LeftOut)
 }
 
-// Masquerade sets Service.Masquerade for all ports of these addresses in a new plan.
+// SetMasquerade sets Service.Masquerade for all ports of these addresses. It modifies the services, so use it only on a new plan.
 func (d Desired) Masquerade(addresses map[netip.Addr]bool) {
 	if len(addresses) == 0 {
 		return
@@ -102,7 +108,7 @@ func (d Desired) Masquerade(addresses map[netip.Addr]bool) {
 	}
 }
 
-// AskForDirectReturn adds the wishes to the services of a new plan.
+// SetDirectReturn sets Service.Direct for the given ports. It modifies the services, so use it only on a new plan.
 func (d Desired) AskForDirectReturn(ports map[Key]*Direct) {
 	for key, direct := range ports {
 		if s := d.Services[key]; s != nil {

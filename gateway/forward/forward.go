@@ -1,5 +1,7 @@
-// Package forward turns the streams of a model into forwarding rules for the kernel, and spreads their peers over hash slots in the
-// same way on all hosts. The daemon sends its types to the VIP process. It does no I/O.
+// Package forward computes how the kernel should forward the gateway's TCP and UDP ports ("streams") to backend endpoints ("peers").
+// It assigns the peers to the slots of a hash table, in the same way on every edge host.
+//
+// The daemon sends the result to the VIP process, which programs the kernel. This package does no I/O.
 package forward
 
 import (
@@ -12,7 +14,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Key is the address that clients connect to. The unspecified address means all addresses of the host, except service addresses.
+// Key is the address, port and protocol that clients connect to. The unspecified address (0.0.0.0 or ::) means all addresses of the
+// host, except those that were allocated to Services and Gateways.
 type Key struct {
 	Address   netip.AddrPort  `json:"address"`
 	Transport model.Transport `json:"transport"`
@@ -28,27 +31,28 @@ func (k Key) Compare(o Key) int {
 	return cmp.Or(k.Address.Compare(o.Address), cmp.Compare(k.Transport, o.Transport))
 }
 
-// Service is one port. It is never changed once it is made.
+// Service describes how the kernel handles one port. It is immutable once the plan is complete.
 type Service struct {
 	Key
-	// Local is set if a process serves the port. The kernel then only filters and counts.
+	// Local is set if a process on this host, such as nginx, serves the port. The kernel then only filters and counts packets.
 	Local bool `json:"local,omitempty"`
-	// Peers get the new connections; they are sorted by address. Without any, connections are refused.
+	// Peers receive the new connections, and are sorted by address. If there are no peers, connections are refused.
 	Peers []Peer `json:"peers,omitempty"`
-	// Shares divide the connections among several backends or clusters; Peers are then those of all. A peer that is in no share gets
-	// no new clients.
+	// Shares splits the connections among several backends or clusters by weight. Peers then includes the peers of all shares.
+	// A peer that belongs to no share gets no new clients.
 	Shares []Share `json:"shares,omitempty"`
-	// BypassedNodePorts are no peers, but keep their UDP flows: see model.Model.BypassedNodePorts.
+	// BypassedNodePorts get no new connections, but keep their existing UDP flows. See model.Model.BypassedNodePorts.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 	// Affinity is how long a client stays with its peer after its last new connection.
 	Affinity time.Duration `json:"affinity,omitempty"`
-	// Restricted admits only clients in Sources.
+	// If Restricted is set, only clients in Sources may connect.
 	Restricted bool           `json:"restricted,omitempty"`
 	Sources    []netip.Prefix `json:"sources,omitempty"`
-	// Direct is nil without direct return. Peers still serve the clients on the host itself, and all while it cannot be used.
+	// Direct configures direct server return, or is nil. Peers is still used for clients on this host, and whenever direct return is
+	// unavailable.
 	Direct *Direct `json:"direct,omitempty"`
-	// Masquerade makes the host's own address the source of new connections with NAT, instead of the service address. It is set while
-	// the ipMode is VIP, because a node with kube-proxy in IPVS mode then drops packets that come from the service address.
+	// Masquerade makes NAT use the host's own address as the source, instead of the service address. It is set while the Service's status
+	// has ipMode: VIP, because nodes with kube-proxy in IPVS mode then drop packets from the service address.
 	Masquerade bool `json:"masquerade,omitempty"`
 }
 
@@ -58,13 +62,13 @@ type Peer struct {
 	Weight  uint16         `json:"weight"`
 }
 
-// Equal reports whether both are served in the same way.
+// Equal reports whether both services have the same settings and peers.
 func (s *Service) Equal(o *Service) bool {
 	return s == o || s.EqualButPeers(o) && slices.Equal(s.Peers, o.Peers) && slices.Equal(s.BypassedNodePorts, o.BypassedNodePorts) &&
 		slices.EqualFunc(s.Shares, o.Shares, func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) })
 }
 
-// EqualButPeers reports whether both exist and differ at most in their peers and shares.
+// EqualExceptPeers reports whether both services are non-nil and equal, ignoring Peers, Shares and BypassedNodePorts.
 func (s *Service) EqualButPeers(o *Service) bool {
 	return s != nil && o != nil && s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
 		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources) && s.Direct.Equal(o.Direct) && s.Masquerade == o.Masquerade
@@ -84,16 +88,17 @@ func (s *Service) KeepsFlowsTo(address netip.AddrPort) bool {
 // Desired is everything that the VIP process should forward.
 type Desired struct {
 	Services map[Key]*Service
-	// Addresses are the service addresses, each with its interface; "" is the one whose network holds the address.
+	// Addresses maps each address that was allocated to a Service or Gateway to its network interface.
+	// "" selects the interface whose subnet contains the address.
 	Addresses map[netip.Addr]string
-	// Peering is what the objects of MetalLB add to the key bgp.
+	// Peering holds the BGP settings from MetalLB's objects. They are added to the section bgp of headgate.yaml.
 	Peering bgpconfig.Plan
 }
 
-// Empty reports whether nothing is asked for.
+// Empty reports whether there are no services, addresses or BGP settings.
 func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 && d.Peering.Empty() }
 
-// Plan returns what the kernel has to do for a model. vips are the configured VIPs.
+// Plan computes the desired kernel state for a model. vips are the virtual IP addresses from headgate.yaml.
 func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	d := Desired{Services: make(map[Key]*Service, len(m.Streams)), Addresses: make(map[netip.Addr]string, len(m.ServiceAddresses))}
 	d.Peering = m.Peering
@@ -105,12 +110,13 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	for _, stream := range m.Streams {
 		s := &Service{Key: KeyOf(stream), Local: !stream.InKernel()}
 		ip := s.Address.Addr()
-		// Streams with server names share their port, so only the process can tell whose sources apply.
+		// TLS streams with different server names share a port. The kernel cannot see the name, so it cannot check their source ranges.
 		if s.Restricted = stream.Sources != nil && stream.ServerName == ""; s.Restricted {
 			s.Sources = disjoint(stream.Sources, ip)
-			s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)] // enough for Check to refuse it
+			s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)] // Keep one too many, so that Validate rejects the service.
 		}
-		// A port of the process on a shared address needs rules, too: they keep its connections through a planned move.
+		// A local port needs kernel rules only to filter clients, or if its address can move between hosts.
+		// In the second case, the rules keep its connections alive during a planned move.
 		_, pooled := d.Addresses[ip]
 		if s.Local && !pooled && !slices.Contains(vips, ip) && (!s.Restricted || ip.IsLoopback()) {
 			continue
@@ -128,7 +134,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	return d
 }
 
-// usable returns the best peers of the address's family: healthy ones, else draining ones, else those that fail their checks.
+// usablePeers returns the peers in the IP family of serviceIP that should get traffic. It prefers healthy peers, falls back to
+// draining peers, and as a last resort returns peers that fail their health checks.
 func usable(all []model.Peer, like netip.Addr) []Peer {
 	peers := make([]Peer, 0, len(all))
 	for _, class := range []model.Peer{{}, {Draining: true}, {Down: true}, {Down: true, Draining: true}} {
@@ -144,7 +151,7 @@ func usable(all []model.Peer, like netip.Addr) []Peer {
 	return peers
 }
 
-// disjoint returns the networks of the address's family, sorted, without those that lie within another.
+// disjointPrefixes returns the prefixes in the IP family of serviceIP in sorted order. It drops any prefix that another prefix contains.
 func disjoint(all []netip.Prefix, like netip.Addr) []netip.Prefix {
 	var sorted, list []netip.Prefix
 	for _, p := range all {
@@ -161,20 +168,20 @@ func disjoint(all []netip.Prefix, like netip.Addr) []netip.Prefix {
 	return list
 }
 
-// Figures are the statistics of a service in the kernel of one host. They survive restarts of headgate, but not a reboot.
+// Stats holds the kernel's counters for a service on one host. They survive restarts of headgate, but not a reboot.
 type Figures struct {
 	// Error says why the service is not served as desired.
 	Error string `json:"error,omitempty"`
-	// Active counts the open connections and UDP flows that this host forwards; Unprotected those of them that a failover would cut.
+	// Active counts the open connections and UDP flows that this host forwards. Unprotected counts how many of them a failover would break.
 	Active      uint64 `json:"active,omitempty"`
 	Unprotected uint64 `json:"unprotected,omitempty"`
 	Connections uint64 `json:"connections,omitempty"`
-	// ActiveByPeer divides Active among the peers, also those that were removed. A node with direct return has port 0.
+	// ActiveByPeer breaks Active down by peer, including removed peers. A node that uses direct server return has port 0.
 	ActiveByPeer map[netip.AddrPort]uint64 `json:"activeByPeer,omitempty"`
-	// BytesIn came from clients and BytesOut went to them, both with the headers of IP and TCP or UDP.
+	// BytesIn counts the bytes from clients, and BytesOut the bytes to clients. Both include the IP and TCP or UDP headers.
 	BytesIn  uint64 `json:"bytesIn,omitempty"`
 	BytesOut uint64 `json:"bytesOut,omitempty"`
-	// Denied counts packets from outside the source ranges, Refused those that found no peer.
+	// Denied counts packets from outside the source ranges. Refused counts packets for which no peer was available.
 	Denied  uint64 `json:"denied,omitempty"`
 	Refused uint64 `json:"refused,omitempty"`
 }

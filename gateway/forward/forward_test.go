@@ -13,6 +13,8 @@ import (
 
 var at, prefix = netip.MustParseAddrPort, netip.MustParsePrefix
 
+// Each round removes the best remaining endpoint (peer). The plan falls back from the healthy peer to the draining peer, and then to
+// the peer that is down. It never uses the IPv6 peer for an IPv4 port.
 func TestPlanPrefersHealthyPeers(t *testing.T) {
 	peers := []model.Peer{{Address: at("10.0.0.1:80")}, {Address: at("10.0.0.2:80"), Draining: true}, {Address: at("10.0.0.3:80"), Down: true}, {Address: at("[fd00::1]:80")}}
 	key := Key{at("192.0.2.1:80"), model.TCP}
@@ -27,10 +29,12 @@ func TestPlanPrefersHealthyPeers(t *testing.T) {
 	}
 }
 
+// A port that a local process serves needs kernel rules only if its address can move between hosts, or if the kernel must check source
+// ranges. Here, 192.0.2.1 comes from an address pool, and 192.0.2.100 is a configured virtual IP.
 func TestPlanOfProcessStreams(t *testing.T) {
 	for _, c := range []struct {
 		stream model.Stream
-		want   string
+		want   string // the service's Restricted and Sources, or "" if the plan has no service
 	}{
 		{model.Stream{Address: at("0.0.0.0:25")}, ""},
 		{model.Stream{Address: at("192.0.2.1:25")}, "false []"},
@@ -40,7 +44,7 @@ func TestPlanOfProcessStreams(t *testing.T) {
 		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("::/0")}}, "true []"},
 		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]"},
 	} {
-		c.stream.Retry = true
+		c.stream.Retry = true // The kernel cannot retry, so a local process must serve the port.
 		got := ""
 		m := &model.Model{Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: at("192.0.2.1:1").Addr()}}}
 		for _, s := range Plan(m, netip.MustParseAddr("192.0.2.100")).Services {
@@ -55,8 +59,13 @@ func TestPlanOfProcessStreams(t *testing.T) {
 func TestCheckRefuses(t *testing.T) {
 	good := Key{at("192.0.2.1:80"), model.TCP}
 	for _, s := range []Service{
-		{Key: Key{Transport: model.TCP}}, {Key: Key{good.Address, "sctp"}}, {Key: Key{at("127.0.0.1:80"), model.TCP}}, {Key: Key{at("[::ffff:192.0.2.1]:80"), model.TCP}},
-		{Key: good, Affinity: -1}, {Key: good, Sources: []netip.Prefix{{}}}, {Key: good, Sources: []netip.Prefix{prefix("::/0")}},
+		{Key: Key{Transport: model.TCP}},
+		{Key: Key{good.Address, "sctp"}},
+		{Key: Key{at("127.0.0.1:80"), model.TCP}},
+		{Key: Key{at("[::ffff:192.0.2.1]:80"), model.TCP}},
+		{Key: good, Affinity: -1},
+		{Key: good, Sources: []netip.Prefix{{}}},
+		{Key: good, Sources: []netip.Prefix{prefix("::/0")}}, // wrong IP family
 		{Key: good, Peers: make([]Peer, MaxPeers+1)},
 	} {
 		if s.Check() == nil {
@@ -65,6 +74,8 @@ func TestCheckRefuses(t *testing.T) {
 	}
 }
 
+// Ports 0 to 199 are in one namespace, and their hash tables exceed its limit of slots, so the last ports get fewer peers.
+// Port 200 is in another namespace, and keeps all 200 peers.
 func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
 	m := &model.Model{Upstreams: sorted.Of(&model.Upstream{ID: "u"})}
 	for _, p := range withPeers(200).Peers {
@@ -104,6 +115,7 @@ func TestSlotsFollowTheWeights(t *testing.T) {
 	}
 }
 
+// Removing one of ten peers may change at most a fifth of the hash table. The checksum guards against changes to the algorithm.
 func TestSlotsAreStable(t *testing.T) {
 	before, moved := withPeers(10).Slots(), 0
 	for i, p := range withPeers(9).Slots() {

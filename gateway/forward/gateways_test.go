@@ -9,12 +9,13 @@ import (
 	"headgate/gateway/model"
 )
 
+// On a Gateway's own address, the kernel must open exactly the Gateway ports on which the proxy (nginx) listens. HTTP/3 also opens UDP.
 func TestPortsOfGatewaysReachTheProxy(t *testing.T) {
 	own := at("192.0.2.1:443")
 	d := Plan(&model.Model{
 		ServiceAddresses: []model.ServiceAddress{{Address: own.Addr()}},
 		Listeners:        []model.Listener{{Address: at("0.0.0.0:443"), HTTP3: true}, {Address: at("192.0.2.1:8080")}},
-		// Another program may have the port that the proxy does not listen on.
+		// Port 6443 must stay closed. The proxy does not listen on it, so opening it could expose another program on the host.
 		Gateways: &model.Gateways{Ports: []*model.Port{{Address: at("0.0.0.0:443")}, {Address: own}, {Address: at("192.0.2.1:6443")}, {Address: at("192.0.2.1:8080")}}},
 	})
 	got := fmt.Sprint(slices.SortedFunc(maps.Keys(d.Services), Key.Compare))

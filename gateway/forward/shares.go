@@ -6,14 +6,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// Share is one backend's or one cluster's part of the connections. Without peers, that part is refused.
+// Share is the weighted part of a forwarded port's connections that goes to one backend or one cluster.
+// If a share has no peers (endpoints), its connections are refused instead of going to another share.
 type Share struct {
 	Weight uint32 `json:"weight"`
-	// Peers count only if Service.Peers has them, too.
+	// A peer in this list is ignored unless it is also in Service.Peers.
 	Peers []Peer `json:"peers,omitempty"`
 }
 
-// setPeers divides the service's limit of peers equally among its backends.
+// setPeers fills in the service's Peers and Affinity from its backends, and its Shares if there are several backends.
+// maxPeers is divided equally among the backends.
 func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, most int) {
 	s.Peers, s.Shares = nil, nil
 	if slices.ContainsFunc(backends, func(b model.StreamBackend) bool { return m.UpstreamNamed(b.Upstream).Clusters != nil }) {
@@ -35,11 +37,13 @@ func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, most 
 	}
 }
 
+// sortPeers sorts the peers by address and removes duplicates.
 func (s *Service) sortPeers() {
 	slices.SortStableFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) })
 	s.Peers = slices.CompactFunc(s.Peers, func(a, b Peer) bool { return a.Address == b.Address })
 }
 
+// sharesAreValid reports whether every share has a weight, and the numbers of shares and peers are within their limits.
 func (s *Service) sharesFit() bool {
 	peers := 0
 	for _, share := range s.Shares {

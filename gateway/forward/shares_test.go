@@ -9,6 +9,9 @@ import (
 	"headgate/internal/sorted"
 )
 
+// A port has four weighted backends: "a" with 2 pods, "b" with a variable number, one without pods, and one that does not exist.
+// The 1021 slots of the kernel's hash table must be divided by weight alone, with at least one slot for each backend.
+// The slots of the last two backends stay empty, and refuse their connections.
 func TestSharesFollowWeightsAndNotPods(t *testing.T) {
 	upstream := func(id model.UpstreamID, port, pods int) *model.Upstream {
 		u := &model.Upstream{ID: id}
@@ -27,22 +30,24 @@ func TestSharesFollowWeightsAndNotPods(t *testing.T) {
 		return Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: upstreams}).Services[key]
 	}
 	usual := [4]uint32{69, 1, 10, 20}
+	// want is the number of slots that {are empty, lead to "a", lead to "b"}. The pods' ports, 1 and 2, serve as the index.
 	for weights, want := range map[[4]uint32][3]int{usual: {306, 704, 11}, {1_000_000, 1, 1, 1}: {2, 1018, 1}, {1, 1, 1, 1_000_000}: {1019, 1, 1}} {
 		s, byPort := plan(100, weights), [3]int{}
 		for _, peer := range s.Slots() {
 			byPort[peer.Port()]++
 		}
 		if byPort != want || s.Check() != nil || s.Equal(plan(100, usual)) != (weights == usual) {
-			t.Errorf("weights %v: slots that refuse, of a and of b are %v (%v), want %v", weights, byPort, s.Check(), want)
+			t.Errorf("weights %v: the slot counts [empty a b] are %v (%v), want %v", weights, byPort, s.Check(), want)
 		}
 	}
+	// Scaling "b" must not change the first 704 slots, which belong to "a".
 	s := plan(3, usual)
 	if !slices.Equal(s.Slots()[:704], plan(100, usual).Slots()[:704]) {
 		t.Error("pods of one backend have moved slots of another")
 	}
 	barred := s.Peers[0].Address
 	if s.Peers = s.Peers[1:]; slices.Contains(s.Slots(), barred) {
-		t.Error("a share has a peer that the service has not")
+		t.Error("a peer that was removed from Service.Peers still has slots")
 	}
 	if s.Shares[0].Weight = 0; s.Check() == nil {
 		t.Error("a share without weight is accepted")

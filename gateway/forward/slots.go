@@ -7,13 +7,18 @@ import (
 	"slices"
 )
 
-// Slots take memory in the kernel. Beyond namespaceSlots, the services of a namespace get only fewPeers each.
-const namespaceSlots, fewPeers = 1 << 20, 16
+// The kernel picks the backend endpoint (peer) for a connection by hashing into a table of slots. The tables use kernel memory.
+// So once a namespace exceeds maxSlotsPerNamespace, its further services are limited to smallTablePeers peers each.
+const (
+	namespaceSlots = 1 << 20
+	fewPeers       = 16
+)
 
-// SlotCount is the number of hash slots: a prime that leaves each peer seven or more, up to 1,000 peers.
+// SlotCount returns the size of the service's hash table. It is a prime, as Maglev hashing requires, and gives each of up to 1,000
+// peers at least seven slots.
 func (s *Service) SlotCount() int {
 	switch n := len(s.Peers); {
-	case n <= fewPeers && len(s.Shares) == 0: // weights need finer steps
+	case n <= fewPeers && len(s.Shares) == 0: // Weighted shares need a larger table to be accurate.
 		return 127
 	case n <= 128:
 		return 1021
@@ -21,8 +26,10 @@ func (s *Service) SlotCount() int {
 	return 8191
 }
 
-// Slots returns the peer of each slot, or nil without peers. A slot with the zero value refuses. Each share has a range of at least
-// one slot, so a change of its peers leaves the other shares alone. Hosts of all releases must compute the same.
+// Slots returns the hash table, with the peer of each slot, or nil if there are no peers. A zero slot refuses its connections.
+//
+// Each share (weighted backend) has its own range of slots, so a change to its peers does not affect the other shares.
+// Do not change the algorithm: hosts with different releases must compute the same table.
 func (s *Service) Slots() []netip.AddrPort {
 	if len(s.Peers) == 0 {
 		return nil
@@ -39,28 +46,33 @@ func (s *Service) Slots() []netip.AddrPort {
 	from := uint32(0)
 	for i, share := range s.Shares {
 		sum += uint64(share.Weight)
-		to := min(max(uint32((sum*uint64(size)+total/2)/total), from+1), size-uint32(len(s.Shares)-1-i))
+		// Round to the nearest slot, but give this share and each remaining share at least one slot.
+		proportionalEnd := uint32((sum*uint64(size) + total/2) / total)
+		remainingShares := uint32(len(s.Shares) - 1 - i)
+		to := min(max(proportionalEnd, from+1), size-remainingShares)
 		fill(slots, from, to, slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.Has(p.Address) }))
 		from = to
 	}
 	return slots
 }
 
-// fill spreads peers over a range of the slots. It is Maglev hashing (Eisenbud et al., NSDI 2016, section 3.4): their parts follow
-// the weights, and a change of one peer moves few slots of the others.
+// fillSlots assigns slots[from:to] to the peers by Maglev hashing (Eisenbud et al., NSDI 2016, section 3.4).
+// Each peer gets slots in proportion to its weight, and adding or removing a peer moves few slots of the other peers.
 func fill(slots []netip.AddrPort, from, to uint32, peers []Peer) {
+	// Each peer visits the slots in its own order, which is derived from its address, and claims the next free slot on its turn.
 	type walk struct{ at, step, credit uint32 }
 	size := uint32(len(slots))
 	heaviest := uint32(0)
 	walks := make([]walk, len(peers))
 	for i, p := range peers {
-		// Without the port, a client with affinity reaches the same pod on all ports of a Service.
+		// Hash only the IP address, so that a client with affinity reaches the same pod on all ports of a Service.
 		sum := sha256.Sum256(p.Address.Addr().AsSlice())
 		walks[i] = walk{at: binary.BigEndian.Uint32(sum[:]) % size, step: binary.BigEndian.Uint32(sum[4:])%(size-1) + 1}
 		heaviest = max(heaviest, uint32(p.Weight))
 	}
 	for i, free := 0, to-from; free > 0 && len(peers) > 0; i = (i + 1) % len(walks) {
 		w := &walks[i]
+		// A peer earns its weight as credit in each round, and a slot costs maxWeight. So lighter peers skip some turns.
 		if w.credit += uint32(peers[i].Weight); w.credit < heaviest {
 			continue
 		}

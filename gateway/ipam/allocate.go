@@ -11,68 +11,70 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// MaxAddresses is how many addresses the edge hosts can share.
+// MaxAddresses is the maximum number of IP addresses that can be allocated.
 const MaxAddresses = 2000
 
-// Config holds the administrator's settings for addresses.
+// Config holds the settings for allocating IP addresses to LoadBalancer Services and Gateways.
 type Config struct {
 	Pools []Pool `json:"Pools"`
-	// MetalLBNamespace is where IPAddressPools count; "" means nowhere.
+	// MetalLBNamespace is the namespace from which MetalLB's IPAddressPools are read. "" turns that off.
 	MetalLBNamespace string `json:"MetalLBNamespace"`
-	// ByStatus makes the status of the objects the record that all hosts agree on: an address is served once it is in the status.
-	// Otherwise an address is served at once.
+	// ByStatus makes the Kubernetes status of the objects the source of truth for all hosts: an address is only served once it appears in
+	// the status. Otherwise an address is served immediately.
 	ByStatus bool `json:"ByStatus"`
-	// ByHash chooses by a hash of the name instead of the lowest free address, for hosts that have no common record.
+	// ByHash picks an address by a hash of the object's name instead of taking the lowest free address. It is for hosts that cannot agree
+	// through a status.
 	ByHash bool `json:"ByHash"`
-	// PerNamespace bounds the objects of a namespace that get addresses; 0 sets no bound.
+	// PerNamespace limits how many objects in a namespace get addresses. 0 means no limit.
 	PerNamespace int `json:"PerNamespace"`
 }
 
-// ServesAtOnce reports whether a claim's address is served without waiting for its status. An object of `headgate apply` is not in the
-// cluster, so it never gets one.
+// ServesAtOnce reports whether an object's address is served without waiting for its status.
+// An object that was added with `headgate apply` is not in the cluster, so it never gets a status.
 func (c Config) ServesAtOnce(of *claim.Claim) bool { return !c.ByStatus || of.Meta.Applied() }
 
-// APIServer is the owner, in Input.Reserved, of the address in the kubeconfig. An applied Service may ask for that address, because it
-// may be the load balancer of the API servers.
+// APIServer is the owner name in Input.Reserved for the address in the kubeconfig. A Service that was added with `headgate apply` may
+// still request that address, because it may be the load balancer for the API servers.
 const APIServer = "the API server"
 
-// Input is what an allocation is made from.
+// Input holds everything that Allocate needs.
 type Input struct {
 	Config
-	// Claims have Addresses, and the oldest comes first.
+	// Claims holds the parsed objects that need addresses, oldest first. Their field Addresses must be set.
 	Claims []*claim.Claim
-	// Previous are the leases of the last allocation.
+	// Previous holds the result of the previous allocation.
 	Previous   []Lease
 	Namespaces []*snapshot.Namespace
 	// Reserved maps addresses that must not be assigned to their owners, such as "node a".
 	Reserved map[netip.Addr]string
-	// VIPs are assigned only to objects that ask for that exact address.
+	// VIPs are the virtual IPs from headgate.yaml. They are only assigned to objects that request that exact address.
 	VIPs []netip.Addr
-	// History gives a recreated object its former address, and keeps that address from others for as long as possible.
+	// History lists released addresses. A recreated object gets its former address back, and other objects get that address last.
 	History History
 }
 
-// Lease is what one object has. The field names are part of the format of last-good.json.
+// Lease records the addresses that are allocated to one object. Its JSON names are part of the format of last-good.json.
 type Lease struct {
 	Owner claim.Key `json:"Owner"`
-	// Assigned are the addresses for the status. Served differs from them until the status has them.
+	// Assigned holds the addresses to write to the object's status, and Served holds the addresses that receive traffic.
+	// The two differ until the status has been updated.
 	Assigned []model.ServiceAddress `json:"Assigned"`
 	Served   []model.ServiceAddress `json:"Served"`
 }
 
-// Equal reports whether two leases say the same.
+// Equal reports whether two leases have the same content.
 func (l Lease) Equal(o Lease) bool {
 	return l.Owner == o.Owner && slices.Equal(l.Assigned, o.Assigned) && slices.Equal(l.Served, o.Served)
 }
 
-// request is a claim during an allocation.
+// request is the state of one object during an allocation.
 type request struct {
 	*claim.Claim
 	previous Lease
-	held     []model.ServiceAddress // from the previous lease; no other request gets these
+	held     []model.ServiceAddress // the addresses that the object already uses
 	assigned []model.ServiceAddress
 	foreign  bool // another controller wrote its status
-	done     bool
+	done     bool // the remaining passes skip the request
 }
 
 type port struct {
@@ -81,23 +83,24 @@ type port struct {
 	transport model.Transport
 }
 
+// allocator holds the state of one call of Allocate. Objects with the same sharing key may share an address if their ports differ.
 type allocator struct {
 	Input
 	holders    map[netip.Addr][]*request
-	shared     map[string][]netip.Addr // by sharing key, in the order in which they were taken
-	ports      map[port]*request       // of addresses that may be shared
-	others     map[netip.Addr]string   // in a status that is not ours
+	shared     map[string][]netip.Addr // addresses by sharing key, in the order of their allocation
+	ports      map[port]*request       // the user of each port on an address that can be shared
+	others     map[netip.Addr]string   // the objects whose addresses another controller has assigned
 	namespaces map[string]map[string]string
 	tenants    map[string]map[*request]struct{}
 	problems   []problem.Problem
 
-	// These index the History.
+	// These two maps index Input.History. A higher serial means that the address was released more recently.
 	formerAddresses map[claim.Key][]netip.Addr
 	freedSerials    map[netip.Addr]uint32
 }
 
-// Allocate returns a lease for each claim, in their order, except for claims whose status another controller wrote. An object
-// keeps its addresses until it asks for others that it can have.
+// Allocate returns a lease for each claim, in the same order. It skips objects whose status was written by another controller.
+// An object keeps its addresses until it requests different addresses that are available.
 func Allocate(in Input) ([]Lease, []problem.Problem) {
 	a := &allocator{
 		Input: in, holders: map[netip.Addr][]*request{}, shared: map[string][]netip.Addr{}, others: map[netip.Addr]string{},
@@ -116,6 +119,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	for i, c := range in.Claims {
 		requests[i] = &request{Claim: c, previous: previous[c.Key()]}
 	}
+	// Each pass handles all objects before the next begins, so that a stronger right to an address wins regardless of age.
 	for _, round := range []func(*request){a.keep, a.renewOffer, a.assignWanted, a.assignFormer, a.assign} {
 		for _, r := range requests {
 			if !r.done {
@@ -136,7 +140,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	return leases, a.problems
 }
 
-// keep gives a request the addresses that it has already.
+// keepCurrent reserves the addresses that an object already has, or marks the object as managed by another controller.
 func (a *allocator) keep(r *request) {
 	status := r.Addresses.Status
 	current := status.Addresses
@@ -175,10 +179,10 @@ func (a *allocator) keep(r *request) {
 		a.take(r, held.Address)
 	}
 	r.assigned = r.held
-	r.done = r.Addresses.Unreadable
+	r.done = r.Addresses.Unreadable // If the object's address settings are invalid, change nothing.
 }
 
-// recognize reports whether an address that a request has is one that headgate gave it, or could have given it.
+// recognizeAddress adds the pool to an object's current address. It also reports whether headgate assigned the address, or could have.
 func (a *allocator) recognize(r *request, address netip.Addr) (model.ServiceAddress, bool) {
 	at := slices.Index(Addresses(r.previous.Served), address)
 	given := at >= 0 || r.Addresses.Status.Ours
@@ -191,7 +195,8 @@ func (a *allocator) recognize(r *request, address netip.Addr) (model.ServiceAddr
 	return model.ServiceAddress{Address: address}, given && address.IsGlobalUnicast()
 }
 
-// renewOffer runs first, for addresses that may be about to appear in a status, so that they are not offered twice.
+// renewPrevious repeats the previous assignment if it is still valid. It runs before any new assignment, because the address may be
+// about to appear in the object's status and must not go to a second object.
 func (a *allocator) renewOffer(r *request) {
 	if len(r.previous.Assigned) == 0 {
 		return
@@ -201,13 +206,14 @@ func (a *allocator) renewOffer(r *request) {
 	}
 }
 
+// assignExplicit handles the objects that request specific addresses.
 func (a *allocator) assignWanted(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
 		a.assign(r)
 	}
 }
 
-// assignFormer runs before other objects choose, so that a full pool does not give them the address of an object that has returned.
+// assignFormer gives a recreated object its former address, before another object can take that address from a nearly full pool.
 func (a *allocator) assignFormer(r *request) {
 	former := a.formerAddresses[r.Key()]
 	if len(former) == 0 {
@@ -218,6 +224,7 @@ func (a *allocator) assignFormer(r *request) {
 	}
 }
 
+// assign gives the object any suitable addresses, or reports why that is impossible.
 func (a *allocator) assign(r *request) {
 	chosen, err := a.choose(r)
 	if err == nil {
@@ -241,6 +248,7 @@ func (a *allocator) grant(r *request, chosen []model.ServiceAddress) {
 	r.done = true
 }
 
+// markInUse records that the object uses the address.
 func (a *allocator) take(r *request, address netip.Addr) {
 	if slices.Contains(a.holders[address], r) {
 		return
@@ -273,7 +281,7 @@ func (p *Pool) lease(a netip.Addr) model.ServiceAddress {
 	return model.ServiceAddress{Address: a, Pool: p.Name, Interface: p.Interface}
 }
 
-// Addresses returns the bare addresses.
+// Addresses returns the IP addresses in the list, without their pools and interfaces.
 func Addresses(list []model.ServiceAddress) []netip.Addr {
 	var addresses []netip.Addr
 	for _, one := range list {

@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// choose finds the addresses that a request should have, without reserving them. The error says what to write instead.
+// choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
 func (a *allocator) choose(r *request) ([]model.ServiceAddress, error) {
 	if len(r.held) == 0 && a.PerNamespace > 0 && len(a.tenants[r.Meta.Namespace]) >= a.PerNamespace {
 		return nil, fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
@@ -37,7 +37,7 @@ func (a *allocator) choose(r *request) ([]model.ServiceAddress, error) {
 			chosen = append(chosen, one)
 		case wanted.IsValid() || !wish.AnyFamily:
 			return nil, err
-		default:
+		default: // This family is optional, so fail only if no family gets an address.
 			lack = cmp.Or(lack, err)
 		}
 	}
@@ -47,6 +47,7 @@ func (a *allocator) choose(r *request) ([]model.ServiceAddress, error) {
 	return chosen, a.roomFor(chosen)
 }
 
+// checkAddressLimit returns an error if the chosen addresses would bring the total above MaxAddresses.
 func (a *allocator) roomFor(chosen []model.ServiceAddress) error {
 	count := len(a.holders)
 	for _, one := range chosen {
@@ -59,6 +60,9 @@ func (a *allocator) roomFor(chosen []model.ServiceAddress) error {
 	return nil
 }
 
+// chooseForFamily selects an address of one IP family. wanted is the address that the object requests, or the zero value.
+// The order of preference is: the current address if it still fits, the requested address, the previously assigned address, an address
+// with the same sharing key, an address that the object has released earlier, and finally any free address.
 func (a *allocator) chooseOne(r *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
 	for _, held := range r.held {
 		inPool := r.Addresses.Pool == "" || r.Addresses.Pool == held.Pool
@@ -83,6 +87,7 @@ func (a *allocator) chooseOne(r *request, family snapshot.Family, wanted netip.A
 	return a.chooseFree(r, family, pools)
 }
 
+// chooseWanted checks that the object may have the specific address that it requests.
 func (a *allocator) chooseWanted(r *request, wanted netip.Addr) (model.ServiceAddress, error) {
 	pool := a.poolOf(wanted)
 	switch name := r.Addresses.Pool; {
@@ -94,8 +99,10 @@ func (a *allocator) chooseWanted(r *request, wanted netip.Addr) (model.ServiceAd
 	return pool.lease(wanted), cmp.Or(a.admits(pool, r), a.available(r, wanted))
 }
 
+// chooseFree selects a free address from the first pool that has one.
 func (a *allocator) chooseFree(r *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var offset uint64
+	// Without a status to agree on, start the search at a hash of the name, so that the hosts independently make the same choice.
 	if a.ByHash || r.Meta.Applied() {
 		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(r.Addresses.SharingKey, r.Key().String()))))
 	}
@@ -109,8 +116,8 @@ func (a *allocator) chooseFree(r *request, family snapshot.Family, pools []*Pool
 	return model.ServiceAddress{}, fmt.Errorf("no %s address is free in pool %s; share an address, or have the administrator add some", family, strings.Join(names, ", "))
 }
 
-// longestUnused returns the first free address that nobody has had, or else the one that was freed first. DNS records and firewall
-// rules may still point at a freed address. The result is invalid if no address is free.
+// longestUnused returns the first free address that has never been used, or else the address that was released longest ago.
+// DNS records and firewall rules may still point at a released address. It returns the zero value if no address is free.
 func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.Addr) {
 	for address := range addresses {
 		switch serial, wasUsed := a.freedSerials[address]; {
@@ -124,18 +131,19 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 	return oldest
 }
 
-// isFree reports whether an address may go to an object that has not asked for it.
+// isFree reports whether an address can be assigned automatically.
 func (a *allocator) isFree(address netip.Addr) bool {
 	return len(a.holders[address]) == 0 && a.owner(address) == "" && !slices.Contains(a.VIPs, address)
 }
 
-// poolsFor lists the pools that may give the request any address, the preferred one first.
+// poolsFor returns the pools from which the object may get an address, in order of preference.
 func (a *allocator) poolsFor(r *request, family snapshot.Family) ([]*Pool, error) {
 	name := r.Addresses.Pool
 	var pools []*Pool
 	var refusal error
 	for i := range a.Pools {
 		pool := &a.Pools[i]
+		// Use only the pool that the object names. If it names no pool, use all pools that assign automatically.
 		if !pool.has(family) || pool.Name != name && (name != "" || pool.Manual) {
 			continue
 		}
@@ -156,6 +164,7 @@ func (a *allocator) poolsFor(r *request, family snapshot.Family) ([]*Pool, error
 	return nil, fmt.Errorf("no pool assigns %s addresses automatically; ask for a pool or an address, or have the administrator add to loadBalancer.pools", family)
 }
 
+// checkPoolAccess returns an error if the pool is restricted to other namespaces or labels.
 func (a *allocator) admits(pool *Pool, r *request) error {
 	namespace := r.Meta.Namespace
 	if len(pool.Namespaces)+len(pool.NamespaceSelectors) > 0 && !slices.Contains(pool.Namespaces, namespace) {
@@ -174,12 +183,12 @@ func (a *allocator) admits(pool *Pool, r *request) error {
 	return nil
 }
 
-// owner returns the owner of an address outside headgate's leases, or "".
+// externalOwner names the user of an address that headgate did not allocate, such as a node. It returns "" if there is none.
 func (a *allocator) owner(address netip.Addr) string {
 	return cmp.Or(a.others[address], a.Reserved[address])
 }
 
-// available says why the request cannot get an address that it does not have yet.
+// checkAvailable returns an error if the address, or a port that the object needs on it, belongs to someone else.
 func (a *allocator) available(r *request, address netip.Addr) error {
 	owner := a.owner(address)
 	balancesAPIServers := owner == APIServer && r.Meta.Applied()
@@ -197,6 +206,7 @@ func (a *allocator) available(r *request, address netip.Addr) error {
 	return nil
 }
 
+// checkSharable returns an error if another object uses the address, unless both objects have the same sharing key.
 func (a *allocator) sharable(r *request, address netip.Addr) error {
 	for _, other := range a.holders[address] {
 		if key := r.Addresses.SharingKey; other != r && (key == "" || key != other.Addresses.SharingKey) {

@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// maxFreed bounds the history. The oldest records are forgotten first.
+	// maxFreed limits the number of records in a History. The oldest records are dropped first.
 	maxFreed = MaxAddresses
-	// maxFreedBytes bounds the part of the history that the hosts share, because the Lease that carries it is written every few seconds.
+	// maxFreedBytes limits the text form of a History. The hosts share it through a Kubernetes Lease, which is written every few seconds.
 	maxFreedBytes = 32 << 10
 )
 
-// Freed records that an object has given up an address, for example because the object was deleted.
+// Freed records that a Service or Gateway has released an IP address, for example because it was deleted.
 type Freed struct {
 	Owner   claim.Key  `json:"owner"`
 	Address netip.Addr `json:"address"`
@@ -26,10 +26,11 @@ type Freed struct {
 	Serial uint32 `json:"serial"`
 }
 
-// History lists the freed addresses, the most recent one first. It is never changed in place.
+// History lists released addresses, most recent first. The allocator uses it to give a recreated object its former address.
+// A History is immutable.
 type History []Freed
 
-// Merge returns the records of both histories. Of two records with the same owner and address, the later one stays.
+// Merge combines two histories. If two records have the same owner and address, it keeps the later record.
 func (h History) Merge(other History) History {
 	if len(other) == 0 {
 		return h
@@ -48,13 +49,14 @@ func (h History) Merge(other History) History {
 	return merged[:min(len(merged), maxFreed)]
 }
 
-// Record adds the addresses that the previous leases have served, and that the statuses of the claims no longer have.
+// Record returns the history extended by the addresses that were just released: they were served in the previous allocation, but are
+// no longer in their owner's status. claims holds the objects that currently exist.
 func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	inStatus := make(map[claim.Key][]netip.Addr, len(claims))
 	hasNoStatus := map[claim.Key]bool{}
 	for _, c := range claims {
 		inStatus[c.Key()] = c.Addresses.Status.Addresses
-		hasNoStatus[c.Key()] = c.Meta.Applied()
+		hasNoStatus[c.Key()] = c.Meta.Applied() // Objects from `headgate apply` are not in the cluster.
 	}
 	serial := uint32(1)
 	if len(h) > 0 {
@@ -84,7 +86,7 @@ func (h History) Text() string {
 	return text.String()
 }
 
-// ParseHistory reads the result of Text. It skips invalid lines, because the history is only a preference.
+// ParseHistory parses the result of Text. It skips invalid lines, because allocation also works with an incomplete history.
 func ParseHistory(text string) History {
 	var records History
 	for line := range strings.Lines(text) {

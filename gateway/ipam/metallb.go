@@ -11,19 +11,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// MetalLB is what the objects of MetalLB add to the configuration.
+// MetalLB holds the address pools and BGP settings that result from MetalLB's custom resources, which headgate can read directly.
 type MetalLB struct {
-	// Pools include the configured ones.
+	// Pools also includes the pools from headgate.yaml.
 	Pools   []Pool
 	Peering bgpconfig.Plan
-	// Secrets are those that peers name, whether or not they exist.
+	// Secrets lists the password Secrets that BGP peers reference, including missing Secrets.
 	Secrets  []snapshot.Key
 	Problems []problem.Problem
 
-	objects *snapshot.Snapshot
+	objects *snapshot.Snapshot // only set while WithMetalLB runs
 }
 
-// WithMetalLB adds the IPAddressPools of one namespace to the configured pools. A configured pool replaces the one of the same name.
+// WithMetalLB adds the IPAddressPools of one namespace to the pools from headgate.yaml. If both have a pool of the same name,
+// headgate.yaml wins. If two IPAddressPools overlap, the older pool wins.
 func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) MetalLB {
 	m := MetalLB{Pools: slices.Clone(configured), objects: s}
 	byAge := func(a, b *snapshot.IPAddressPool) int { return a.Created.Compare(b.Created) }
@@ -42,11 +43,11 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 		kind, _ := snapshot.KindNamed(u.Kind)
 		return u.Cause == snapshot.Failed && (kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.MetalLBBGP)
 	})
-	m.objects = nil // the result outlives the snapshot
+	m.objects = nil // Do not keep the snapshot in memory.
 	return m
 }
 
-// Outdated reports whether the result, which was made from the old snapshot, may differ for the next one.
+// Outdated reports whether m, which was computed from the old snapshot, must be recomputed for the next snapshot.
 func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
 	return !slices.Equal(old.IPAddressPools, next.IPAddressPools) || !slices.Equal(old.L2Advertisements, next.L2Advertisements) ||
 		!slices.Equal(old.BGPPeers, next.BGPPeers) || !slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) ||
@@ -59,7 +60,7 @@ func (m *MetalLB) report(kind string, object *snapshot.Meta, reason problem.Reas
 	m.Problems = append(m.Problems, problem.New(problem.ObjectOf(kind, object), "spec", reason, message))
 }
 
-// addPool adds a pool that an L2Advertisement, a BGPAdvertisement or both select.
+// addPool adds a pool. It returns an error if the pool is invalid, or if no L2Advertisement or BGPAdvertisement selects it.
 func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 	pool, err := fromMetalLB(in)
 	if err != nil {
@@ -68,7 +69,7 @@ func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 	if at := slices.IndexFunc(m.Pools, func(p Pool) bool { return p.Overlaps(&pool) }); at >= 0 {
 		return fmt.Errorf("it overlaps pool %s: write each address in one pool", m.Pools[at].Name)
 	}
-	var advertised []string // selectors of Services
+	var advertised []string // label selectors for the Services that are announced; "" matches all
 	for _, a := range m.objects.L2Advertisements {
 		if selectsPool(&a.Meta, a.PoolSelection, in) {
 			advertised = append(advertised, orAll(a.ServiceSelectors)...)
@@ -76,7 +77,7 @@ func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 	}
 	byBGP, routed := m.advertiseByBGP(in, &pool, advertised)
 	if len(byBGP) > 0 {
-		advertised = routed // these include the Services of the L2Advertisements
+		advertised = routed // This list also covers the Services of the L2Advertisements.
 	}
 	if len(advertised) == 0 {
 		remedy := "add one"
@@ -85,7 +86,9 @@ func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 		}
 		return errors.New("no L2Advertisement or usable BGPAdvertisement selects it: " + remedy)
 	}
-	if !slices.Contains(advertised, "") { // a Service that MetalLB would not announce must not be opened
+	// Do not expose a Service that MetalLB would not announce. It must match both a selector of the pool and a selector of an
+	// advertisement. In a label selector, a comma means AND.
+	if !slices.Contains(advertised, "") {
 		pool.Selectors = nil
 		for _, allowed := range orAll(in.ServiceSelectors) {
 			for _, announced := range advertised {
@@ -98,6 +101,7 @@ func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 	return nil
 }
 
+// selectsPool reports whether an advertisement applies to a pool. An empty selection matches all pools in the same namespace.
 func selectsPool(advertisement *snapshot.Meta, s snapshot.PoolSelection, pool *snapshot.IPAddressPool) bool {
 	return advertisement.Namespace == pool.Namespace &&
 		(len(s.Pools)+len(s.PoolSelectors) == 0 || slices.Contains(s.Pools, pool.Name) || anyMatches(Selectors(s.PoolSelectors), pool.Labels))
@@ -121,6 +125,7 @@ func fromMetalLB(in *snapshot.IPAddressPool) (Pool, error) {
 	return pool, nil
 }
 
+// selectorsOrMatchAll returns the selectors, or, if there are none, the empty selector, which matches everything.
 func orAll(selectors []string) []string {
 	if len(selectors) == 0 {
 		return []string{""}
