@@ -22,13 +22,15 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected parts of testdata")
 
+// testOptions returns options with a fixed time. They treat every annotation as known, and have a compatibility note for limit-rps.
 func options() Options {
 	return Options{Now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), Difference: func(name string) (string, bool) {
 		return map[string]string{"limit-rps": "Counted for each edge host."}[name], true
 	}}
 }
 
-// TestGoldens reads the files of each archive, except for those under want/. Lines of its comment give the options.
+// TestGoldens migrates the files of each txtar archive in testdata, and compares the output with the archive's files under want/. The
+// comment at the top of an archive may hold command-line options, one per line.
 func TestGoldens(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
@@ -82,7 +84,7 @@ func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 	return report
 }
 
-// accepted loads headgate.yaml as the daemon does.
+// loadGeneratedConfig loads the generated headgate.yaml as the daemon does, and fails the test if it is invalid.
 func accepted(t *testing.T, r *Report) config.Config {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
@@ -96,7 +98,7 @@ func accepted(t *testing.T, r *Report) config.Config {
 	return c
 }
 
-// discreet looks for hunter2, which stands for every secret in the inputs, also in base64.
+// assertNoSecrets checks that no output contains "hunter2", in plain text or base64. The test inputs use this word for every secret.
 func discreet(t *testing.T, r *Report) {
 	t.Helper()
 	page, err := r.Page().HTML()
@@ -117,7 +119,7 @@ func discreet(t *testing.T, r *Report) {
 	}
 }
 
-// deployment has the container that the YAML of fields describes.
+// deployment returns the manifest of a Deployment in the namespace "edge". containerFields is inline YAML for its only container.
 func deployment(name, fields string) string {
 	return "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: edge, name: " + name + "}, spec: {template: {spec: {containers: [{name: c, " + fields + "}]}}}}\n"
 }
@@ -130,6 +132,7 @@ func inputOf(text string) *Input {
 	return in
 }
 
+// Each case starts the controller in a different way, and gives the value that must be parsed for --configmap.
 func TestArguments(t *testing.T) {
 	const env = "env: [{name: NS, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}, {name: MAP, value: $(NS)/settings}], "
 	for fields, want := range map[string]string{
@@ -150,15 +153,16 @@ func TestArguments(t *testing.T) {
 func TestChoosingAController(t *testing.T) {
 	others := deployment("f5", "image: nginx/nginx-ingress, args: [-nginx-configmaps=a/b]") + deployment("dns", "args: [--service, edge/nginx-ingress-controller]")
 	two := deployment("a", plain) + deployment("b", plain)
-	for _, c := range [][3]string{
+	for _, c := range []struct{ manifests, controller, wantErr string }{
 		{others, "", "found no Deployment or DaemonSet"},
 		{"kind: [", "", "in.yaml:1: this is not YAML"},
 		{two, "", "--controller deployment/edge/b"},
 		{two, "edge/c", `there is no controller "edge/c"`},
 		{two, "daemonset/edge/a", "there is no controller"},
 	} {
-		if _, err := Migrate(inputOf(c[0]), Options{Controller: c[1]}); err == nil || !strings.Contains(err.Error(), c[2]) {
-			t.Errorf("got %v, want %s", err, c[2])
+		_, err := Migrate(inputOf(c.manifests), Options{Controller: c.controller})
+		if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("got %v, want %s", err, c.wantErr)
 		}
 	}
 	for _, name := range []string{"edge/b", "Deployment/edge/b"} {
@@ -168,7 +172,10 @@ func TestChoosingAController(t *testing.T) {
 	}
 }
 
-// A patch that is taken for the controller would lose its ConfigMap, and with it global authentication.
+// Two different manifests of one object must be reported, because the first may be only a patch. If a patch were mistaken for the
+// whole controller, its ConfigMap and thus its global authentication would be lost. An identical copy is harmless.
+//
+// The table maps the expected finding ("" for none) to the files, each given as name and content.
 func TestFilesThatAreNotTheWholeObjectsNeedAPerson(t *testing.T) {
 	base := [2]string{"base/controller.yaml", deployment("a", plain)}
 	for want, files := range map[string][][2]string{
@@ -189,6 +196,8 @@ func TestFilesThatAreNotTheWholeObjectsNeedAPerson(t *testing.T) {
 	}
 }
 
+// ingress-nginx ignores an Ingress that has an annotation above annotations-risk-level, whose default depends on the version. headgate
+// serves such an Ingress, so the report must list the difference.
 func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 	for _, c := range []struct {
 		version, settings, annotation string
@@ -203,7 +212,8 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 		r, err := Migrate(inputOf(deployment("a", `image: "ingress-nginx/controller:v`+c.version+`", args: [--configmap=edge/settings]`)+`---
 {apiVersion: v1, kind: ConfigMap, metadata: {namespace: edge, name: settings}, data: {allow-snippet-annotations: "true", `+c.settings+`}}
 ---
-{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/`+c.annotation+`}}, spec: {ingressClassName: nginx,
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/`+c.annotation+`}},
+    spec: {ingressClassName: nginx,
   rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`), options())
 		if err != nil {
 			t.Fatal(err)
@@ -245,9 +255,11 @@ func TestSet(t *testing.T) {
 }
 
 func TestSecretsAreNeverShown(t *testing.T) {
-	text := deployment("a", `args: [/nginx-ingress-controller, --configmap=edge/settings, --maxmind-license-key=hunter2, "--maxmind-mirror hunter2",
+	text := deployment("a", `args: [/nginx-ingress-controller, --configmap=edge/settings, --maxmind-license-key=hunter2,
+	    "--maxmind-mirror hunter2",
   --apiserver-host, "https://u:hunter2@api.test", --token, hunter2, --default-ssl-certificate=edge/tls]`) + `---
-{apiVersion: v1, kind: Secret, metadata: {namespace: edge, name: tls}, type: kubernetes.io/tls, data: {tls.crt: aHVudGVyMg==, tls.key: aHVudGVyMg==}}
+{apiVersion: v1, kind: Secret, metadata: {namespace: edge, name: tls}, type: kubernetes.io/tls,
+    data: {tls.crt: aHVudGVyMg==, tls.key: aHVudGVyMg==}}
 ---
 {apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: "admin hunter2"}}
 ---
@@ -267,6 +279,7 @@ data:
   main-snippet: env TOKEN=hunter2;
   proxy-set-headers: edge/headers
 `
+	// Add one Ingress for each entry. "P/" is replaced with the annotation prefix of ingress-nginx.
 	for i, annotations := range []string{
 		`auth-type: basic, P/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`, `auth-url: "htp://u:hunter2@auth.test/ ?key=hunter2"`,
 		`configuration-snippet: 'proxy_set_header Authorization "Basic hunter2"; set_by_lua $a "hunter2";'`,
@@ -291,7 +304,8 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 	in := NewInput()
 	in.AddFile("<img src=x>.yaml", []byte(deployment("a", `args: [/nginx-ingress-controller, "--<script>\e[2J"]`)+
 		`---
-{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a}, spec: {ingressClassName: nginx, rules: [{host: "<script>"}]}}`), "default")
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a},
+    spec: {ingressClassName: nginx, rules: [{host: "<script>"}]}}`), "default")
 	r, err := Migrate(in, options())
 	if err != nil {
 		t.Fatal(err)

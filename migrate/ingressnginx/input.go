@@ -23,7 +23,8 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// ListedKinds returns the kinds whose objects are listed in a cluster. Wanted names the ConfigMaps and the remaining Secrets.
+// ListedKinds returns the Kubernetes kinds that the migration lists when it reads a cluster. ConfigMaps and non-TLS Secrets are not
+// listed: the caller fetches only those that MissingReferences returns. IfUnreadable tells the user the consequence if listing fails.
 func ListedKinds() []framework.Kind {
 	const controllers = "controllers of this kind are not found"
 	certificates := framework.SecretKind()
@@ -50,13 +51,13 @@ func allKinds() []framework.Kind {
 	return append(ListedKinds(), configMaps)
 }
 
-// KindOf returns the kind of an object that Wanted has named.
+// KindOf returns the kind of an object that MissingReferences has returned.
 func KindOf(ref Ref) framework.Kind {
 	kinds := allKinds()
 	return kinds[slices.IndexFunc(kinds, func(k framework.Kind) bool { return k.Kind == ref.Kind })]
 }
 
-// Ref names an object.
+// Ref identifies a Kubernetes object by kind, namespace and name.
 type Ref struct {
 	Kind string
 	snapshot.Key
@@ -66,18 +67,19 @@ func (r Ref) String() string { return r.Kind + " " + r.Key.String() }
 
 func (r Ref) compare(o Ref) int { return cmp.Or(r.Compare(o.Key), cmp.Compare(r.Kind, o.Kind)) }
 
-// Input collects objects. Of two with the same name, the first one counts.
+// Input collects the Kubernetes objects of an ingress-nginx installation from files and from a cluster. If two objects have the same
+// kind, namespace and name, the first one wins.
 type Input struct {
-	live    bool
+	live    bool // at least one object came from an API server
 	seen    map[Ref]bool
-	objects map[string]map[snapshot.Key]snapshot.Object
-	faults  map[Ref][]snapshot.Fault
-	// unread are the kinds that the cluster has refused to show.
+	objects map[string]map[snapshot.Key]snapshot.Object // by kind, then by name
+	faults  map[Ref][]snapshot.Fault                    // errors in the manifests of invalid objects
+	// unreadableKinds holds the kinds that could not be read from the cluster.
 	unread   map[string]bool
 	findings []Finding
-	// written has the first manifest of each object in the files.
+	// firstManifests holds the first manifest of each object in the files, to detect duplicates.
 	written map[Ref]manifests.Raw
-	// restore replaces the stand-ins of variables in the report. It may be nil.
+	// restore turns the placeholders of variables back into the variables, such as ${DOMAIN}, for the report. It may be nil.
 	restore *strings.Replacer
 
 	controllers []*controller
@@ -94,7 +96,7 @@ func NewInput() *Input {
 	}
 }
 
-// AddFile adds the objects of a single text. Those without a namespace get the given one. Mistakes become findings.
+// AddFile adds the objects of one file. namespace is the default for objects that have none. Errors become findings in the report.
 func (in *Input) AddFile(name string, content []byte, namespace string) {
 	files := &gitops.Files{Namespace: namespace}
 	files.Add(name, content)
@@ -121,7 +123,8 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	return ref, true
 }
 
-// repeats reports whether the files have had an object already. If the two differ, the first may be only a patch of the second.
+// isDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests differ, it
+// adds a finding, because the first one, which wins, may be only a patch for the second.
 func (in *Input) repeats(ref Ref, raw manifests.Raw) bool {
 	first, found := in.written[ref]
 	if !found {
@@ -133,12 +136,14 @@ func (in *Input) repeats(ref Ref, raw manifests.Raw) bool {
 	return found
 }
 
-// isRead leaves out the kinds of other products that have a familiar name, such as the Service of Knative.
+// isRelevantKind reports whether the migration reads a manifest's kind. It also compares the API group, to skip other products' kinds
+// of the same name, such as Knative's Service.
 func isRead(raw manifests.Raw) bool {
 	group, _, grouped := strings.Cut(raw.APIVersion, "/")
 	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
-			return false // only the package netpol reads it, because a Ref cannot tell Calico's NetworkPolicy from that of Kubernetes
+			// Only the package netpol reads this kind. A Ref has no API group, so it would confuse Calico's NetworkPolicy with the standard kind.
+			return false
 		}
 		return k.Kind == raw.Kind && (!grouped || group == k.Group || group == "extensions")
 	})
@@ -160,7 +165,7 @@ func (in *Input) AddLive(k framework.Kind, key snapshot.Key, content []byte) err
 		if err := json.Unmarshal(content, api); err != nil {
 			return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
 		}
-		object, _ = kind.Trim(api) // the daemon leaves an unusable one out, too
+		object, _ = kind.Trim(api) // skip an unusable object, as the daemon does
 	}
 	if err := in.add(ref, object, content); err != nil {
 		return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
@@ -174,7 +179,8 @@ func (in *Input) AddUnreadable(k framework.Kind, finding Finding) {
 	in.findings = append(in.findings, finding)
 }
 
-// add keeps the daemon's view of an object, which may be nil, and what only the migration needs of it.
+// add stores object, the trimmed form that the headgate daemon works with, unless it is nil. It also decodes from the full JSON in
+// content the details that only the migration needs.
 func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 	in.seen[ref] = true
 	if object != nil {
@@ -184,7 +190,8 @@ func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 		in.objects[ref.Kind][ref.Key] = object
 	}
 	switch ref.Kind {
-	case "Ingress": // a default class does not apply to one that was exported from a cluster
+	case "Ingress":
+		// Keep the UID. It shows that the Ingress already exists in a cluster, so it will not be assigned the default IngressClass.
 		return decode(ref, content, func(o *metav1.PartialObjectMetadata) {
 			if object != nil {
 				object.Metadata().UID = string(o.UID)
@@ -204,6 +211,7 @@ func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 	return nil
 }
 
+// decode unmarshals content into a new T, gives it the namespace of ref, and passes it to store.
 func decode[T any, P interface {
 	*T
 	SetNamespace(string)
@@ -225,8 +233,8 @@ func (in *Input) snapshot() *snapshot.Snapshot {
 	return s
 }
 
-// Wanted lists the Secrets and ConfigMaps that the controller and its Ingresses name, and that the input lacks. ConfigMaps may name
-// further ones, so ask again after adding them.
+// MissingReferences lists the objects, such as Secrets and ConfigMaps, that the controllers or their Ingresses reference but that the
+// input lacks. A ConfigMap may reference further ConfigMaps, so call it again after adding the results.
 func (in *Input) Wanted(o Options) ([]Ref, error) {
 	controllers, err := in.choose(o.Controller)
 	if err != nil {
@@ -264,7 +272,8 @@ func (in *Input) wantedBy(old *controller) []Ref {
 	return slices.SortedFunc(maps.Keys(wanted), Ref.compare)
 }
 
-// lacks completes a sentence on an object that the input does not have.
+// describeMissing returns the end of a sentence about a missing object. It claims that the object does not exist only if its kind
+// could be read from a cluster.
 func (in *Input) lacks(r Ref) string {
 	if in.live && !in.unread[r.Kind] {
 		return "does not exist"

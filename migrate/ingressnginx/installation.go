@@ -10,8 +10,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// installation describes the controller as the other products' installations are described. It has neither checks nor issuers to move:
-// headgate reads the controller's ConfigMap and serves its class, so both also apply to the Ingresses that are added later.
+// installation describes the ingress-nginx controller in the form that the migrations from all products share. Its main result is
+// whether the controller is reachable from outside the cluster.
+//
+// It lists no global access checks or certificate issuers, because they need no conversion. headgate reads the controller's ConfigMap
+// and serves its ingress class, so they keep applying, even to Ingresses that are added later.
 func (m *migration) installation() *framework.Installation {
 	var services []*framework.Object
 	for _, key := range slices.SortedFunc(maps.Keys(m.in.services), snapshot.Key.Compare) {
@@ -27,7 +30,9 @@ func (m *migration) installation() *framework.Installation {
 	}
 }
 
-// keepPrivate refuses all clients if the controller is not public today, until a person says who may reach the edge hosts.
+// keepPrivate prevents the migration from publishing a private controller's routes on the edge hosts, the machines that run headgate.
+// If the controller is reachable only inside the cluster or a Tailscale network, the generated configuration rejects all clients until
+// the user decides who may connect. A load balancer that might be internal only causes a warning.
 func (m *migration) keepPrivate() {
 	const key = "block.cidrs"
 	switch in := m.installation(); in.Exposure {
@@ -46,7 +51,9 @@ func (m *migration) keepPrivate() {
 	}
 }
 
-// closeClass is for one of several controllers, where block.cidrs would also refuse the clients of the public classes.
+// blockClass rejects all requests to a private controller's ingress class when several controllers are migrated together. The global
+// key block.cidrs would block the public classes too. Instead, the class references an EdgePolicy that does not exist yet, so it fails
+// closed until the user creates that policy.
 func (m *migration) closeClass() {
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-private"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})

@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// controllerBehindService is the template of an ingress-nginx installation. Tests replace SERVICE with fields of the Service's spec,
+// and HOSTPORT with an optional hostPort field.
 const controllerBehindService = `
 apiVersion: apps/v1
 kind: Deployment
@@ -20,6 +22,8 @@ metadata: {name: controller}
 spec: {selector: {app: controller}, ports: [{port: 80}], SERVICE}
 `
 
+// Migrating a controller that is reachable only inside the cluster or a Tailscale network (tailnet) must not make it public. The
+// generated configuration blocks all clients, and the report says so, unless the user clears block.cidrs with --set.
 func TestAPrivateControllerStaysClosed(t *testing.T) {
 	for _, c := range []struct {
 		name, service, hostPort string
@@ -50,6 +54,8 @@ func TestAPrivateControllerStaysClosed(t *testing.T) {
 	}
 }
 
+// When a private and a public controller are migrated together, each becomes an ingress class. The private class must be blocked by
+// its own policy, "<class>-private". Blocking all networks (::/0) would also affect the public class.
 func TestOnlyThePrivateOneOfTwoClassesIsClosed(t *testing.T) {
 	in := NewInput()
 	for class, service := range map[string]string{"internal": "type: ClusterIP", "external": "type: LoadBalancer"} {

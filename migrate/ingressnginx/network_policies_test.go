@@ -18,6 +18,7 @@ kind: Service
 metadata: {namespace: shop, name: web}
 spec: {selector: {app: web}, ports: [{name: tcp, port: 80}, {name: udp, port: 80, protocol: UDP}]}
 `
+	// webPortConfigMap exposes the Service on port 5000, in the format of ingress-nginx's tcp-services and udp-services.
 	portMapOfWeb = `---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: ports}, data: {"5000": "shop/web:80"}}
 `
@@ -34,6 +35,8 @@ spec: {selector: {app: web}, ports: [{name: tcp, port: 80}, {name: udp, port: 80
 `
 )
 
+// headgate runs on edge hosts outside the cluster, so a network policy may block its connections to the backend pods. The migration
+// report must warn about such policies, and name each policy that it cannot evaluate ("not judged").
 func TestNetworkPoliciesAreReported(t *testing.T) {
 	const blocked = "the pods of Service shop/web admit no edge host"
 	for _, c := range []struct{ name, flag, objects, want string }{
@@ -43,6 +46,7 @@ func TestNetworkPoliciesAreReported(t *testing.T) {
 		{name: "UDP port", flag: ", --udp-services-configmap=edge/ports", objects: portMapOfWeb + serviceOfWeb + allowTCP, want: blocked},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			// Fill in the manifest template of the controller: a LoadBalancer Service, no host port, and the extra flag.
 			fill := strings.NewReplacer("SERVICE", "type: LoadBalancer", " HOSTPORT", "", program, program+c.flag)
 			in := NewInput()
 			in.AddFile("all.yaml", []byte(fill.Replace(controllerBehindService)+c.objects), "edge")
@@ -51,6 +55,7 @@ func TestNetworkPoliciesAreReported(t *testing.T) {
 				t.Fatal(err)
 			}
 			text := string(r.Page().Text())
+			// Collapse white space, because the report wraps its lines.
 			if !strings.Contains(strings.Join(strings.Fields(text), " "), c.want) {
 				t.Errorf("the report lacks %q:\n%s", c.want, text)
 			}

@@ -7,26 +7,26 @@ import (
 	"headgate/migrate/report"
 )
 
-// These parts are the same in the reports on all products.
+// The report on an ingress-nginx migration shares these types with the reports on other gateways.
 type (
-	// Level says how much a finding matters.
+	// Level is the severity of a finding.
 	Level = report.Level
-	// Finding is one thing to know before the move.
+	// Finding is a difference or problem that the user should know about before migrating.
 	Finding = report.Finding
-	// Ingress is the verdict on one Ingress.
+	// Ingress says whether headgate will serve one Ingress as ingress-nginx does, and lists the findings about it.
 	Ingress = report.Route
-	// Step is one step of the plan, or of the way back.
+	// Step is one step of the migration plan or of its rollback.
 	Step = report.Step
 )
 
-// The levels of this report.
+// The levels compare headgate's behaviour with the behaviour of ingress-nginx.
 const (
-	Alike     = report.Alike
-	Different = report.Different
-	NotServed = report.NotServed
+	Alike     = report.Alike     // nothing changes that needs the user's action
+	Different = report.Different // the behaviour changes, and the user should review it
+	NotServed = report.NotServed // requests will not be served until the user acts
 )
 
-// Page returns the report as people read it.
+// Page converts the report into the form that is rendered as text or HTML.
 func (r *Report) Page() *report.Page {
 	s := r.Summary
 	noun := "Ingresses"

@@ -17,7 +17,8 @@ import (
 
 type object = map[string]any
 
-// step adds to the plan. The way back has the steps that undo the others, in reverse order.
+// addStep appends a step to the migration plan. Unless rollback is empty, it is prepended to the rollback plan (WayBack), which undoes
+// the steps in reverse order.
 func (m *migration) step(forth, back Step) {
 	m.report.Plan = append(m.report.Plan, forth)
 	if back.Text != "" {
@@ -25,11 +26,12 @@ func (m *migration) step(forth, back Step) {
 	}
 }
 
+// buildPlan writes the instructions, with shell commands, by which the user moves traffic from ingress-nginx to headgate.
 func (m *migration) plan() {
 	m.planManualChanges()
 	m.planSideBySide(m.compareCommand())
-	// The status is handed over before the Service loses its address: ingress-nginx would write an empty status then, and external-dns
-	// would delete the records.
+	// headgate must take over writing the Ingress status before the Service loses its address. Otherwise ingress-nginx would write an
+	// empty status, and external-dns would delete the DNS records.
 	if m.old.on("update-status") {
 		m.step(m.statusSteps())
 	}
@@ -43,6 +45,7 @@ func (m *migration) planManualChanges() {
 	}
 }
 
+// planSideBySide adds the steps that start headgate next to ingress-nginx and compare the responses of both.
 func (m *migration) planSideBySide(comparisons ...string) {
 	m.step(Step{Text: "Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).", Lines: []string{
 		"kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", m.name, "--duration=8760h"),
@@ -76,7 +79,7 @@ func (m *migration) compareCommand() string {
 	return "headgate compare --old " + shell.Word(m.oldAddress()) + " --new " + shell.Word(m.withPorts(m.newAddress()))
 }
 
-// newAddress is a VIP that ingress-nginx does not have.
+// newAddress returns a virtual IP (VIP) of headgate that ingress-nginx does not use, or a placeholder if there is none.
 func (m *migration) newAddress() string {
 	for _, vip := range m.vips() {
 		if !slices.Contains(m.front.addresses, vip) {
@@ -86,6 +89,7 @@ func (m *migration) newAddress() string {
 	return "EDGE-ADDRESS"
 }
 
+// oldAddress returns the address and ports of ingress-nginx for `headgate compare`. Unknown parts become upper-case placeholders.
 func (m *migration) oldAddress() string {
 	if s := m.front.service; s != nil && s.Spec.Type == corev1.ServiceTypeNodePort && len(s.Spec.ExternalIPs) == 0 {
 		ports := map[string]string{"http": "HTTP-NODEPORT", "https": "HTTPS-NODEPORT"}
@@ -104,9 +108,10 @@ func (m *migration) oldAddress() string {
 	}
 	http, _ := m.outerPorts(corev1.ProtocolTCP, m.old.flag("http-port"))
 	https, _ := m.outerPorts(corev1.ProtocolTCP, m.old.flag("https-port"))
-	return joinPorts(address, append(http, "80")[0], append(https, "443")[0])
+	return joinPorts(address, append(http, "80")[0], append(https, "443")[0]) // the first port of each list, or the default
 }
 
+// withListenerPorts appends headgate's HTTP and HTTPS ports to an address.
 func (m *migration) withPorts(address string) string {
 	first := func(listeners []netip.AddrPort, usual string) string {
 		if len(listeners) == 0 {
@@ -117,7 +122,7 @@ func (m *migration) withPorts(address string) string {
 	return joinPorts(address, first(m.file.Listeners.HTTP, "80"), first(m.file.Listeners.HTTPS, "443"))
 }
 
-// joinPorts writes an address as headgate compare reads it.
+// joinPorts formats an address for `headgate compare`, such as 192.0.2.1:8080,8443. It omits the ports if they are 80 and 443.
 func joinPorts(address, http, https string) string {
 	if http == "80" && https == "443" {
 		return address
@@ -128,7 +133,7 @@ func joinPorts(address, http, https string) string {
 	return address + ":" + http + "," + https
 }
 
-// planClients moves the clients, either by DNS or by taking over the address of the Service.
+// planClients adds the steps that move the clients to headgate, by changing DNS or by taking over the address of the controller's Service.
 func (m *migration) planClients() {
 	addresses := strings.Join(m.front.addresses, ", ")
 	text := "Take " + addresses + " from the Service. headgate answers for it as soon as nobody else does; open connections end."
@@ -151,7 +156,7 @@ func (m *migration) planClients() {
 		Step{Text: "If headgate has " + addresses + ": remove it from vip.addresses, restart headgate-vip on each host, and return it to the Service.", Lines: patch(restore)})
 }
 
-// addressPatches returns the changes of spec that take the outer addresses of a Service away, and those that bring them back.
+// addressPatches returns two merge patches for a Service's spec: release removes its external addresses, and restore brings them back.
 func addressPatches(s *corev1.Service) (take, restore object) {
 	take = object{"type": corev1.ServiceTypeClusterIP}
 	restore = object{"type": s.Spec.Type}
@@ -167,7 +172,7 @@ func addressPatches(s *corev1.Service) (take, restore object) {
 	move("loadBalancerSourceRanges", s.Spec.LoadBalancerSourceRanges)
 	move("allocateLoadBalancerNodePorts", s.Spec.AllocateLoadBalancerNodePorts)
 	if status := s.Status.LoadBalancer.Ingress; s.Spec.LoadBalancerIP == "" && pinnedAddresses(s) == "" && len(status) == 1 {
-		restore["loadBalancerIP"] = status[0].IP // or else it may get another one
+		restore["loadBalancerIP"] = status[0].IP // otherwise the Service might get a different address
 	}
 	if s.Spec.Type == "" {
 		restore["type"] = corev1.ServiceTypeClusterIP
@@ -175,7 +180,7 @@ func addressPatches(s *corev1.Service) (take, restore object) {
 	return take, restore
 }
 
-// addressKey names the key that has the addresses for the controller's clients.
+// addressKey names the setting that holds the addresses which headgate publishes to clients, for use in the text of a step.
 func (m *migration) addressKey() string {
 	if m.class != nil {
 		return "the addresses of the class"
@@ -183,17 +188,19 @@ func (m *migration) addressKey() string {
 	return "publish.addresses"
 }
 
+// statusSteps returns the step that lets headgate write the Ingress status instead of ingress-nginx, and its rollback.
 func (m *migration) statusSteps() (forth, back Step) {
 	const both = "With external-dns, this step moves the DNS names."
 	forth = Step{Text: "Hand the status of the Ingresses over. Give ingress-nginx --update-status=false, which restarts its pods. " +
 		"Then set status.enabled to true and " + m.addressKey() + " to what clients will use, and restart headgate on each host. " + both}
 	back = Step{Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + both}
+	// A patch can append the flag only if the container has plain arguments, and not a shell script that starts the controller.
 	if args := m.old.container().Args; len(args) > 0 && len(commandLine(*m.old.container())) == len(args)+len(m.old.container().Command) {
 		add := func(arg string) []string {
 			path := fmt.Sprintf("/spec/template/spec/containers/%d/args/-", m.old.index)
 			return []string{m.patchWorkload("json", []any{object{"op": "add", "path": path, "value": arg}})}
 		}
-		forth.Lines, back.Lines = add("--update-status=false"), add("--update-status=true") // the last one counts
+		forth.Lines, back.Lines = add("--update-status=false"), add("--update-status=true") // the last flag wins
 	}
 	return forth, back
 }
@@ -202,6 +209,7 @@ func (m *migration) patchWorkload(how string, patch any) string {
 	return report.Kubectl(m.old.Namespace, "patch", strings.ToLower(m.old.kind), m.old.Name, "--type", how, "-p", report.Compact(patch))
 }
 
+// planRemoval adds the steps that stop and finally delete ingress-nginx.
 func (m *migration) planRemoval() {
 	stop := Step{Text: "When ingress-nginx gets no more requests, also none from pods through its Service, stop it."}
 	start := Step{Text: "Start ingress-nginx, and wait until its pods are ready."}
@@ -211,6 +219,7 @@ func (m *migration) planRemoval() {
 		}
 		stop.Lines, start.Lines = []string{scale(0)}, []string{scale(m.old.replicas)}
 	} else {
+		// A DaemonSet cannot be scaled to zero, so stop it with a node selector that matches no node.
 		onNodes := func(value any) string {
 			return m.patchWorkload("merge", object{"spec": object{"template": object{"spec": object{"nodeSelector": object{"headgate.io/stopped": value}}}}})
 		}
@@ -230,7 +239,8 @@ func (m *migration) planRemoval() {
 	}
 }
 
-// webhookPatches set the failurePolicy of the controller's webhooks that refuse requests while it is down.
+// webhookPatches returns the kubectl commands that set the failurePolicy of the controller's admission webhooks. It covers only the
+// webhooks that currently reject changes while the controller is down.
 func (m *migration) webhookPatches(policy admissionregistrationv1.FailurePolicyType) []string {
 	var lines []string
 	for _, configuration := range m.in.webhooks {
@@ -248,6 +258,7 @@ func (m *migration) webhookPatches(policy admissionregistrationv1.FailurePolicyT
 	return lines
 }
 
+// objectsToKeep lists the objects of the ingress-nginx installation that headgate still reads after the migration.
 func (m *migration) stillRead() []string {
 	var all []string
 	for _, class := range m.all.IngressClasses {

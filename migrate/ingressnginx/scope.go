@@ -12,13 +12,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// What ingress-nginx answers to by default, and what takeOverIngressNginx stands for.
+// These are ingress-nginx's defaults for --ingress-class and --controller-class. The key takeOverIngressNginx in headgate.yaml makes
+// headgate serve both names.
 const (
 	defaultClass      = "nginx"
 	defaultController = "k8s.io/ingress-nginx"
 )
 
-// served reports whether the controller takes an Ingress for its own.
+// controllerServes reports whether the ingress-nginx controller that is being migrated serves an Ingress today.
 func (m *migration) served(ing *snapshot.Ingress) bool {
 	if !m.watches(ing.Namespace) {
 		return false
@@ -30,7 +31,7 @@ func (m *migration) served(ing *snapshot.Ingress) bool {
 	if class, annotated := ing.Annotations[annotations.IngressClass]; annotated {
 		return class == m.old.class()
 	}
-	// The API server writes the default class into a manifest that names none.
+	// An Ingress without a UID has not been applied to a cluster yet. When it is, the API server will assign it the default class.
 	return m.old.on("watch-ingress-without-class") ||
 		ing.UID == "" && slices.ContainsFunc(m.all.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && m.owns(c) })
 }
@@ -52,7 +53,7 @@ func (m *migration) watches(namespace string) bool {
 	return err == nil && exists && selector.Matches(labels.Set(found.Labels))
 }
 
-// assumeClass adds the IngressClass of the controller to manifests that lack it.
+// assumeClass adds the controller's IngressClass to the known objects if the input consists of files that lack it.
 func (m *migration) assumeClass() {
 	ref := Ref{"IngressClass", snapshot.Key{Name: m.old.class()}}
 	if m.in.live || m.in.seen[ref] || slices.ContainsFunc(m.all.IngressClasses, m.owns) {
@@ -63,7 +64,8 @@ func (m *migration) assumeClass() {
 	m.say(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
 }
 
-// setClasses makes headgate answer to the names of the controller.
+// setClassNames configures headgate to serve the same ingress class and controller names as ingress-nginx. Each configuration key is
+// recorded with its origin, a text that tells the user where the value comes from.
 func (m *migration) setClasses() {
 	names := []string{m.old.flag("controller-class")}
 	origin := "--controller-class"
@@ -88,7 +90,8 @@ func (m *migration) setClasses() {
 	}
 }
 
-// setNamespaces never leaves the list empty for a controller that is limited, because an empty one means all.
+// setNamespaces limits headgate to the namespaces that the controller watches. If the controller is limited but its namespaces cannot
+// be determined, it uses the controller's own namespace, because an empty list would mean all namespaces.
 func (m *migration) setNamespaces() {
 	const selector = "--watch-namespace-selector"
 	switch only := m.old.flag("watch-namespace"); {
@@ -114,7 +117,7 @@ func (m *migration) setNamespaces() {
 	}
 }
 
-// knowsSettings reports whether the input has the controller's ConfigMap, or the controller has none.
+// knowsSettings reports whether the controller's settings are known: either its ConfigMap is in the input, or it uses no ConfigMap.
 func (m *migration) knowsSettings() bool {
 	name, named := config.ParseKey(m.old.flag("configmap"))
 	return !named || m.in.seen[Ref{"ConfigMap", name}]
@@ -129,7 +132,7 @@ func (m *migration) setting(key string) string {
 	return ""
 }
 
-// annotation returns the value of one of the controller's annotations.
+// annotation returns the value of an ingress-nginx annotation on an Ingress. name has no prefix, for example "auth-url".
 func (m *migration) annotation(ing *snapshot.Ingress, name string) string {
 	return strings.TrimSpace(ing.Annotations[m.prefixed(name)])
 }
@@ -138,7 +141,8 @@ func (m *migration) prefixed(name string) string {
 	return m.old.flag("annotations-prefix") + "/" + name
 }
 
-// reference is an object that an Ingress names. annotation is "" if its spec does.
+// reference is an object that an Ingress refers to. annotation names the annotation that holds the reference, and is empty if the
+// reference is in the spec.
 type reference struct {
 	Ref
 	annotation string

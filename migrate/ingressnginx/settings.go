@@ -10,7 +10,7 @@ import (
 	"headgate/migrate/settings"
 )
 
-// configure decides on the keys of headgate.yaml.
+// configure generates the settings of headgate.yaml from the ingress-nginx controller and the user's --set options.
 func (m *migration) configure() error {
 	m.deriveKeys()
 	if err := m.override(); err != nil {
@@ -21,7 +21,8 @@ func (m *migration) configure() error {
 	return nil
 }
 
-// deriveKeys writes the keys that follow from the controller. For one of several, some of them go into its class instead.
+// deriveKeys sets the configuration keys that follow from the controller's flags, ConfigMap and Service. If several controllers are
+// migrated together, some settings go into this controller's entry of ingressClasses (m.class) instead.
 func (m *migration) deriveKeys() {
 	m.derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	m.setNamespaces()
@@ -30,7 +31,7 @@ func (m *migration) deriveKeys() {
 	} else {
 		m.setClasses()
 	}
-	for _, pair := range [][2]string{
+	for _, mapping := range []struct{ flag, key string }{
 		{"annotations-prefix", "annotationsPrefix"},
 		{"configmap", "compat.ingressNginx.configMap"},
 		{"tcp-services-configmap", "compat.ingressNginx.tcpServices"},
@@ -38,9 +39,9 @@ func (m *migration) deriveKeys() {
 		{"default-ssl-certificate", "defaultCertificate"},
 		{"default-backend-service", "errorBackend"},
 	} {
-		isInClass := m.class != nil && (strings.HasPrefix(pair[1], "compat.") || pair[1] == "defaultCertificate")
-		if value := m.old.flags[pair[0]]; value != "" && !isInClass {
-			m.derive(pair[1], "--"+pair[0], value)
+		isInClass := m.class != nil && (strings.HasPrefix(mapping.key, "compat.") || mapping.key == "defaultCertificate")
+		if value := m.old.flags[mapping.flag]; value != "" && !isInClass {
+			m.derive(mapping.key, "--"+mapping.flag, value)
 		}
 	}
 	m.derive("compat.ingressNginx.sameEndpoints", "session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
@@ -52,7 +53,8 @@ func (m *migration) deriveKeys() {
 	m.setStatus()
 }
 
-// derive writes a key. If headgate would refuse the value, it reports that instead, without the value.
+// setKey sets a key of headgate.yaml. origin tells the user where the value comes from. If the value is invalid for headgate, setKey
+// returns false and adds a finding, which does not show the value.
 func (m *migration) derive(key, origin string, texts ...string) bool {
 	if !m.file.Derive(key, origin, texts...) {
 		why := "its value is not valid for headgate"
@@ -65,9 +67,9 @@ func (m *migration) derive(key, origin string, texts ...string) bool {
 	return true
 }
 
-// setByConfigMap writes the keys for which the ConfigMap alone would give the wrong result.
+// overrideConfigMap sets the keys for which headgate would behave wrongly if it simply followed the ingress-nginx ConfigMap.
 func (m *migration) setByConfigMap() {
-	const snippetsOffSince = 9
+	const snippetsOffSince = 9 // ingress-nginx 1.9 turned snippets off by default
 	if m.knowsSettings() && m.setting("allow-snippet-annotations") == "" && m.old.atLeast(snippetsOffSince) {
 		m.derive("snippets", "ingress-nginx "+m.old.version+" runs no snippets of Ingresses without allow-snippet-annotations", string(config.IgnoreSnippets))
 	}
@@ -76,7 +78,7 @@ func (m *migration) setByConfigMap() {
 	}
 }
 
-// setSharedConfigMaps lists the ConfigMaps that ingress-nginx reads across namespaces.
+// setSharedConfigMaps allows headgate to read the ConfigMaps that ingress-nginx reads across namespaces today.
 func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
 	for _, key := range []string{"add-headers", "proxy-set-headers"} {
@@ -99,7 +101,7 @@ func (m *migration) setSharedConfigMaps() {
 	}
 }
 
-// crossesNamespaces follows allow-cross-namespace-resources, which was on by default before version 1.12.
+// allowsCrossNamespace returns the controller's setting allow-cross-namespace-resources, which was on by default before version 1.12.
 func (m *migration) crossesNamespaces() bool {
 	const offSince = 12
 	if value := m.setting("allow-cross-namespace-resources"); value != "" {
@@ -110,7 +112,8 @@ func (m *migration) crossesNamespaces() bool {
 
 func unique(texts []string) []string { return slices.Compact(slices.Sorted(slices.Values(texts))) }
 
-// setStatus gives the edge hosts of each controller a Lease and a ServiceAccount of their own.
+// setStatus turns headgate's updates of the Ingress status off at first. If only one of several controllers is migrated, it also makes
+// the names of the Lease and the ServiceAccount unique, so that separate migrations do not share them.
 func (m *migration) setStatus() {
 	origin := "ingress-nginx writes the status of the Ingresses; the plan says when to turn this on"
 	if !m.old.on("update-status") {
@@ -128,7 +131,8 @@ func (m *migration) setStatus() {
 	m.derive("status.leaseName", "the cluster has several controllers, and the edge hosts of each need their own Lease", m.file.Status.LeaseName+suffix)
 }
 
-// setPublished does not take the address of the Service, which ends with ingress-nginx unless it becomes a VIP.
+// setPublishAddresses chooses the addresses that headgate writes into the Ingress status. It does not use the address of the
+// controller's Service, which disappears with ingress-nginx unless the user makes it a VIP.
 func (m *migration) setPublished() {
 	if len(m.file.Publish.Addresses) > 0 {
 		return
@@ -140,6 +144,7 @@ func (m *migration) setPublished() {
 	}
 }
 
+// vips returns the virtual IP addresses (VIPs) on which headgate will serve this controller's Ingresses.
 func (m *migration) vips() []string {
 	var all []string
 	if m.class != nil {
@@ -160,7 +165,7 @@ func (m *migration) askFor(key string, level report.Level, subject, message stri
 	m.report.Findings = append(m.report.Findings, Finding{Level: level, Subject: subject, Message: message, Setting: key})
 }
 
-// override applies Options.Set, and withdraws the findings that have asked for its keys.
+// applyOverrides applies the user's --set options, and removes the findings that asked the user to set these keys.
 func (m *migration) override() error {
 	for _, pair := range m.Set {
 		key, _, _ := strings.Cut(pair, "=")

@@ -16,7 +16,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// judge builds what the daemon would serve with the written configuration, and gives each Ingress its verdict.
+// evaluateIngresses computes the routes that headgate would serve with the generated configuration. It then gives each Ingress a
+// verdict in the report, relative to ingress-nginx: Alike, Different or NotServed.
 func (m *migration) judge() {
 	result := m.build()
 	problems := map[Ref][]problem.Problem{}
@@ -54,7 +55,7 @@ func (m *migration) judge() {
 	m.report.Summary.Others = len(m.all.Ingresses) - len(listed)
 }
 
-// takes reports whether headgate would serve an Ingress in the place of this controller.
+// headgateServes reports whether headgate would serve an Ingress as the replacement for this controller.
 func (m *migration) takes(key snapshot.Key) bool {
 	if m.class != nil {
 		return m.built.ListedClasses[key] == m.class.Name
@@ -70,7 +71,7 @@ func (m *migration) defaultCertificate() string {
 	return m.file.DefaultCertificate
 }
 
-// configMaps are those of this controller that headgate.yaml names.
+// configMaps returns this controller's ConfigMaps that headgate.yaml references.
 func (m *migration) configMaps() []snapshot.Key {
 	if m.class != nil {
 		return config.Config{IngressClasses: []config.IngressClass{*m.class}}.ConfigMaps()
@@ -78,8 +79,9 @@ func (m *migration) configMaps() []snapshot.Key {
 	return m.file.ConfigMaps()
 }
 
-// build assumes that the edge hosts have ModSecurity, which the plan installs, and that regular expressions are valid: ingress-nginx
-// runs them with the same library.
+// buildRoutes computes routes and problems with the same code as the headgate daemon, and sets m.effective. It assumes that
+// ModSecurity is available, because the migration plan installs it. It also assumes that all regular expressions are valid, because
+// ingress-nginx compiles them with the same library.
 func (m *migration) build() *compose.Result {
 	s := *m.all
 	if namespaces := m.file.Namespaces; len(namespaces) > 0 {
@@ -100,7 +102,7 @@ func (m *migration) build() *compose.Result {
 	if len(result.UnknownRegexes) > 0 {
 		valid := map[string]string{}
 		for _, pattern := range result.UnknownRegexes {
-			valid[pattern] = ""
+			valid[pattern] = "" // no error message
 		}
 		builder.LearnRegexes(valid)
 		result = builder.Build(&s, m.Now)
@@ -113,12 +115,13 @@ func (m *migration) addVerdict(ing Ingress, findings []Finding) {
 	m.report.Ingresses = append(m.report.Ingresses, ing)
 }
 
-// fromProblems covers the Ingress and the objects that it names.
+// problemFindings converts the problems of an Ingress, and of the objects that it references, into findings for the report.
 func (m *migration) fromProblems(ing *snapshot.Ingress, problems map[Ref][]problem.Problem) []Finding {
 	var findings []Finding
 	references := m.references(ing)
 	for _, p := range problems[Ref{"Ingress", ing.Key}] {
 		f := m.finding(p)
+		// If the problem concerns a Secret in another namespace, suggest the commands that copy the Secret.
 		at := slices.IndexFunc(references, func(r reference) bool {
 			return r.Kind == "Secret" && r.Namespace != ing.Namespace && p.Field == annotations.Field(m.prefixed(r.annotation))
 		})
@@ -129,7 +132,7 @@ func (m *migration) fromProblems(ing *snapshot.Ingress, problems map[Ref][]probl
 	}
 	for _, r := range references {
 		for _, p := range problems[r.Ref] {
-			if r.Kind != "ConfigMap" { // those are about the controller's own
+			if r.Kind != "ConfigMap" { // problems of ConfigMaps concern the controller's settings; see reviewSettings
 				f := m.finding(p)
 				f.Subject = r.String()
 				findings = append(findings, f)
@@ -139,7 +142,8 @@ func (m *migration) fromProblems(ing *snapshot.Ingress, problems map[Ref][]probl
 	return findings
 }
 
-// copySecret writes the full name, which auth-tls-secret of ingress-nginx needs.
+// copySecretCommands returns the commands that copy a Secret into the namespace of an Ingress and point the annotation at the copy.
+// The annotation gets the form namespace/name, which ingress-nginx requires for auth-tls-secret.
 func (m *migration) copySecret(ing *snapshot.Ingress, r reference) []string {
 	return []string{
 		report.Kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " + report.Kubectl(ing.Namespace, "create", "-f", "-"),
@@ -147,7 +151,8 @@ func (m *migration) copySecret(ing *snapshot.Ingress, r reference) []string {
 	}
 }
 
-// finding rates a problem by whether ingress-nginx has it, too.
+// problemToFinding converts a problem into a finding. A problem that also exists under ingress-nginx, such as an expired certificate,
+// gets the level Alike, because the migration changes nothing about it.
 func (m *migration) finding(p problem.Problem) Finding {
 	f := Finding{Level: NotServed, Message: problem.Text(p.Field, p.Message)}
 	if p.Warning {
@@ -167,7 +172,7 @@ func (m *migration) finding(p problem.Problem) Finding {
 		}
 	default:
 	}
-	if f.Level != Alike && p.Object.Origin == "" {
+	if f.Level != Alike && p.Object.Origin == "" { // the object comes from a cluster, not from a file
 		f.Lines = []string{report.Kubectl(p.Object.Namespace, "edit", strings.ToLower(p.Object.Kind), p.Object.Name)}
 	}
 	return f
@@ -181,7 +186,7 @@ func (m *migration) missing(ref Ref) Finding {
 	return Finding{Level: Alike, Message: ref.String() + " " + m.in.lacks(ref) + consequence}
 }
 
-// faultFindings lists the objects with a mistake, except for Ingresses.
+// faultFindings returns a finding for each error in a manifest, except for Ingresses, which get a verdict instead.
 func (in *Input) faultFindings() []Finding {
 	var findings []Finding
 	for _, ref := range slices.SortedFunc(maps.Keys(in.faults), Ref.compare) {
@@ -194,6 +199,7 @@ func (in *Input) faultFindings() []Finding {
 	return findings
 }
 
+// reportFaults adds the invalid manifests to the report. An invalid Ingress gets the verdict NotServed.
 func (m *migration) reportFaults() {
 	m.report.Findings = append(m.report.Findings, m.in.faultFindings()...)
 	for ref, faults := range m.in.faults {
@@ -208,11 +214,11 @@ func (m *migration) reportFaults() {
 	}
 }
 
-// missedKeys have no effect in headgate, and clients or administrators may notice.
+// noticeableIgnoredKeys lists the ConfigMap keys that headgate ignores and whose loss clients or administrators may notice.
 const missedKeys = `main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist limit-conn-zone-variable
 	forwarded-host-header bind-address use-geoip2 enable-ocsp enable-syslog`
 
-// reviewSettings reports on the ConfigMaps and the Secret that the flags name.
+// reviewSettings reports the problems of the ConfigMaps and the default certificate that the controller's flags reference.
 func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 	for _, key := range m.configMaps() {
 		ref := Ref{"ConfigMap", key}
@@ -226,7 +232,7 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 			missed := slices.Contains(strings.Fields(missedKeys), name) && m.setting(name) != "false"
 			switch {
 			case p.Reason == problem.OverriddenSetting:
-				continue // headgate.yaml says why
+				continue // the generated headgate.yaml already explains the override
 			case p.Reason == problem.UnusedSetting && !missed:
 				f.Level = Alike
 				f.Lines = nil
@@ -253,10 +259,11 @@ func (m *migration) reportMissing(ref Ref) {
 	m.say(Different, ref.String(), "it is not in the input; headgate will read it, but this report lacks its settings, such as global authentication or ports; add it")
 }
 
-// reviewDefaultBackend covers the second job of --default-backend-service, which errorBackend does not have.
+// reviewDefaultBackend reports the changes for --default-backend-service. In ingress-nginx, that Service serves both the error pages
+// and the requests that match no rule. headgate's errorBackend serves only the error pages.
 func (m *migration) reviewDefaultBackend(listed []*snapshot.Ingress) {
 	const flag = "--default-backend-service"
-	key, named := config.ParseKey(m.old.flag(flag[2:]))
+	key, named := config.ParseKey(m.old.flag(strings.TrimPrefix(flag, "--")))
 	switch {
 	case !named:
 	case len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, key.Namespace):
