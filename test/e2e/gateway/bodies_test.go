@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// open sends the beginning of a request to a port, and leaves the connection open.
+// sendRaw writes text, which may be an incomplete request, to a port of the Gateway. It leaves the connection open.
 func (s *site) open(port, text string) (net.Conn, *bufio.Reader) {
 	s.t.Helper()
 	conn, err := net.Dial("tcp", net.JoinHostPort(s.address, port))
@@ -29,19 +29,23 @@ func (s *site) open(port, text string) (net.Conn, *bufio.Reader) {
 func (s *site) readsStatus(from *bufio.Reader, want int) {
 	s.t.Helper()
 	res, err := http.ReadResponse(from, nil)
-	if product.Must(s.t, err); res.StatusCode != want {
+	product.Must(s.t, err)
+	if res.StatusCode != want {
 		s.t.Fatalf("got %s, want %d", res.Status, want)
 	}
 }
 
+// The gateway streams a request body to the backend, unless the rule needs the whole body: to retry the request, to mirror it, or to
+// forward it to an authentication server.
 func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.gateway()
 	s.echoes("other")
+	// The backend responds with "<Content-Length> <bytes received>". With the query "early", it responds after the first byte instead.
 	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery == "early" {
-			w.Header().Set("Connection", "close") // or the server would read the body first
+			w.Header().Set("Connection", "close") // otherwise Go's server would read the whole body before responding
 			_, _ = r.Body.Read(make([]byte, 1))
 			w.WriteHeader(http.StatusUnauthorized)
 			return
@@ -55,7 +59,8 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 		with("/retry", "retry: {attempts: 1}"), filtered("/mirror", mirrorTo("other")), filtered("/body", fmt.Sprintf(auth, ", forwardBody: {maxSize: 60000}"))))
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
-	// A chunked body gets a Content-Length if nginx has all of it. The large one does not fit into the memory for one that is streamed.
+	// The client uploads in chunks, so the backend only gets a Content-Length if nginx has buffered the whole body. The large body
+	// exceeds the memory buffer for streaming, so nginx cannot read it in one piece by chance.
 	const large, unknown = 300_000, -1
 	for path, length := range map[string]int{"/plain": unknown, "/auth": unknown, "/timeouts": unknown, "/retry": large, "/mirror": large, "/body": 50_000} {
 		size := length
@@ -66,11 +71,12 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 		got := s.expect(httpclient.Request{Method: http.MethodPut, URL: "http://a.test" + path, Body: strings.Repeat("x", size),
 			Via: httpclient.WithoutLength(transport)}, "200")
 		if want := fmt.Sprint(length, " ", size); got.Body != want {
-			t.Errorf("%s: the backend got a Content-Length and bytes of %s, want %s", path, got.Body, want)
+			t.Errorf("%s: the Content-Length and body size at the backend are %s, want %s", path, got.Body, want)
 		}
 		if length != unknown {
 			continue
 		}
+		// With streaming, the backend can respond although the client has sent only the start of the body.
 		for _, rest := range []string{"Content-Length: 1000000000\r\n\r\nfirst", "Content-Length: 10\r\n\r\nfirst", "Transfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n"} {
 			_, from := s.open("80", "PUT "+path+"?early HTTP/1.1\r\nHost: a.test\r\n"+rest)
 			s.readsStatus(from, http.StatusUnauthorized)
@@ -78,6 +84,8 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 	}
 }
 
+// An idle WebSocket must stay open for longer than the backend read timeout, here one second. The query parameter "do" tells the
+// backend what to do on each attempt: "upgrade" echoes the connection's data, and "hang" never responds.
 func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -97,7 +105,7 @@ func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 			}
 		})
 	}
-	s.expect(httpclient.Request{URL: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // so the timeout has passed
+	s.expect(httpclient.Request{URL: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // proves that the read timeout has passed
 	for _, check := range checks {
 		check()
 	}

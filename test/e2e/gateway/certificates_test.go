@@ -7,13 +7,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// secret applies a TLS Secret.
+// applyTLSSecret creates or replaces a TLS Secret with the certificate and its key, in the test's namespace.
 func (s *site) secret(name string, c *tls.Certificate) {
 	s.t.Helper()
 	s.apply("secret-"+name, product.TLSSecret(name, c))
 }
 
-// bundle applies a ConfigMap with ca.crt.
+// applyCABundle creates or replaces a ConfigMap whose key ca.crt holds the given CA certificates.
 func (s *site) bundle(name string, authorities ...*tls.Certificate) {
 	s.t.Helper()
 	s.apply("bundle-"+name, fmt.Sprintf(`{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {ca.crt: %q}}`, name, product.CertificatePEM(authorities...)))

@@ -15,7 +15,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [
+// commandRoutes has two deliberate mistakes for the commands to report: the Service "gone" does not exist, and the route "typo"
+// misspells the name of its listener. The test replaces OTHER with a second namespace.
+const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
+    spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [
   {matches: [{path: {value: /cart}}], backendRefs: [{name: web, port: 80}]},
   {name: beta, matches: [{path: {value: /cart}, method: POST, headers: [{name: Version, value: "2"}], queryParams: [{name: a, value: b}]}],
    backendRefs: [{name: far, namespace: OTHER, port: 80}]},
@@ -23,11 +26,14 @@ const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRe
 ---
 {kind: HTTPRoute, metadata: {name: typo}, spec: {parentRefs: [{name: edge, sectionName: htp}], hostnames: [blog.commands.test]}}
 ---
-{kind: TLSRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], hostnames: [a.db.commands.test], rules: [{backendRefs: [{name: web, port: 80}]}]}}
+{kind: TLSRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], hostnames: [a.db.commands.test],
+    rules: [{backendRefs: [{name: web, port: 80}]}]}}
 ---
 {kind: ReferenceGrant, metadata: {name: shop, namespace: OTHER},
  spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: $NAMESPACE}], to: [{group: "", kind: Service}]}}`
 
+// The diagnostic commands and the admin API must describe Gateway API objects correctly. The test creates two Gateways that serve the
+// same hostname, each in its own namespace and on its own IP address.
 func TestCommandsKnowGateways(t *testing.T) {
 	s, other := newSite(t), newSite(t)
 	fill := strings.NewReplacer("$NS", s.namespace, "$IP", s.address, "$OTHER", other.namespace, "$SECOND", other.address).Replace
@@ -45,7 +51,7 @@ func TestCommandsKnowGateways(t *testing.T) {
 	s.await(httpclient.Request{URL: "https://shop.commands.test/cart"}, "web")
 	other.await(httpclient.Request{URL: "http://shop.commands.test/"}, "far")
 
-	// The answers may lag behind the proxy for a moment.
+	// awaitText polls until the text contains all parts, because the daemon's reports can briefly lag behind the proxy.
 	shows := func(answer func() string, parts ...string) {
 		t.Helper()
 		s.eventually(func() error {
@@ -58,10 +64,12 @@ func TestCommandsKnowGateways(t *testing.T) {
 			return nil
 		})
 	}
+	// expectOutput takes a headgate command line, followed by the strings that the command must print.
 	command := func(line string, parts ...string) {
 		t.Helper()
 		shows(func() string { return s.Output(strings.Fields(fill(line))...) }, parts...)
 	}
+	// expectAPIResponse does the same for a path of the admin API.
 	get := func(path string, parts ...string) {
 		t.Helper()
 		shows(func() string {
@@ -102,12 +110,14 @@ func TestCommandsKnowGateways(t *testing.T) {
 		t.Errorf("gateways.json of the bundle: %v\n%s\n%s", err, listed, said)
 	}
 
+	// `apply` must reject a route whose Gateway does not exist.
 	stray := filepath.Join(t.TempDir(), "stray.yaml")
 	product.Must(t, os.WriteFile(stray, []byte(fill("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: stray, namespace: $NS}\nspec: {parentRefs: [{name: absent}]}")), 0o600))
 	if out, err := s.Command("apply", "-f", stray).CombinedOutput(); err == nil || !bytes.Contains(out, []byte(fill("there is no Gateway $NS/absent"))) {
 		t.Errorf("apply of a route without its parent: %v\n%s", err, out)
 	}
 
+	// With --manifests, the commands preview a draft. This draft has only the first Gateway's manifests, with one weight changed.
 	draft := t.TempDir()
 	own, err := filepath.Glob(s.Path("manifests/" + s.namespace + "-*"))
 	product.Must(t, err)

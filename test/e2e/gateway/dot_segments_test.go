@@ -7,7 +7,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// A backend that resolves no dot segments would serve /admin/../open from /admin, whose rule was not asked.
+// The gateway resolves dot segments before it matches a path, and must send the resolved path to the backend. Otherwise, a backend
+// that does not resolve them could treat /admin/../open as part of /admin, although the request matched the rule for /open.
 func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
@@ -15,6 +16,7 @@ func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 	for name, protocol := range map[string]string{"http": "http", "h2c": "kubernetes.io/h2c"} {
 		s.backend(name, tell, "appProtocol: "+protocol)
 		to := "backendRefs: [{name: " + name + ", port: 80}]"
+		// The route has a plain rule (written as "match -> Service"), a rule with retries and a rule with a rewrite.
 		s.apply(name, ruleRoute("HTTPRoute", name, name+".test", `{path: {value: /open}} -> `+name,
 			`{matches: [{path: {value: /steps}}], retry: {}, `+to+`}`,
 			`{matches: [{path: {value: /old}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}], `+to+`}`))
@@ -26,8 +28,9 @@ func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 			"/admin/../open/%0D%0A%3F":   "/open/%0D%0A%3F",
 			"/admin/../open/%252e%252e/": "/open/%252e%252e/",
 			"/admin/../old/a":            "/new/a",
-			"/open//.a%2Fb..?/../":       "/open//.a%2Fb..?/../",
-			"/old/..;/admin":             map[string]string{"http": "/new/..%3B/admin", "h2c": "/new/..%253B/admin"}[name],
+			"/open//.a%2Fb..?/../":       "/open//.a%2Fb..?/../", // has no dot segment in its path, so it stays unchanged
+			// Some servers read "..;" as "..", so the semicolon is escaped. Over h2c, it arrives escaped twice.
+			"/old/..;/admin": map[string]string{"http": "/new/..%3B/admin", "h2c": "/new/..%253B/admin"}[name],
 		} {
 			if got := s.expect(httpclient.Request{URL: "http://" + name + ".test" + sent}, "200").Header.Get("Target"); got != want {
 				t.Errorf("%s over %s: the backend got %s, want %s", sent, name, got, want)

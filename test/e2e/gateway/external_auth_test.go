@@ -13,11 +13,13 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// externalAuthFilter returns an ExternalAuth filter that calls the named Service. fields holds further YAML fields of the filter.
 func authBy(name, fields string) string {
 	return fmt.Sprintf(`{type: ExternalAuth, externalAuth: {backendRef: {name: %s, port: 80}, %s}}`, name, fields)
 }
 
-// httpAuthz does what Authorization says, and tells in Saw what it was asked.
+// serveHTTPAuth is a fake authentication server. The Authorization header selects its response: "ann" is allowed, and an unknown user
+// is redirected to a login page. The response header Saw summarizes the request that the server received.
 func httpAuthz(w http.ResponseWriter, r *http.Request) {
 	a := backend.Read("", r)
 	w.Header().Set("Saw", fmt.Sprintf("%s %s%s tenant=%s cookie=%s %d", a.Method, a.Host, a.URI, a.Header.Get("Tenant"),
@@ -37,16 +39,18 @@ func httpAuthz(w http.ResponseWriter, r *http.Request) {
 		w.Header()["Set-Cookie"], w.Header()["Location"] = []string{"a=1", "b=2"}, []string{"https://login.test/"}
 		w.Header()["Www-Authenticate"] = []string{"Negotiate", "Bearer"}
 		w.WriteHeader(http.StatusFound)
-		_, _ = w.Write(make([]byte, 50_000)) // chunked
+		_, _ = w.Write(make([]byte, 50_000)) // large enough to be sent in chunks
 	}
 }
 
+// This test checks which parts of a request reach the authentication server, and how its response affects the request. The expected
+// result "web" means that the request reached the backend. An expected header without a value must be absent.
 func TestExternalAuthOverHTTP(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
 	s.backend("plain", http.HandlerFunc(httpAuthz))
 	s.securedBackend("secured", "secured.test", http.HandlerFunc(httpAuthz))
-	s.securedBackend("impostor", "other.test", http.HandlerFunc(httpAuthz))
+	s.securedBackend("impostor", "other.test", http.HandlerFunc(httpAuthz)) // its certificate has the wrong hostname
 	const listed = "protocol: HTTP, http: {path: /check, allowedHeaders: [Tenant], allowedResponseHeaders: [Saw, Role]}"
 	s.serveFiltered(filtered("/plain", authBy("plain", listed)), filtered("/secured", authBy("secured", listed)),
 		filtered("/both", authBy("plain", listed), authBy("impostor", listed)),
@@ -63,18 +67,21 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		if a.URI != path+"?q" || string(a.Body) != "body" {
 			t.Errorf("the backend got %+v", a)
 		}
+		// A denial reaches the client with its headers and body.
 		refused := s.expect(as("bob", path, "body"), "302")
-		if hasHeaders(t, refused.Header, "Location: https://login.test/", "Set-Cookie: a=1|b=2",
-			"WWW-Authenticate: Negotiate|Bearer"); len(refused.Body) != 50_000 {
+		hasHeaders(t, refused.Header, "Location: https://login.test/", "Set-Cookie: a=1|b=2", "WWW-Authenticate: Negotiate|Bearer")
+		if len(refused.Body) != 50_000 {
 			t.Errorf("the refusal has %d bytes", len(refused.Body))
 		}
 		hasHeaders(t, s.expect(as("new session", path, ""), "302").Header, "Set-Cookie: "+strings.Repeat("x", 16<<10))
-		s.expect(as("no content", path, ""), "403")
+		s.expect(as("no content", path, ""), "403") // only 200 allows a request
 		s.expect(as("crash", path, ""), "500")
 	}
+	// Every authentication filter of a rule must succeed, also before a redirect.
 	s.expect(as("ann", "/both", ""), "500")
 	s.expect(as("ann", "/away", ""), "307")
 	s.expect(as("bob", "/away", ""), "302")
+	// forwardBody.maxSize applies both with and without a Content-Length.
 	chunked := s.transport(nil)
 	chunked.DisableKeepAlives = true
 	for _, via := range []http.RoundTripper{nil, httpclient.WithoutLength(chunked)} {
@@ -91,15 +98,17 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	s.await(httpclient.Request{URL: "http://shop.test/body", Header: []string{"Authorization: ann"}, Via: h2c}, "web") // has no Content-Length
 }
 
+// grpcFrame adds gRPC's five-byte prefix (compression flag and length) to a message of less than 64 KiB.
 func grpcFrameOf(message []byte) []byte {
 	return append([]byte{0, 0, 0, byte(len(message) >> 8), byte(len(message))}, message...)
 }
 
+// protoBytes encodes a length-delimited protobuf field, such as a string or a nested message.
 func protoBytes(n protowire.Number, parts ...[]byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, n, protowire.BytesType), slices.Concat(parts...))
 }
 
-// protoFields gives the values at a path of field numbers.
+// protoFields returns all values of a nested protobuf field. The path 1, 4 selects field 4 of the message in field 1.
 func protoFields(message []byte, path ...protowire.Number) (values []string) {
 	if len(path) == 0 {
 		return []string{string(message)}
@@ -115,9 +124,15 @@ func protoFields(message []byte, path ...protowire.Number) (values []string) {
 	return values
 }
 
-// grpcAuthz is httpAuthz for envoy.service.auth.v3.
+// serveGRPCAuth is a fake authentication server for Envoy's gRPC protocol, envoy.service.auth.v3. The Authorization header of the
+// checked request selects its response. It works on raw protobuf, with these field numbers:
+//
+//   - CheckRequest: the path 1, 4, 2 leads to the HTTP request, with 2 method, 3 headers, 4 path, 5 host and 11 body.
+//   - CheckResponse: 1 status, 2 denied_response, 3 ok_response.
+//   - denied_response: 1 HTTP status, 2 headers, 3 body.
+//   - ok_response: 2 and 5 set and remove request headers, 6 adds response headers, 7 and 8 set and remove query parameters.
 func grpcAuthz(w http.ResponseWriter, r *http.Request) {
-	check := backend.Read("", r).Body[5:]
+	check := backend.Read("", r).Body[5:] // skips the gRPC prefix
 	field := func(path ...protowire.Number) []string {
 		return protoFields(check, append([]protowire.Number{1, 4, 2}, path...)...)
 	}
@@ -132,21 +147,27 @@ func grpcAuthz(w http.ResponseWriter, r *http.Request) {
 		return protoBytes(1, protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), n))
 	}
 	saw := fmt.Sprint(r.URL.Path, field(2), field(5), field(4), field(11), headers["tenant"])
-	answer, status := protoBytes(3, protoBytes(2, pair(1, "saw", saw)), protoBytes(2, pair(1, "content-length", "1")), protoBytes(5, []byte("authorization")),
-		protoBytes(6, pair(1, "left", "9")), pair(7, "user", "a&b"), protoBytes(8, []byte("token"))), "0"
+	answer := protoBytes(3,
+		protoBytes(2, pair(1, "saw", saw)),
+		protoBytes(2, pair(1, "content-length", "1")), // must not truncate the request body
+		protoBytes(5, []byte("authorization")),
+		protoBytes(6, pair(1, "left", "9")),
+		pair(7, "user", "a&b"),
+		protoBytes(8, []byte("token")))
+	status := "0"
 	switch headers["authorization"] {
-	case "ann":
+	case "ann": // allowed, with the response above
 	case "error":
-		status = "13"
+		status = "13" // INTERNAL
 	case "broken":
 		answer = answer[:len(answer)-1]
-	case "two lines":
+	case "two lines": // a header value with a line break
 		answer = protoBytes(3, protoBytes(2, pair(1, "x-real-ip", "192.0.2.1\r\nRole: admin")))
-	case "endless":
+	case "endless": // too many headers
 		answer = protoBytes(3, slices.Repeat(protoBytes(2, pair(1, "a", "b")), 300))
 	case "terse":
-		answer = code(7)
-	default:
+		answer = code(7) // PERMISSION_DENIED, without an HTTP response
+	default: // 16 is UNAUTHENTICATED
 		answer = append(code(16), protoBytes(2, code(401), protoBytes(2, pair(1, "www-authenticate", "Bearer")), protoBytes(3, []byte("sign in")))...)
 	}
 	w.Header().Set("Content-Type", "application/grpc")
@@ -162,6 +183,7 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 	s.securedBackend("secured", "secured.test", http.HandlerFunc(grpcAuthz))
 	s.serveFiltered(filtered("/plain", authBy("plain", "protocol: GRPC")), filtered("/not-grpc", authBy("web", "protocol: GRPC")),
 		filtered("/secured", authBy("secured", "protocol: GRPC, grpc: {allowedHeaders: [Authorization]}, forwardBody: {maxSize: 9}")))
+	// The map holds the body, in brackets, and the Tenant header that the server must receive. The invalid UTF-8 byte becomes "!".
 	for path, rest := range map[string]string{"/plain": "[]a!", "/secured": "[bödy]"} {
 		as := func(user string) httpclient.Request {
 			return httpclient.Request{
@@ -171,11 +193,13 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		got := s.expect(as("ann"), "web")
 		a := got.Echo
 		hasHeaders(t, a.Header, "Saw: /envoy.service.auth.v3.Authorization/Check[PUT] [shop.test] ["+path+"?token=1&q] "+rest, "Authorization:")
-		if hasHeaders(t, got.Header, "Left: 9"); a.URI != path+"?q&user=a%26b" || string(a.Body) != "bödy" {
+		hasHeaders(t, got.Header, "Left: 9")
+		if a.URI != path+"?q&user=a%26b" || string(a.Body) != "bödy" {
 			t.Errorf("the backend got %+v", a)
 		}
 		got = s.expect(as("bob"), "401")
-		if hasHeaders(t, got.Header, "WWW-Authenticate: Bearer"); got.Body != "sign in" {
+		hasHeaders(t, got.Header, "WWW-Authenticate: Bearer")
+		if got.Body != "sign in" {
 			t.Errorf("the refusal says %q", got.Body)
 		}
 		s.expect(as("terse"), "403")
@@ -187,7 +211,8 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 	s.expect(httpclient.Request{URL: "http://shop.test/not-grpc"}, "500")
 }
 
-// nginx takes 103 for the final status, and passes on all that follows as its body. That must not answer later checks.
+// The server "chatty" sends 103 Early Hints before its 200. nginx treats the 103 as the final response, and passes on the 200 as its
+// body. That leftover 200 must not be read as the response to a later call, here to the server "strict", which denies the request.
 func TestAServerAnswersOnlyItsOwnChecks(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
@@ -196,7 +221,7 @@ func TestAServerAnswersOnlyItsOwnChecks(t *testing.T) {
 		w.WriteHeader(http.StatusEarlyHints)
 	}))
 	s.serveFiltered(filtered("/strict", authBy("strict", "protocol: HTTP")), filtered("/chatty", authBy("chatty", "protocol: HTTP")))
-	oneWorker := s.transport(nil)
+	oneWorker := s.transport(nil) // one connection, so one nginx worker handles all requests
 	defer oneWorker.CloseIdleConnections()
 	for range 2 {
 		s.expect(httpclient.Request{URL: "http://shop.test/chatty", Via: oneWorker}, "web")

@@ -11,6 +11,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// If edits make an HTTPRoute and a TLS Secret invalid, the gateway keeps serving their last valid versions, even after a restart. The
+// name of the backend that responds, "old" or "new", shows which version of the route is in use.
 func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -27,7 +29,7 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s.await(cart, "old")
 	s.says("explain "+cart.URL, "(first)")
 
-	t.Log("diff foresees the fall back")
+	t.Log("diff predicts that an invalid regular expression would leave the last valid rules in use")
 	draft, file := t.TempDir(), s.namespace+"-routes.yaml"
 	product.Must(t, os.CopyFS(draft, os.DirFS(s.Path("manifests"))))
 	text, err := os.ReadFile(filepath.Join(draft, file))
@@ -37,6 +39,7 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 		t.Error(out)
 	}
 
+	// Break both the route, with an unclosed parenthesis, and the certificate.
 	route("second", "/cart/(.+", "new")
 	s.apply("secret-cert", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: cert}, stringData: {tls.crt: garbage, tls.key: garbage}}")
 	unchanged := func() {
@@ -62,6 +65,8 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s.await(cart, "new")
 }
 
+// A TLSRoute also keeps its last valid version, here after it gets a negative weight. Each backend greets a client with its name: "old
+// as pod" means that the backend "old" responded, and that the certificate had the common name "pod".
 func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -76,7 +81,7 @@ func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
 	route("old", "7")
 	s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})
 
-	t.Log("diff foresees the fall back")
+	t.Log("diff predicts that a negative weight would leave the last valid rules in use")
 	draft, file := t.TempDir(), s.namespace+"-route.yaml"
 	product.Must(t, os.CopyFS(draft, os.DirFS(s.Path("manifests"))))
 	text, err := os.ReadFile(filepath.Join(draft, file))

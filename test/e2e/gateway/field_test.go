@@ -1,6 +1,7 @@
 package gateway_test
 
-// The tests of this file are what users of other implementations of Gateway API rely on.
+// This file tests behaviour that users know from other Gateway API implementations and rely on.
+// In a route, the shorthand "matches -> name" is a rule that sends the matching requests to the Service with that name.
 
 import (
 	"fmt"
@@ -13,7 +14,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// passesEarlyHints reports whether nginx is 1.29 or newer. An older one takes a 103 for the answer itself.
+// supportsEarlyHints reports whether nginx is version 1.29 or newer. Older versions treat 103 Early Hints as the final response.
 func (s *site) passesEarlyHints() bool {
 	return regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.Output("status"))
 }
@@ -28,7 +29,7 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 			w.WriteHeader(http.StatusEarlyHints)
 			return
 		}
-		for i := range 30 { // as after a login with OIDC
+		for i := range 30 { // 30 KB of cookies, as an OIDC login may set
 			w.Header().Add("Set-Cookie", fmt.Sprintf("c%d=%s", i, strings.Repeat("x", 1000)))
 		}
 	}))
@@ -38,9 +39,9 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 			t.Errorf("%s: %d cookies", url, len(got.Header["Set-Cookie"]))
 		}
 	}
-	// docs/reference/limits.md names this limit.
+	// With an older nginx, this request fails. That limitation is documented in docs/reference/limits.md.
 	if got := s.send(httpclient.Request{URL: "https://a.test/hints"}); (got.String() == "200") != s.passesEarlyHints() {
-		t.Errorf("over HTTP/2, an answer behind early hints gives %s", got)
+		t.Errorf("over HTTP/2, the response after early hints is %s", got)
 	}
 }
 
@@ -55,6 +56,7 @@ func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 	s.apply("routes", ruleRoute("HTTPRoute", "page, creationTimestamp: 2026-01-01T00:00:00Z", "a.test", `-> page`)+
 		ruleRoute("GRPCRoute", "cli, creationTimestamp: 2026-02-01T00:00:00Z", "a.test",
 			`{headers: [{name: Content-Type, type: RegularExpression, value: "application/grpc.*"}]}, {method: {service: shop.Cart}} -> grpc`))
+	// The columns are the path, the Content-Type, and the expected backend with its protocol.
 	for _, c := range [][3]string{
 		{"/", "text/plain", "page HTTP/1.1"}, {"/blog.Post/Get", "application/grpc+proto", "grpc HTTP/2.0"}, {"/shop.Cart/Add", "text/plain", "grpc HTTP/2.0"},
 	} {
@@ -70,6 +72,7 @@ func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 	}
 }
 
+// A redirect's replacement path may include a query or a fragment. Its query replaces the query of the request.
 func TestARedirectToAPathWithAQuery(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -90,6 +93,8 @@ func TestARedirectToAPathWithAQuery(t *testing.T) {
 	}
 }
 
+// By default, the gateway drops headers with an underscore in their name, so such a match never applies and `status` warns about it.
+// With headers.underscores, the match works. Each expectation has the form "URL | request header -> backend".
 func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
 	t.Parallel()
 	dropping, passing := newSite(t), newSite(t)
@@ -107,6 +112,8 @@ func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
 	}
 }
 
+// A TCPRoute can attach to a listener that terminates TLS, but not to a passthrough listener. A TLSRoute for the exact name wins over
+// it. "mqtt as edge" means that the backend mqtt responded, and that the client saw the certificate "edge".
 func TestATCPRouteBehindTLS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -117,10 +124,10 @@ func TestATCPRouteBehindTLS(t *testing.T) {
 	s.gateway("{name: any, port: 8883, "+terminate+"}", "{name: named, port: 8884, hostname: mqtt.sni.test, "+terminate+"}",
 		"{name: through, port: 8885, protocol: TLS, tls: {mode: Passthrough}}")
 	s.apply("route", `{kind: TCPRoute, metadata: {name: mqtt}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: mqtt, port: 80}]}]}}`)
-	s.tlsRoute("db", "any", "db.sni.test", "{name: db, port: 80}")
+	s.tlsRoute("db", "any", "db.sni.test", "{name: db, port: 80}") // route name, listener, hostname, backend
 	s.awaitGreetings(map[string]string{
 		"a.sni.test:8883": "mqtt as edge", "db.sni.test:8883": "db as edge", "mqtt.sni.test:8884": "mqtt as edge",
-		"192.0.2.1:8883": "mqtt as edge", // an address is not sent as a server name
+		"192.0.2.1:8883": "mqtt as edge", // for an IP address, the client sends no SNI
 	})
 	for _, to := range []string{"a.sni.test:8884", "a.sni.test:8885"} {
 		if got := s.greeting(to); strings.HasPrefix(got, "mqtt") {

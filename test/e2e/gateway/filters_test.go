@@ -15,7 +15,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// reporter echoes the request including its body. It adds the headers that the request lists in Answer-With.
+// echoHandler returns a handler that responds with its name and the whole request as JSON. A request header "Answer-With: Name=value"
+// makes it add that header to the response.
 func reporter(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		for _, line := range r.Header.Values("Answer-With") {
@@ -26,12 +27,13 @@ func reporter(name string) http.HandlerFunc {
 	}
 }
 
-// filtered is a rule for a prefix that leads to the Service web.
+// ruleWithFilters returns an HTTPRoute rule that sends a path prefix through the filters to the Service web.
 func filtered(prefix string, filters ...string) string {
 	return fmt.Sprintf(`{matches: [{path: {value: %q}}], backendRefs: [{name: web, port: 80}], filters: [%s]}`, prefix, strings.Join(filters, ", "))
 }
 
-// serveFiltered applies the Service web and a route, and waits until they are served, with all that was applied before.
+// serveRules starts the backend "web" and applies an HTTPRoute for shop.test with the given rules. It waits until the gateway serves
+// this route and all objects that were applied earlier.
 func (s *site) serveFiltered(rules ...string) {
 	s.t.Helper()
 	s.backend("web", reporter("web"))
@@ -41,7 +43,7 @@ func (s *site) serveFiltered(rules ...string) {
 	s.await(httpclient.Request{URL: "http://shop.test/ready"}, "web")
 }
 
-// hasHeaders takes "Name: value|value"; nothing behind the colon means that the header is missing.
+// expectHeaders checks headers against lines of the form "Name: first value|second value". "Name:" means that the header must be absent.
 func hasHeaders(t *testing.T, got http.Header, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
@@ -52,15 +54,19 @@ func hasHeaders(t *testing.T, got http.Header, lines ...string) {
 	}
 }
 
+// The header filters must work with both HTTP/1.1 and h2c backends. The filters include edge cases: values that look like nginx
+// variables stay literal, the first of two entries for a header wins, and setting Content-Length does not truncate the body.
 func TestHeaderFilters(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
 	s.backend("h2c", reporter("h2c"), "appProtocol: kubernetes.io/h2c")
 	const filters = `{type: RequestHeaderModifier, requestHeaderModifier: {remove: [gone, X-Real-IP],
-		set: [{name: data, value: '${host} "$1";'}, {name: DATA, value: second}, {name: host, value: inner.test}, {name: X-Forwarded-Proto, value: https},
+		set: [{name: data, value: '${host} "$1";'}, {name: DATA, value: second},
+		    {name: host, value: inner.test}, {name: X-Forwarded-Proto, value: https},
 		      {name: X-Forwarded-Prefix, value: /p}, {name: Content-Length, value: "1"}],
 		add: [{name: list, value: c}, {name: Cookie, value: b=2}, {name: X-Forwarded-For, value: 192.0.2.1}]}},
-		{type: ResponseHeaderModifier, responseHeaderModifier: {remove: [Server, gone], set: [{name: a_b, value: $1}], add: [{name: Set-Cookie, value: b=2}]}}`
+		{type: ResponseHeaderModifier, responseHeaderModifier: {remove: [Server, gone],
+		    set: [{name: a_b, value: $1}], add: [{name: Set-Cookie, value: b=2}]}}`
 	s.serveFiltered(filtered("/web", filters), strings.ReplaceAll(filtered("/web", filters), "web", "h2c"),
 		filtered("/server", `{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: Server, value: shop}]}}`),
 		`{matches: [{path: {value: /backend}}], filters: [`+filters+`], backendRefs: [{name: web, port: 80, filters: [
@@ -79,6 +85,7 @@ func TestHeaderFilters(t *testing.T) {
 		}
 	}
 	hasHeaders(t, s.expect(httpclient.Request{URL: "http://shop.test/server"}, "web").Header, "Server: shop")
+	// The filters of a backendRef run after the filters of its rule.
 	hasHeaders(t, s.expect(httpclient.Request{URL: "http://shop.test/backend"}, "web").Echo.Header, "List: c,d", "Data:")
 }
 
@@ -98,6 +105,8 @@ func TestRedirectsAndRewrites(t *testing.T) {
 		`{matches: [{path: {value: /backend}}], backendRefs: [{name: web, port: 80, filters: [`+redirect("scheme: http, statusCode: 307")+`]}]}`)
 	s.await(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web")
 
+	// Each key is appended to http://shop.test. Each value is the status, followed by either the redirect's Location or the host and URI
+	// that the backend received.
 	for target, want := range map[string]string{
 		"/host/a%2Fb/?q=%26":      "302 http://new.test/host/a%2Fb/?q=%26",
 		":8080/host":              "302 http://new.test:8080/host",
@@ -123,6 +132,7 @@ func TestRedirectsAndRewrites(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", target, got, want)
 		}
 	}
+	// `headgate explain` must predict the same results.
 	for target, want := range map[string]string{"/old/a%2Fb": "/new/a%2Fb", ":8080/host": "http://new.test:8080/host"} {
 		s.says("explain http://"+s.address+target+" -H Host:shop.test", want)
 	}
@@ -143,6 +153,7 @@ func TestCORSFilter(t *testing.T) {
 		if allowed {
 			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"}
 		}
+		// Without Access-Control-Request-Method, this is no preflight. It reaches the backend, whose own Allow-Origin must be overridden.
 		r := httpclient.Request{
 			Method: "OPTIONS", URL: "http://shop.test/some", Header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"},
 		}
@@ -150,20 +161,23 @@ func TestCORSFilter(t *testing.T) {
 		r.Header = append(r.Header, "Access-Control-Request-Method: PUT")
 		hasHeaders(t, s.expect(r, "204").Header, want...)
 	}
+	// Browsers do not accept "*" together with credentials, so the gateway must list the actual values.
 	r := httpclient.Request{URL: "http://shop.test/all", Header: []string{
 		"Origin: https://c.test", "Access-Control-Request-Method: PUT", "Access-Control-Request-Headers: a, b", "Answer-With: Total=1",
 	}}
 	if exposed := s.expect(r, "web").Header.Get("Access-Control-Expose-Headers"); !strings.Contains(exposed, "total") {
-		t.Errorf("exposed are %q", exposed)
+		t.Errorf("the exposed headers are %q", exposed)
 	}
 	r.Method = "OPTIONS"
 	hasHeaders(t, s.expect(r, "204").Header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b",
 		allow+"Credentials: true")
 }
 
+// A rule with an invalid filter returns 500, and its requests do not fall through to the rule for "/".
 func TestBadFiltersCloseTheirRule(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
+	// Each row holds the filters of a rule, and a part of the error message that `headgate status` must show.
 	bad := [][2]string{
 		{`{type: Magic}`, `"Magic" is not a known filter`},
 		{`{type: ExtensionRef, extensionRef: {group: a.test, kind: Login, name: a}}`, `no filters of kind "Login"`},
@@ -195,6 +209,7 @@ func TestBadFiltersCloseTheirRule(t *testing.T) {
 	})
 }
 
+// Adding filters must not change nginx.conf, because that would need a reload. The rendered state must also hide header values.
 func TestFiltersLeaveNginxConfAlone(t *testing.T) {
 	s := newSite(t)
 	s.daemon = newDaemon(t, sharedSettings) // never started
@@ -218,7 +233,8 @@ func TestFiltersLeaveNginxConfAlone(t *testing.T) {
 		strings.ReplaceAll(filtered("/web", headers), "web", "h2c"), strings.ReplaceAll(filtered("/web", headers), "web", "secured"),
 	}, ", ")+`]}}
 ---
-{kind: GRPCRoute, metadata: {name: b}, spec: {parentRefs: [{name: edge}], hostnames: [b.test], rules: [{backendRefs: [{name: web, port: 80}], filters: [`+headers+`]}]}}`)
+{kind: GRPCRoute, metadata: {name: b}, spec: {parentRefs: [{name: edge}], hostnames: [b.test],
+    rules: [{backendRefs: [{name: web, port: 80}], filters: [`+headers+`]}]}}`)
 	if after := render("nginx.conf"); after != before {
 		added := slices.DeleteFunc(strings.Split(after, "\n"), func(line string) bool { return strings.Contains(before, line) })
 		t.Errorf("the routes have changed nginx.conf:\n%s", strings.Join(added, "\n"))

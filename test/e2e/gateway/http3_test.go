@@ -17,7 +17,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// overQUIC connects to port 8171 of the site's address, and presents a client certificate.
+// http3Transport returns a transport that connects to port 8171 of the test's Gateway, and presents the client certificate.
 func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: presenting(c, tls.VersionTLS13),
@@ -30,6 +30,8 @@ func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
 	return transport
 }
 
+// This test repeats the main Gateway API features over HTTP/3. The expected result of a request is a status code, the name of the
+// backend that responds ("a" or "b"), or "closed" if the connection fails.
 func TestGatewayOverHTTP3(t *testing.T) {
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
@@ -46,6 +48,7 @@ publish: {httpsPort: 8171}`)
 	s.secret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
 	s.attachEchoes("a", "b")
 	s.service("pod", s.securePod(ca, &sync.Map{}))
+	// These backends follow the query parameter "do". With do=409,409, the first two attempts get 409 and the third gets 200.
 	s.backend("tries", &scripted{tries: map[string][]time.Time{}})
 	s.backend("h2c", &scripted{tries: map[string][]time.Time{}}, "appProtocol: kubernetes.io/h2c")
 	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+routeOfService("pod")+
@@ -54,9 +57,11 @@ publish: {httpsPort: 8171}`)
   {matches: [{path: {value: /h2c}}], retry: {codes: [409]}, backendRefs: [{name: h2c, port: 80}]},
   {matches: [{path: {value: /deadline}}], timeouts: {request: 50ms}, backendRefs: [{name: tries, port: 80}]},
   {matches: [{path: {value: /host}, headers: [{name: Host, value: "a.quic.test:8171"}]}], backendRefs: [{name: b, port: 80}]},
-  {matches: [{path: {value: /old}}], filters: [{type: RequestRedirect, requestRedirect: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}]}]}}`)
+  {matches: [{path: {value: /old}}], filters: [{type: RequestRedirect,
+      requestRedirect: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}]}]}}`)
 	gateway := func(more string) {
-		s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}], listeners: [
+		s.apply("gateway", `{kind: Gateway, metadata: {name: edge},
+		    spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}], listeners: [
   {name: a, port: 8171, protocol: HTTPS, hostname: a.quic.test, tls: {certificateRefs: [{name: server}]}},
   {name: b, port: 8171, protocol: HTTPS, hostname: b.quic.test, tls: {certificateRefs: [{name: server}]}}], `+more+`}}`)
 	}
@@ -89,6 +94,7 @@ publish: {httpsPort: 8171}`)
 	s.await(httpclient.Request{URL: url, Via: lasting}, "a")
 	s.await(httpclient.Request{URL: url, Via: s.overQUIC(nobody)}, "closed")
 	s.await(httpclient.Request{URL: url, Via: s.overQUIC(partner)}, "closed")
+	// An open connection survives when a CA is added, and closes when its own CA is removed.
 	s.bundle("clients", partners, ca)
 	s.await(httpclient.Request{URL: url, Via: s.overQUIC(partner)}, "a")
 	s.expect(httpclient.Request{Method: "POST", URL: url, Via: lasting}, "a")

@@ -17,7 +17,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// attachEchoes gives each named listener of the Gateway "edge" a route to an echo of the same name.
+// routeListenersToEchoes gives each named listener of the Gateway "edge" a route to an echo backend with the listener's name. Tests
+// then expect that name as the result of a request. The other possible results are a status code, and "closed" for a failed
+// connection.
 func (s *site) attachEchoes(listeners ...string) {
 	s.t.Helper()
 	s.echoes(listeners...)
@@ -27,22 +29,23 @@ func (s *site) attachEchoes(listeners ...string) {
 	}
 }
 
-// ingress applies an Ingress that sends a host to the echo "ingress". more is added to its spec.
+// applyIngress routes a host to a new echo backend named "ingress". annotations and extraSpec hold YAML fields of the Ingress.
 func (s *site) ingress(host, annotations, more string) {
 	s.t.Helper()
 	s.echoes("ingress")
-	s.apply("ingress", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: ingress, annotations: {%s}}, spec: {ingressClassName: headgate,
-  rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: ingress, port: {number: 80}}}}]}}], %s}}`, annotations, host, more))
+	s.apply("ingress", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: ingress, annotations: {%s}},
+  spec: {ingressClassName: headgate, rules: [{host: %q, http: {paths: [
+    {path: /, pathType: Prefix, backend: {service: {name: ingress, port: {number: 80}}}}]}}], %s}}`, annotations, host, more))
 }
 
-// at is the site as seen through another address.
+// withAddress returns a copy of the fixture that uses another IP address for its Gateway and its requests.
 func (s *site) at(address string) *site {
 	other := *s
 	other.address = address
 	return &other
 }
 
-// says waits until the output of a command has all parts, however its lines are wrapped.
+// awaitOutput repeats a headgate command until its output contains all parts. Line breaks and repeated spaces count as one space.
 func (s *site) says(command string, parts ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -56,13 +59,14 @@ func (s *site) says(command string, parts ...string) {
 	})
 }
 
-// ownDaemon gives the site a daemon that no other test disturbs.
+// startOwnDaemon starts a daemon for this test alone, which the fixture then uses instead of the shared daemon.
 func (s *site) ownDaemon(settings string) {
 	s.t.Helper()
 	s.daemon = newDaemon(s.t, settings)
 	s.Start()
 }
 
+// occupyPort listens on an address, as another program on the host might. It waits for the port to become free.
 func (s *site) occupy(address string) net.Listener {
 	s.t.Helper()
 	var l net.Listener
@@ -83,12 +87,14 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 		"{name: exact, port: 80, protocol: HTTP, hostname: a.b.iso.example}",
 		"{name: empty, port: 80, protocol: HTTP, hostname: empty.iso.example}",
 		"{name: other, port: 443, protocol: HTTP, hostname: a.b.iso.example}")
+	// Each row is a requested host and the expected result. The listener "empty" has no route, and must not fall back to a wildcard.
 	for _, c := range [][2]string{
 		{"iso.example", "any"}, {"x.y.iso.example", "wide"}, {"b.iso.example", "wide"}, {"x.a.b.iso.example", "narrow"}, {"A.b.iso.example.", "exact"},
 		{"a.b.iso.example:443", "other"}, {"empty.iso.example", "404"}, {"iso.example:443", "404"},
 	} {
 		s.await(httpclient.Request{URL: "http://" + c[0] + "/"}, c[1])
 	}
+	// The port of the connection selects the listener. The port in the Host header does not.
 	got := s.expect(httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}}, "other").Echo.Header
 	if got.Get("X-Forwarded-Port") != "443" || got.Get("X-Forwarded-Proto") != "http" {
 		t.Errorf("the backend got %v", got)
@@ -98,6 +104,8 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 	s.says("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener empty of Gateway "+s.namespace+"/edge")
 }
 
+// A Gateway without an address shares the host's address with the Ingresses, and an Ingress wins if both match a hostname. A Gateway
+// with a dedicated address serves only its own listeners.
 func TestGatewaysBesideIngresses(t *testing.T) {
 	own, s := newSite(t), newSite(t).at(hostAddress)
 	own.attachEchoes("http")
@@ -118,7 +126,8 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	own.expect(httpclient.Request{URL: "https://shop.beside.example/"}, "closed")
 	own.expect(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
 
-	// The socket for all addresses outlives the Gateway that opened it.
+	// The first Gateway on port 8101 made nginx listen on all addresses. After that Gateway is deleted, by overwriting its file, the
+	// socket must still serve the dedicated Gateway.
 	own.gateway("{name: http, port: 8101, protocol: HTTP}")
 	own.await(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 	s.apply("gateway", "{apiVersion: v1, kind: ConfigMap, metadata: {name: nothing}}")
@@ -126,6 +135,7 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	own.expect(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 }
 
+// A port that is in use or reserved (22) disables only its own listener, and the listener starts once the port is free.
 func TestPortsOfOneHost(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -140,7 +150,7 @@ func TestPortsOfOneHost(t *testing.T) {
 	product.Must(t, other.Close())
 	s.await(httpclient.Request{URL: "http://a.example:8112/"}, "taken")
 
-	t.Log("a listener on a known port, and a Gateway on a configured one, cost no reload")
+	t.Log("adding a listener or a Gateway on a port that is already open needs no reload")
 	before, err := os.ReadFile(s.Path("run/nginx.conf"))
 	product.Must(t, err)
 	next := newSite(t)
@@ -155,7 +165,7 @@ func TestPortsOfOneHost(t *testing.T) {
 		t.Errorf("nginx.conf has changed (%v)", err)
 	}
 
-	t.Log("after a reboot without a source, a port that was taken meanwhile costs only itself")
+	t.Log("after a reboot with the cluster unreachable, the saved state is served on all ports that are still free")
 	s.Stop()
 	product.Must(t, errors.Join(os.RemoveAll(s.Path("run")), os.WriteFile(s.Path("kubeconfig"), fmt.Appendf(nil, unreachableCluster, product.FreeAddress(t)), 0o600)))
 	s.Configure(commonSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
@@ -170,6 +180,7 @@ func TestPortsOfOneHost(t *testing.T) {
 const unreachableCluster = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],
  users: [{name: c, user: {token: none}}], contexts: [{name: c, context: {cluster: c, user: c}}]}`
 
+// After nginx's master process is killed, the daemon must not mistake nginx's remaining IPv6 socket for a port conflict.
 func TestAPortOnIPv6OutlivesTheMasterOfNginx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).at("::1")
@@ -189,6 +200,6 @@ func TestAPortOnIPv6OutlivesTheMasterOfNginx(t *testing.T) {
 	s.await(httpclient.Request{URL: "http://six.example:8132/"}, "before")
 	s.await(httpclient.Request{URL: "https://six.example:8131/"}, "after")
 	if log := s.Log.String(); strings.Contains(log, "PortConflict") {
-		t.Error("the proxy's own socket was taken for that of another program")
+		t.Error("the daemon reported the proxy's own socket as a port conflict")
 	}
 }

@@ -14,7 +14,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// shows waits for an answer over a connection with the certificate of a subject.
+// awaitWithCertificate repeats a request until it has the result want, and the server's certificate has the given common name. A
+// result is a status code, "closed" for a failed connection, or the name of a backend. In this file, each listener has a backend with
+// the same name.
 func (s *site) shows(r httpclient.Request, want, subject string) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -25,6 +27,7 @@ func (s *site) shows(r httpclient.Request, want, subject string) {
 	})
 }
 
+// The SNI name selects a listener. Among that listener's certificates, the gateway chooses by hostname and by the client's cipher suites.
 func TestCertificatesBelongToListeners(t *testing.T) {
 	s := newSite(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -45,26 +48,28 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "exact")
 	s.expect(httpclient.Request{URL: "https://broken.cert.example/"}, "closed")
 	s.expect(httpclient.Request{URL: "https://unknown.example/"}, "closed")
+	// A Host header that belongs to a different listener than the SNI name gets 421 Misdirected Request.
 	for host, want := range map[string]string{"b.cert.example": "wide", "exact.cert.example": "421", "broken.cert.example": "421", "unknown.example": "404"} {
 		s.expect(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: " + host}}, want)
 	}
 	s.says("explain https://exact.cert.example/ -o json", `"id": "`+s.namespace+`/exact"`, `"outcome": "backend"`)
 	s.says("explain https://broken.cert.example/", "the connection is closed", "missing")
 
+	// A renewed certificate takes effect, and stays in use when its Secret becomes invalid.
 	s.secret("exact", product.Issue(s.t, nil, "renewed", "exact.cert.example"))
 	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 	s.apply("secret-exact", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
 	s.says("status", "Secret "+s.namespace+"/exact cannot be used")
 	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 
-	// An Ingress that asks for client certificates has no say on the address of a Gateway.
+	// An Ingress that requires client certificates for the same hostname does not affect a Gateway on another address.
 	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
 	s.ingress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", "tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
 	s.at(hostAddress).await(httpclient.Request{URL: "https://a.cert.example/"}, "400")
 	s.await(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: b.cert.example"}}, "wide")
 }
 
-// presenting is a client that resumes sessions, and sends its certificate whichever authorities the server names.
+// clientTLSConfig returns a configuration that resumes sessions, and sends the certificate regardless of the CAs that the server lists.
 func presenting(c *tls.Certificate, version uint16) *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1),
@@ -72,11 +77,13 @@ func presenting(c *tls.Certificate, version uint16) *tls.Config {
 	}
 }
 
+// Port 443 requires a client certificate from the staff CA, and port 8121 from the partners' CA. Port 8122 accepts every client.
 func TestClientCertificatesPerPort(t *testing.T) {
 	s := newSite(t)
 	staff, partners := product.Issue(s.t, nil, "staff"), product.Issue(s.t, product.Issue(s.t, nil, "root"), "partners")
 	employee, partner, nobody := product.Issue(s.t, staff, "employee", "e"), product.Issue(s.t, partners, "partner", "p"), &tls.Certificate{}
-	// Only the signature tells this certificate from an employee's. Checking it leaves errors in OpenSSL, which nginx would log as alerts.
+	// This CA has the same name as the staff CA, so only the signature check rejects its certificates. That check leaves entries in
+	// OpenSSL's error queue, which nginx must not log as alerts.
 	namesake := product.Issue(s.t, nil, "staff")
 	namesake.Leaf.SubjectKeyId = nil
 	stranger := product.Issue(s.t, namesake, "stranger", "s")
@@ -94,7 +101,7 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	const strict, other, lax = "https://mtls.example/", "https://mtls.example:8121/", "https://mtls.example:8122/"
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		s.await(httpclient.Request{URL: strict, TLS: presenting(employee, version)}, "staff")
-		// Each client brings the session of one port to the next.
+		// Each client first gets a TLS session on a port that accepts it. Resuming that session must not give it access to the staff port.
 		for _, c := range []struct {
 			certificate *tls.Certificate
 			url, want   string
@@ -115,7 +122,7 @@ func TestClientCertificatesPerPort(t *testing.T) {
 		return nil
 	})
 
-	t.Log("connections and sessions last as long as their authority")
+	t.Log("open connections and TLS sessions stay valid until their CA is removed from the bundle")
 	lasting := s.transport(presenting(employee, tls.VersionTLS13))
 	defer lasting.CloseIdleConnections()
 	s.expect(httpclient.Request{URL: strict, Via: lasting}, "staff")

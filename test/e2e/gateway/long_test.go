@@ -8,10 +8,11 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// Lua makes no string of a client's text of 128 bytes or more. In these tests, what matters stands behind that many.
+// longSegment returns filler text of more than 128 bytes. The proxy's Lua code handles client input of that length on a separate code
+// path, because LuaJIT hashes long strings poorly. These tests put the deciding characters after the filler, to detect truncation.
 func longSegment() string { return strings.Repeat("x", 140) }
 
-// lengthen writes the long segment for each "~".
+// expandTildes replaces each "~" in the texts with longSegment().
 func lengthen(texts ...string) []string {
 	for i := range texts {
 		texts[i] = strings.ReplaceAll(texts[i], "~", longSegment())
@@ -19,6 +20,7 @@ func lengthen(texts ...string) []string {
 	return texts
 }
 
+// Rules have the form "matches -> backend", and expectations have the form "URL | request header -> backend".
 func TestLongTextsAreMatchedWhole(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
@@ -50,14 +52,18 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 		"query":  `rewrite-target: "/new?rest=$2"`,
 		"secure": `force-ssl-redirect: "true"`,
 	} {
-		s.apply(name, fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {nginx.ingress.kubernetes.io/use-regex: "true",
+		s.apply(name, fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
+		    metadata: {name: %s, annotations: {nginx.ingress.kubernetes.io/use-regex: "true",
   nginx.ingress.kubernetes.io/%s}}, spec: {ingressClassName: headgate, rules: [{host: %[1]s.long.test,
-  http: {paths: [{path: "/old(/|$)(.*)", pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, annotation))
+  http: {paths: [{path: "/old(/|$)(.*)", pathType: ImplementationSpecific,
+      backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, annotation))
 	}
+	// The Ingresses (*.long.test) are served on the host's address, and the HTTPRoute (shop.test) on the Gateway's address.
 	ingresses := *s
 	ingresses.address = hostAddress
 	ingresses.await(httpclient.Request{URL: "http://path.long.test/old"}, "web")
 
+	// Each line is a URL, followed by the URI that the backend must receive or by the Location of the redirect.
 	for _, line := range lengthen(
 		"shop.test/old/~a?~b -> /new/~a?~b",
 		"shop.test/old/~%2F%20 -> /new/~%2F%20",

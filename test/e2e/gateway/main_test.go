@@ -1,5 +1,5 @@
-// Package gateway_test serves the kinds of Gateway API from a folder of manifests, with the real binary and nginx, in a network
-// namespace. All tests share one daemon; each has a namespace and an address of its own.
+// Package gateway_test tests Gateway API support end to end. It runs the real binary and nginx in a network namespace, and supplies
+// the objects as a folder of manifests. Most tests share one daemon, but each has its own Kubernetes namespace and IP address.
 package gateway_test
 
 import (
@@ -13,13 +13,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// hostAddress stands for an address of the edge host. A Gateway that names none is served there, beside Ingresses.
+// hostAddress is the address of the host itself. It serves the Ingresses, and the Gateways that do not specify an address.
 const hostAddress = "127.0.0.1"
 
 const sharedSettings = `
 listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 `
 
+// baseSettings is the part of headgate.yaml that every daemon in this package gets.
 const commonSettings = `
 controllerNames: [headgate.io/test]
 upstreamKeepAlive: {timeout: 60s} # tests of reused connections must also pass on a busy machine
@@ -50,12 +51,12 @@ func TestMain(m *testing.M) {
 	}, product.Headgate))
 }
 
-// daemon is `headgate run` with its proxy.
+// daemon is a `headgate run` process together with its nginx.
 type daemon struct {
 	*product.Gateway
-	edits    atomic.Int32 // files that were applied
-	settling sync.Mutex   // guards settled
-	settled  int32        // edits that are known to be in force
+	edits    atomic.Int32 // counts the writes of manifest files
+	settling sync.Mutex   // guards syncedEdits
+	settled  int32        // how many of the edits the proxy is known to serve
 }
 
 func newDaemon(tb testing.TB, settings string) *daemon {
@@ -64,7 +65,7 @@ func newDaemon(tb testing.TB, settings string) *daemon {
 	return d
 }
 
-// settle waits until all files that were applied are in force, unless that is known.
+// awaitSync waits until the proxy serves all manifests written so far. It returns at once if none was written since the last call.
 func (s *site) settle() {
 	s.t.Helper()
 	s.settling.Lock()

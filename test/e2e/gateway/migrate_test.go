@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// ingressToMigrate takes annotations without their prefix.
+// ingressToMigrate returns an Ingress that routes a path of <host>.migrate.test to a Service. Each annotation is "name: value",
+// without the ingress-nginx prefix. Only the host "secure" gets TLS.
 func ingressToMigrate(name, host, path, service string, annotations ...string) string {
 	for i := range annotations {
 		annotations[i] = "nginx.ingress.kubernetes.io/" + annotations[i]
@@ -19,11 +20,15 @@ func ingressToMigrate(name, host, path, service string, annotations ...string) s
 	if host == "secure" {
 		tls = "{hosts: [secure.migrate.test], secretName: tls}"
 	}
-	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {%s}}, spec: {ingressClassName: headgate, tls: [%s],
-		rules: [{host: %s.migrate.test, http: {paths: [{path: %q, pathType: ImplementationSpecific, backend: {service: {name: %s, port: {name: main}}}}]}}]}}`,
+	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {%s}},
+	    spec: {ingressClassName: headgate, tls: [%s],
+		rules: [{host: %s.migrate.test, http: {paths: [{path: %q, pathType: ImplementationSpecific,
+		    backend: {service: {name: %s, port: {name: main}}}}]}}]}}`,
 		name, strings.Join(annotations, ", "), tls, host, path, service)
 }
 
+// This test converts Ingresses to Gateway API with `headgate migrate ingress`. It then serves both versions on different addresses,
+// and compares their responses to the same requests.
 func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 	s := newSite(t)
 	s.backend("web", reporter("web"))
@@ -43,12 +48,15 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 	file := func(name string) string { return s.Path("manifests/" + s.namespace + "-" + name + ".yaml") }
 	cmd := s.Command("migrate", "ingress", "--gateway", s.namespace+"/edge", file("ingresses"), file("service-web"), file("service-next"))
 	out, err := cmd.Output()
+	// Digest authentication cannot be converted. The command must report that, and the converted path must fail closed with 500.
 	if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "shop.migrate.test/digest: it needs authentication") {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	// Apply the output, after giving the generated Gateway the test's own address.
 	s.apply("migrated", regexp.MustCompile(`(?m)^  gatewayClassName`).ReplaceAllLiteralString(string(out), "  addresses: [{value: $ADDRESS}]\n  gatewayClassName"))
 
-	s.await(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500") // until then, the Ingresses answer on this address, too
+	// The Ingresses also respond on this address until the Gateway is ready.
+	s.await(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500")
 	old := *s
 	old.address = hostAddress
 	summary := func(r httpclient.Response) string {
@@ -56,6 +64,7 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 		return fmt.Sprintln(r.Header.Get("Location"), r.Header.Get("Access-Control-Allow-Origin"), a.Host, a.URI,
 			a.Header.Get("X-Forwarded-Prefix"))
 	}
+	// Each row holds the expected backend or status, the URL, and any request headers.
 	for _, c := range [][]string{
 		{"web", "http://api.migrate.test/api/a%2Fb?q"}, {"next", "http://api.migrate.test/ITEMS/12/a"}, {"404", "http://api.migrate.test/items/a"},
 		{"302", "http://shop.migrate.test/"}, {"301", "http://shop.migrate.test/moved/a?q"}, {"web", "http://alias.migrate.test/a"},
@@ -72,6 +81,7 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 			return nil
 		})
 	}
+	// The IP allow-list must still apply, also on the alias and with the canary header.
 	for _, url := range []string{"http://shop.migrate.test/admin/a", "http://alias.migrate.test/admin"} {
 		old.expect(httpclient.Request{URL: url}, "403")
 		s.expect(httpclient.Request{URL: url, Header: []string{"Canary: always"}}, "403")

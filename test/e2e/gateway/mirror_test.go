@@ -17,11 +17,13 @@ import (
 	"headgate/test/kit/product"
 )
 
+// mirrorTo returns a RequestMirror filter that copies requests to the named Service. fields holds further YAML fields of the filter.
 func mirrorTo(name string, fields ...string) string {
 	return fmt.Sprintf(`{type: RequestMirror, requestMirror: {backendRef: {name: %s, port: 80}, %s}}`, name, strings.Join(fields, ", "))
 }
 
-// securedBackend serves a Service over TLS, with a certificate for a host. Its BackendTLSPolicy expects NAME.test.
+// startTLSBackend starts an HTTPS backend with a certificate for certHost, and applies its Service and a BackendTLSPolicy. The policy
+// expects <name>.test, so any other certHost fails verification.
 func (s *site) securedBackend(name, host string, handler http.Handler) {
 	s.t.Helper()
 	ca, server := product.Issue(s.t, nil, "authority"), httptest.NewUnstartedServer(handler)
@@ -30,12 +32,13 @@ func (s *site) securedBackend(name, host string, handler http.Handler) {
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
 	s.bundle(name, ca)
-	s.apply("policy-"+name, fmt.Sprintf(`{kind: BackendTLSPolicy, metadata: {name: %[1]s}, spec: {targetRefs: [{group: "", kind: Service, name: %[1]s}],
+	s.apply("policy-"+name, fmt.Sprintf(`{kind: BackendTLSPolicy, metadata: {name: %[1]s},
+	    spec: {targetRefs: [{group: "", kind: Service, name: %[1]s}],
 		validation: {hostname: %[1]s.test, caCertificateRefs: [{group: "", kind: ConfigMap, name: %[1]s}]}}}`, name))
 	s.service(name, server.Listener.Addr())
 }
 
-// copies holds the recording backend of each mirror by its name.
+// mirrorBackends holds, by name, the backends that record mirrored requests.
 type copies map[string]*backend.Backend
 
 func (c copies) of(name string) *backend.Backend {
@@ -43,7 +46,8 @@ func (c copies) of(name string) *backend.Backend {
 	return c[name]
 }
 
-// awaitCopy repeats a request until a mirror has it: copies may be lost.
+// awaitMirroredRequest returns the copy of a request that the named mirror received. It repeats the request until a copy arrives,
+// because mirroring is best effort.
 func (s *site) awaitCopy(c copies, name string, r httpclient.Request) (a backend.Request) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -52,7 +56,7 @@ func (s *site) awaitCopy(c copies, name string, r httpclient.Request) (a backend
 			return nil
 		}
 		if got := s.send(r); string(got.Echo.Body) != r.Body {
-			s.t.Fatalf("the backend has not got the body: %s", got)
+			s.t.Fatalf("the main backend did not receive the body: %s", got)
 		}
 		return fmt.Errorf("mirror %s has no copy of %d bytes", name, len(r.Body))
 	})
@@ -66,7 +70,7 @@ func TestMirrorFilters(t *testing.T) {
 	s.backend("plain", seen.of("plain"))
 	s.backend("h2c", seen.of("h2c"), "appProtocol: kubernetes.io/h2c")
 	s.securedBackend("secured", "secured.test", seen.of("secured"))
-	s.securedBackend("impostor", "other.test", seen.of("impostor"))
+	s.securedBackend("impostor", "other.test", seen.of("impostor")) // has the wrong certificate, so it must get no request
 	s.backend("half", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { half.Add(1) }))
 	s.backend("none", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { none.Add(1) }))
 	s.backend("silent", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
@@ -75,6 +79,7 @@ func TestMirrorFilters(t *testing.T) {
 		filtered("/old", mirrorTo("impostor"), mirrorTo("plain"),
 			`{type: URLRewrite, urlRewrite: {hostname: inner.test, path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`, mirrorTo("h2c"), mirrorTo("secured")))
 
+	// Filters run in order: "plain" comes before the rewrite and gets the original URL, while the later mirrors get the rewritten URL.
 	for _, body := range []string{"small", strings.Repeat("large", 40_000)} {
 		for name, want := range map[string]string{
 			"plain": "PUT shop.test/old/a%2Fb?q HTTP/1.1", "h2c": "PUT inner.test/new/a%2Fb?q HTTP/2.0", "secured": "PUT inner.test/new/a%2Fb?q HTTP/1.1",
@@ -85,12 +90,14 @@ func TestMirrorFilters(t *testing.T) {
 			if got := a.Method + " " + a.Host + a.URI + " " + a.Proto; got != want {
 				t.Errorf("mirror %s got %s, want %s", name, got, want)
 			}
-			hasHeaders(t, a.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:")
+			hasHeaders(t, a.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:") // the internal header must be removed
 		}
 	}
+	// A mirror that hangs or does not exist must not block the request, or later requests on the same connection.
 	kept := s.transport(nil)
 	defer kept.CloseIdleConnections()
 	s.expect(httpclient.Request{URL: "http://shop.test/silent", Via: kept}, "web")
+	// Send requests until the 50% mirror has 100 copies. The choice is random, so the test tolerates up to 80%.
 	var sent int32
 	s.eventually(func() error {
 		for range 20 {
@@ -129,7 +136,7 @@ func TestMirrorOfGRPC(t *testing.T) {
 		hasHeaders(t, s.awaitCopy(seen, "copy", call).Header, "Content-Type: application/grpc", "Te: trailers")
 	}
 
-	// This client ends its body only after the answer has begun.
+	// A streaming client ends its body only after the response has begun, so mirroring must not wait for the whole body.
 	body, more := io.Pipe()
 	res := s.httpClient().Open(t, httpclient.Request{
 		Method: "POST", URL: "https://shop.test/shop.Cart/Stream", Header: call.Header, BodyReader: body, Via: transport,
