@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A VIP serves the Ingresses. A Service that got it by chance could take over their ports.
+// The virtual IPs (VIPs) from headgate.yaml serve the Ingresses. If a pool assigned a VIP automatically, a Service could take over the
+// Ingress ports. The table maps a pool's range to the expected assignment, and the VIP is 192.0.2.10.
 func TestAPoolDoesNotHandOutAVIP(t *testing.T) {
 	for addresses, want := range map[string]string{
 		"192.0.2.10-192.0.2.11": "[192.0.2.11]",
@@ -35,7 +36,7 @@ func TestAPoolDoesNotHandOutAVIP(t *testing.T) {
 	}
 }
 
-// Hosts of different releases share a group, so every release must assign the same address to a Service.
+// During an upgrade, hosts with different releases work together, so every release must assign the same address to a Service.
 func TestAssignedAddressesAreStable(t *testing.T) {
 	for addresses, want := range map[string]string{
 		"192.0.2.77/26":       "[192.0.2.64]",

@@ -11,18 +11,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// historySite is a cluster with a pool of five addresses, whose statuses are written at once.
+// fakeCluster runs allocations from the pool 192.0.2.20-192.0.2.24, and keeps the results and the history of released addresses.
 type historySite struct {
 	t       *testing.T
 	leases  []Lease
 	history History
 }
 
-// expect leaves only the named Services in the cluster, and compares the last bytes of their addresses. Example: "db=20 www=21".
+// applyAndExpect makes the listed Services the only Services in the cluster, oldest first, and checks their addresses.
+// For example, "db=20 www=21" expects db at 192.0.2.20 and www at 192.0.2.21. "" deletes all Services.
 func (s *historySite) expect(want string) {
 	s.t.Helper()
 	pool := Pool{Name: "lan", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.20"), Last: netip.MustParseAddr("192.0.2.24")}}}
-	for range 2 { // the second allocation sees the statuses of the first
+	for range 2 { // The first allocation assigns an address. The second finds it in the status, and serves it.
 		in := Input{Config: Config{Pools: []Pool{pool}, ByStatus: true}, Previous: s.leases}
 		for field := range strings.FieldsSeq(want) {
 			name, _, _ := strings.Cut(field, "=")
@@ -52,6 +53,7 @@ func TestRecreatedServicesGetTheirAddressesBack(t *testing.T) {
 	site := &historySite{t: t}
 	site.expect("www=20 mail=21 dns=22 db=23")
 	site.expect("")
+	// A new gateway host only knows the history in its text form. It must skip the invalid line, and make the same choices.
 	newHost := &historySite{t: t, history: ParseHistory("not a record\n" + site.history.Text())}
 	for _, host := range []*historySite{site, newHost} {
 		host.expect("db=23")
@@ -64,10 +66,10 @@ func TestAFreedAddressIsReusedLast(t *testing.T) {
 	site.expect("a=20 b=21 c=22 d=23")
 	site.expect("a=20 b=21 d=23")
 	site.expect("b=21 d=23")
-	site.expect("d=23 new=24")
-	site.expect("d=23 new=24 newer=22")                // the one that has been free for the longest time
-	site.expect("d=23 new=24 newer=22 newest=21 a=20") // an older object does not take the address of one that returns with it
-	site.expect("d=23 newer=22 c=20")                  // its former address is in use
+	site.expect("d=23 new=24")                         // An address that has never been used comes first.
+	site.expect("d=23 new=24 newer=22")                // Next is the address that was released longest ago.
+	site.expect("d=23 new=24 newer=22 newest=21 a=20") // The recreated "a" gets 20 back, although "newest" is older.
+	site.expect("d=23 newer=22 c=20")                  // The former address of "c", 22, is in use.
 }
 
 func TestTheHistoryIsBounded(t *testing.T) {

@@ -16,15 +16,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// advertiseByBGP makes the advertisements of a pool, and returns their selectors of Services. One that is wrong is left out whole: without a
-// community, for example, a route might travel further than it may.
+// convertBGPAdvertisements converts the MetalLB BGPAdvertisements that select a pool, and returns their Service label selectors too.
+// An invalid advertisement is skipped entirely. Applying only a part could be unsafe: without its community, a route might leak.
 //
-// byARP holds the selectors of the Services that L2Advertisements announce from this pool. If there are any, BGP is added to ARP.
+// arpSelectors holds the Service selectors of the pool's L2Advertisements. If there are any, BGP is used in addition to ARP.
 func (m *MetalLB) advertiseByBGP(in *snapshot.IPAddressPool, pool *Pool, byARP []string) (made []bgpconfig.Advertisement, services []string) {
+	// OnlyDraft means that the object has never had a valid version.
 	selecting := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, in)
 	})
-	// Routes are chosen by address, so all advertisements of a pool must be for the same Services. Those for all Services come first.
+	// headgate announces address ranges, not Services, so all advertisements of a pool must have the same Service selectors.
+	// The first valid advertisement decides. Sort those without selectors, which match all Services, to the front.
 	slices.SortStableFunc(selecting, func(a, b *snapshot.BGPAdvertisement) int {
 		return cmp.Compare(min(1, len(a.ServiceSelectors)), min(1, len(b.ServiceSelectors)))
 	})
@@ -49,7 +51,7 @@ func (m *MetalLB) advertiseByBGP(in *snapshot.IPAddressPool, pool *Pool, byARP [
 	return made, services
 }
 
-// selectsAll reports whether the selectors certainly match each Service that the others match. The empty selector matches all.
+// selectsAll reports whether selectors is certain to match every Service that others matches. The empty selector matches everything.
 func selectsAll(selectors, others []string) bool {
 	missing := func(other string) bool { return !slices.Contains(selectors, other) }
 	return slices.Contains(selectors, "") || !slices.ContainsFunc(others, missing)
@@ -66,6 +68,7 @@ func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (bgpc
 			field = "spec.aggregationLength"
 			length = ad.Length4
 		}
+		// An aggregate must not be larger than the largest CIDR block in the range.
 		widest := slices.MinFunc(model.AddressRange(r).Prefixes(), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() })
 		if length < widest.Bits() || length > r.First.BitLen() {
 			return ad, fmt.Errorf("%s %d does not fit %s: write %d to %d", field, length, r, widest.Bits(), r.First.BitLen())
@@ -79,6 +82,7 @@ func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (bgpc
 		return ad, fmt.Errorf("spec.communities are too many: write at most %d", bgpconfig.MaxCommunities)
 	}
 	for i, text := range in.Communities {
+		// The entry may be an alias that a Community object defines.
 		for _, names := range m.objects.Communities {
 			if value, found := names.Values[in.Communities[i]]; found && names.Namespace == in.Namespace {
 				text = value
@@ -93,7 +97,7 @@ func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (bgpc
 	return ad, nil
 }
 
-// addPeers is only called if something is announced, so that no router is contacted in vain.
+// addPeers converts the BGPPeers of a namespace. It is only called if there is something to announce, to avoid useless sessions.
 func (m *MetalLB) addPeers(namespace string) {
 	for _, in := range m.objects.BGPPeers {
 		if in.Namespace != namespace || in.OnlyDraft() {
@@ -119,8 +123,9 @@ func (m *MetalLB) addPeers(namespace string) {
 
 var interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 
+// convertPeer converts and validates a BGPPeer, except for its BFD profile and password.
 func peerOf(in *snapshot.BGPPeer) (bgpconfig.Peer, error) {
-	address, _ := netip.ParseAddr(in.Address) // the zero value is refused below
+	address, _ := netip.ParseAddr(in.Address) // An invalid address stays zero, and is rejected below.
 	address = address.Unmap()
 	if in.Interface != "" {
 		address = bgpconfig.UnnumberedAddress(in.Interface)
@@ -132,8 +137,8 @@ func peerOf(in *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	if in.DynamicASN == "internal" {
 		p.ASN = p.LocalASN
 	}
-	// MetalLB's native mode ignores ebgpMultiHop, and reaches a router at any distance. That mode has no BFD, which is the only thing
-	// that multihop would change for a router nearby.
+	// MetalLB's native mode ignores ebgpMultiHop and connects over any number of hops, so a distant peer may lack that field.
+	// That mode has no BFD. Without BFD, multihop makes no difference for a directly connected router, so it is safe to enable.
 	mayBeDistant := in.BFDProfile == "" && !p.Internal()
 	p.Multihop = in.Interface == "" && (in.Multihop || mayBeDistant)
 	if in.OneFamily && in.Interface == "" {
@@ -176,6 +181,7 @@ func (m *MetalLB) bfd(in *snapshot.BGPPeer) (bgpconfig.BFD, error) {
 	return bgpconfig.BFD{Transmit: p.Transmit, Receive: p.Receive, Multiplier: uint8(p.Multiplier)}, nil
 }
 
+// resolvePassword returns the peer's inline password, or reads it from a Secret. It adds that Secret to m.Secrets.
 func (m *MetalLB) password(in *snapshot.BGPPeer) (bgpconfig.Password, error) {
 	data := in.Password
 	if in.PasswordSecret != "" {

@@ -7,8 +7,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Offers reports whether a pool would give the claim an address without being asked by name, full or not. A pool that selects by
-// the labels of a namespace that has not been read may do so.
+// HasAutomaticPool reports whether some address pool would assign an IP address to the object without being requested by name.
+// It does not check whether that pool has a free address.
+//
+// If the object's Namespace has not been loaded, its labels are unknown. A pool with namespace selectors is then assumed to match.
 func (in *Input) Offers(c *claim.Claim) bool {
 	a := &allocator{namespaces: map[string]map[string]string{}}
 	at, known := slices.BinarySearchFunc(in.Namespaces, snapshot.Key{Name: c.Meta.Namespace}, (*snapshot.Namespace).Compare)

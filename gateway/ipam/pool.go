@@ -1,5 +1,5 @@
-// Package ipam gives addresses from pools to the objects that ask for them, whatever their kind. It does no I/O: the same pools,
-// claims and leases give the same result on every host. gateway/compose runs it.
+// Package ipam allocates IP addresses from pools to objects such as LoadBalancer Services and Gateways. gateway/compose calls it.
+// It is deterministic and does no I/O, so the same input gives the same addresses on every host.
 package ipam
 
 import (
@@ -22,11 +22,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Pool is a set of addresses, and who may have them.
+// Pool is a set of IP addresses, with rules for which objects may use them.
 type Pool struct {
 	Name   string  `json:"Name"`
 	Ranges []Range `json:"Ranges"`
-	// Interface is "" for the one whose network holds the address.
+	// Interface is the network interface for the addresses. "" selects the interface whose subnet contains the address.
 	Interface string `json:"Interface"`
 	// Manual assigns addresses only to objects that ask for the pool or for one of its addresses.
 	Manual bool `json:"Manual"`
@@ -34,13 +34,14 @@ type Pool struct {
 	AvoidBuggyIPs bool `json:"AvoidBuggyIPs"`
 	// Priority orders the pools: 1 is tried first, and 0 last.
 	Priority int `json:"Priority"`
-	// An object must be in one of Namespaces or match one of NamespaceSelectors, if there are any, and match one of Selectors, if there are any.
+	// If Namespaces or NamespaceSelectors is set, the object's namespace must be listed or match a selector.
+	// If Selectors is set, the object's own labels must also match one of them.
 	Namespaces         []string   `json:"Namespaces"`
 	NamespaceSelectors []Selector `json:"NamespaceSelectors"`
 	Selectors          []Selector `json:"Selectors"`
 }
 
-// Contains reports whether the pool gives out the address.
+// Contains reports whether the address can be allocated from the pool.
 func (p *Pool) Contains(a netip.Addr) bool {
 	return !p.avoids(a) && slices.ContainsFunc(p.Ranges, func(r Range) bool { return r.overlaps(Range{a, a}) })
 }
@@ -50,7 +51,7 @@ func (p *Pool) Overlaps(o *Pool) bool {
 	return slices.ContainsFunc(p.Ranges, func(r Range) bool { return slices.ContainsFunc(o.Ranges, r.overlaps) })
 }
 
-// Size is the number of its addresses. A range counts as 2^32 at most.
+// Size returns the number of usable addresses. An IPv6 range counts as at most 2^32 addresses.
 func (p *Pool) Size() uint64 {
 	var size uint64
 	for _, r := range p.Ranges {
@@ -58,7 +59,9 @@ func (p *Pool) Size() uint64 {
 		if p.AvoidBuggyIPs && r.First.Is4() {
 			_, first := halves(r.First)
 			_, last := halves(r.Last)
-			size -= last/256 - (first-1)/256 + (last+1)/256 - first/256
+			endingIn0 := last/256 - (first-1)/256
+			endingIn255 := (last+1)/256 - first/256
+			size -= endingIn0 + endingIn255
 		}
 	}
 	return size
@@ -72,7 +75,7 @@ func (p *Pool) has(family snapshot.Family) bool {
 	return slices.ContainsFunc(p.Ranges, func(r Range) bool { return snapshot.FamilyOf(r.First) == family })
 }
 
-// addresses yields those of one family. Each range starts at the offset and wraps around.
+// addresses iterates over the pool's addresses of one IP family. Within each range, it starts at the offset and wraps around.
 func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.Addr] {
 	return func(yield func(netip.Addr) bool) {
 		for _, r := range p.Ranges {
@@ -88,7 +91,7 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 	}
 }
 
-// comparePools orders by priority, and puts restricted pools before unrestricted ones, as MetalLB does.
+// comparePools orders pools by priority. Among pools without a priority, restricted pools come first, as in MetalLB.
 func comparePools(a, b Pool) int {
 	rank := func(p *Pool) int {
 		return cmp.Or(p.Priority, math.MaxInt-min(1, len(p.Namespaces)+len(p.NamespaceSelectors)+len(p.Selectors)))
@@ -96,7 +99,7 @@ func comparePools(a, b Pool) int {
 	return cmp.Compare(rank(&a), rank(&b))
 }
 
-// Range includes both of its ends, which are of one family.
+// Range is an inclusive range of addresses of one IP family.
 type Range model.AddressRange
 
 // ParseRange reads an address, a CIDR, or two addresses with a hyphen between them.
@@ -125,7 +128,7 @@ func ParseRange(text string) (Range, error) {
 	return r, nil
 }
 
-// String gives a form that ParseRange reads.
+// String returns the range as a CIDR if possible, and otherwise as "first-last".
 func (r Range) String() string {
 	if prefix, ok := r.ipRange().Prefix(); ok {
 		return prefix.String()
@@ -137,6 +140,7 @@ func (r Range) overlaps(o Range) bool { return r.ipRange().Overlaps(o.ipRange())
 
 func (r Range) ipRange() netipx.IPRange { return model.AddressRange(r).IPRange() }
 
+// size returns the number of addresses in the range, capped at 2^32.
 func (r Range) size() uint64 {
 	firstHigh, firstLow := halves(r.First)
 	lastHigh, lastLow := halves(r.Last)
@@ -147,6 +151,7 @@ func (r Range) size() uint64 {
 	return min(low, math.MaxUint32) + 1
 }
 
+// addressAt returns r.First + index.
 func (r Range) at(index uint64) netip.Addr {
 	high, low := halves(r.First)
 	low, carry := bits.Add64(low, index, 0)
@@ -156,15 +161,16 @@ func (r Range) at(index uint64) netip.Addr {
 	return netip.AddrFrom16(raw).Unmap()
 }
 
+// toUint128 returns the upper and lower 64 bits of an address in its 16-byte form.
 func halves(a netip.Addr) (high, low uint64) {
 	raw := a.As16()
 	return binary.BigEndian.Uint64(raw[:]), binary.BigEndian.Uint64(raw[8:])
 }
 
-// Selector is a label selector in the syntax of kubectl --selector. One that is invalid matches nothing.
+// Selector is a label selector in the syntax of `kubectl --selector`. An invalid selector matches nothing.
 type Selector string
 
-// Selectors converts a list.
+// Selectors converts strings to Selectors without validating them.
 func Selectors(texts []string) []Selector {
 	var list []Selector
 	for _, text := range texts {
@@ -173,7 +179,7 @@ func Selectors(texts []string) []Selector {
 	return list
 }
 
-// Check says what is wrong with a selector.
+// Validate returns an error if the selector cannot be parsed.
 func (s Selector) Check() error {
 	if _, err := labels.Parse(string(s)); err != nil {
 		return fmt.Errorf(`%q is not a label selector: write one such as "tier=public" or "env in (test,stage),!legacy"`, s)

@@ -9,12 +9,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The table maps the input to a part of the expected result: either "RANGE has SIZE", or an error message.
+// The sizes exclude IPv4 addresses that end in .0 or .255, because the pool sets AvoidBuggyIPs.
 func TestRanges(t *testing.T) {
 	for text, want := range map[string]string{
-		"192.0.2.7": "192.0.2.7/32 has 1", "192.0.2.7/24": "192.0.2.0/24 has 254", "10.0.0.255 - 10.0.2.0": "10.0.0.255-10.0.2.0 has 254",
-		"2001:db8::/32": "has 4294967296", "2001:db8::ffff:ffff:ffff:ffff-2001:db8:0:1::1": "has 3",
-		"192.0.2.9-192.0.2.1": "write 192.0.2.1-192.0.2.9", "192.0.2.1-2001:db8::1": "mixes", "192.0.2.1-9": "is not a range", "": "is not a range",
-		"0.0.0.0/0": "cannot share", "127.0.0.0/24": "cannot share", "::ffff:192.0.2.1": "cannot share",
+		"192.0.2.7":             "192.0.2.7/32 has 1",
+		"192.0.2.7/24":          "192.0.2.0/24 has 254",
+		"10.0.0.255 - 10.0.2.0": "10.0.0.255-10.0.2.0 has 254",
+		"2001:db8::/32":         "has 4294967296", // capped at 2^32
+		"2001:db8::ffff:ffff:ffff:ffff-2001:db8:0:1::1": "has 3",
+
+		"192.0.2.9-192.0.2.1":   "write 192.0.2.1-192.0.2.9",
+		"192.0.2.1-2001:db8::1": "mixes",
+		"192.0.2.1-9":           "is not a range",
+		"":                      "is not a range",
+		"0.0.0.0/0":             "cannot share",
+		"127.0.0.0/24":          "cannot share",
+		"::ffff:192.0.2.1":      "cannot share",
 	} {
 		r, err := ParseRange(text)
 		got, p := fmt.Sprint(err), Pool{Ranges: []Range{r}, AvoidBuggyIPs: true}
@@ -27,9 +38,10 @@ func TestRanges(t *testing.T) {
 		if err != nil || p.Size() > 1000 {
 			continue
 		}
+		// Iterating from an arbitrary offset must wrap around and yield the whole pool.
 		all := slices.Collect(p.addresses(snapshot.FamilyOf(r.First), 77))
 		if uint64(len(all)) != p.Size() || len(slices.DeleteFunc(all, p.Contains)) > 0 {
-			t.Errorf("%q: the walk does not yield the addresses of the pool", text)
+			t.Errorf("%q: the iterator does not yield the addresses of the pool", text)
 		}
 	}
 }

@@ -1,4 +1,5 @@
-// Package jwk reads the keys that check signatures of JSON Web Tokens, from a JWK Set (RFC 7517) or from PEM. It does no I/O.
+// Package jwk parses the keys that verify JSON Web Token signatures, from a JWK Set (RFC 7517) or from PEM. It does no I/O.
+// Its error messages say "it" for the input, so callers put the name of the input in front.
 package jwk
 
 import (
@@ -17,11 +18,11 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// The limits of keys. keys.lua has the same.
+// Limits for keys. Keep them in sync with the proxy's keys.lua.
 const (
-	// MaxKeys bounds the signatures that one token can cost.
+	// MaxKeys limits the keys in a set, and thereby the number of signature verifications for one token.
 	MaxKeys = 32
-	// MinSecretBytes is what RFC 7518 section 3.2 requires for HS256.
+	// MinSecretBytes is the minimum key length for HS256 (RFC 7518 section 3.2).
 	MinSecretBytes = 32
 	maxSecretBytes = 1024
 	minRSABits     = 2048
@@ -29,7 +30,8 @@ const (
 	maxIDBytes     = 256
 )
 
-// Key is a JWK without its private and optional members. The tags "show" are those of a filter.
+// Key holds the members of a JWK that are needed to verify a signature.
+// The tag show:"plain" marks the fields that are not redacted when a route's configuration is displayed.
 type Key struct {
 	Type      string `json:"kty" show:"plain"`
 	ID        string `json:"kid,omitzero" show:"plain"`
@@ -39,10 +41,11 @@ type Key struct {
 	E         string `json:"e,omitzero"`
 	X         string `json:"x,omitzero"`
 	Y         string `json:"y,omitzero"`
-	// K is the secret of HMAC. A published key never has one.
+	// K is the shared secret of an HMAC key. It is never set in a key from an identity provider.
 	K secret `json:"k,omitzero"`
 }
 
+// secret is a string that is redacted when it is printed.
 type secret string
 
 func (secret) String() string     { return "[redacted]" }
@@ -54,8 +57,8 @@ var (
 	errPurpose = errors.New("it is not meant for signatures")
 )
 
-// Published reads the JWK Set of a provider, and leaves out the keys that cannot be used. It is an error if none is left. The keys are
-// sorted, because some providers shuffle them.
+// FromProviderSet parses the JWK Set of an identity provider. It skips unusable keys, and fails only if no key remains.
+// It sorts the keys, because some providers return them in a different order each time.
 func Published(text []byte) ([]Key, error) {
 	members, err := membersOf(text)
 	if err != nil {
@@ -80,7 +83,7 @@ func Published(text []byte) ([]Key, error) {
 	return keys, nil
 }
 
-// FromSet reads a JWK Set that a user has written. Each key that is meant for signatures must be usable.
+// FromSet parses a JWK Set that a user has written. It skips keys that are not meant for signatures, and fails on any other unusable key.
 func FromSet(text []byte) ([]Key, error) {
 	members, err := membersOf(text)
 	var keys []Key
@@ -95,7 +98,7 @@ func FromSet(text []byte) ([]Key, error) {
 	return keys, err
 }
 
-// FromPEM reads public keys and certificates. Of a certificate only the key counts.
+// FromPEM parses public keys and certificates. It only extracts a certificate's public key, and does not check its validity.
 func FromPEM(text []byte) ([]Key, error) {
 	var keys []Key
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -115,7 +118,7 @@ func FromPEM(text []byte) ([]Key, error) {
 	return keys, nil
 }
 
-// FromSecret makes the key of HMAC.
+// FromSecret returns the HMAC key for a shared secret.
 func FromSecret(value []byte) (Key, error) { return convert(jose.JSONWebKey{Key: value}) }
 
 func membersOf(text []byte) ([]json.RawMessage, error) {
@@ -126,9 +129,9 @@ func membersOf(text []byte) ([]json.RawMessage, error) {
 	return set.Keys, nil
 }
 
-// parse does not pass on the errors of the libraries, which may quote a secret.
+// parseKey parses and validates one JWK. It replaces the errors of the libraries, because they may quote a secret.
 func parse(member json.RawMessage) (Key, error) {
-	// The certificates of a key are left out: they add nothing, and go-jose refuses a key whose x5t some providers miswrite.
+	// Drop the certificate members (x5c, x5t). They are not needed, and go-jose rejects the malformed x5t that some providers send.
 	var m struct {
 		Key
 		Use        string   `json:"use"`
@@ -143,6 +146,7 @@ func parse(member json.RawMessage) (Key, error) {
 	case m.Private != "":
 		return Key{}, errPrivate
 	}
+	// Tolerate base64 padding, although a JWK should not have any.
 	for _, number := range []*string{&m.N, &m.E, &m.X, &m.Y} {
 		*number = strings.TrimRight(*number, "=")
 	}
@@ -190,7 +194,7 @@ func convert(jwk jose.JSONWebKey) (key Key, err error) {
 	return key, nil
 }
 
-// algorithmsOf returns the algorithms that a key can serve, separated by spaces.
+// algorithmsOf returns the signature algorithms that a key supports, separated by spaces. It fails for a weak or unsupported key.
 func algorithmsOf(key any) (string, error) {
 	switch key := key.(type) {
 	case *rsa.PublicKey:

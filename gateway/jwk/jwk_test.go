@@ -25,13 +25,14 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// rsaKey has the right size, which is all that is checked.
+// rsaKey returns a fake RSA public key of the given size. The parser does not check that the modulus is genuine.
 func rsaKey(bits uint) *rsa.PublicKey {
 	return &rsa.PublicKey{N: new(big.Int).SetBit(big.NewInt(1), int(bits-1), 1), E: 65537}
 }
 
 func set(keys ...any) []byte { return must(json.Marshal(map[string]any{"keys": keys})) }
 
+// describeKeys formats each key as its ID, a colon, its type and its curve, for example "b:ECP-384".
 func names(keys []Key) (all []string) {
 	for _, k := range keys {
 		all = append(all, k.ID+":"+k.Type+k.Curve)
@@ -39,6 +40,8 @@ func names(keys []Key) (all []string) {
 	return all
 }
 
+// Only the keys a, b and c are usable, and they must be returned in sorted order. Key a has two flaws that must be tolerated: base64
+// padding and a malformed x5t.
 func TestPublishedLeavesOutWhatCannotBeUsed(t *testing.T) {
 	curve := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
 	padded := map[string]any{"kty": "OKP", "crv": "Ed25519", "kid": "a", "x": strings.Repeat("Zm9v", 10) + "Zm8=", "x5t": "not a hash"}
@@ -72,6 +75,7 @@ func block(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
+// The key of each case is a part of the expected error message.
 func TestRefusals(t *testing.T) {
 	fromSecret := func(value []byte) ([]Key, error) {
 		_, err := FromSecret(value)
@@ -102,6 +106,7 @@ func TestRefusals(t *testing.T) {
 
 func TestASecretIsNotPrinted(t *testing.T) {
 	key := must(FromSecret(make([]byte, 32)))
+	// In base64, 32 zero bytes are 43 times "A".
 	if printed := fmt.Sprintf("%v %+v %#v", key, key, key); string(key.K) != strings.Repeat("A", 43) || strings.Contains(printed, "AAAA") {
 		t.Errorf("the key is printed as %s", printed)
 	}

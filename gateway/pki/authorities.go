@@ -6,15 +6,17 @@ import (
 	"fmt"
 )
 
-// maxAuthorities bounds ca.crt: a bundle of a whole operating system holds about 150.
+// maxAuthorities limits the certificates in ca.crt. For comparison, an operating system's CA bundle has about 150.
 const maxAuthorities = 300
 
-// Authorities reads ca.crt, and returns PEM. Unlike in a chain, the strength of the certificates is not checked.
+// ParseCABundle validates the CA certificates in the ca.crt entry of a Secret or ConfigMap, and returns them re-encoded as PEM.
+// It accepts weak keys and signatures, which would be rejected in a server's certificate chain.
 func Authorities(data []byte) ([]byte, error) {
 	return authorities(data, listRules{most: maxAuthorities, ifLong: "only those that the backend's certificates come from"})
 }
 
-// LenientAuthorities is Authorities for any number of certificates, under any label. The caller bounds the size.
+// ParseLenientCABundle is like ParseCABundle, but accepts any number of certificates, and other PEM labels such as "TRUSTED
+// CERTIFICATE". The caller must limit the size of data.
 func LenientAuthorities(data []byte) ([]byte, error) {
 	return authorities(data, listRules{anyLabel: true})
 }
@@ -28,9 +30,9 @@ func authorities(data []byte, rules listRules) ([]byte, error) {
 	return CertificatesPEM(rawOf(list)), nil
 }
 
-// RevocationLists reads ca.crl, which has lists in PEM or a single one in DER, and returns PEM.
+// ParseRevocationLists validates ca.crl, which holds either CRLs in PEM or a single CRL in DER. It returns them re-encoded as PEM.
 func RevocationLists(data []byte) (string, error) {
-	const sequence = 0x30 // the first byte of DER
+	const sequence = 0x30 // the ASN.1 SEQUENCE tag, with which a CRL in DER begins
 	blocks, err := pemBlocks(data)
 	if err != nil && data[0] != sequence {
 		return "", fmt.Errorf("ca.crl %w", err)

@@ -16,12 +16,12 @@ import (
 	"headgate/internal/textfile"
 )
 
-// The limits of a TLS Secret. The longest chains in use have four certificates of 2 KiB.
+// Limits for the contents of a TLS Secret. The longest real-world chains have four certificates of 2 KiB each.
 const (
 	maxChainBytes = 128 << 10
-	maxKeyBytes   = 16 << 10 // an RSA key of 16384 bits, the most that OpenSSL takes
+	maxKeyBytes   = 16 << 10 // enough for an RSA key of 16384 bits, OpenSSL's maximum
 	maxChain      = 16
-	minRSABits    = 2048 // OpenSSL at its usual security level 2 refuses less
+	minRSABits    = 2048 // the minimum at OpenSSL's usual security level 2
 )
 
 // ErrNoCertificate is wrapped by the error of ParsePair if tls.crt is missing or empty.
@@ -29,22 +29,22 @@ var ErrNoCertificate = errors.New("is missing")
 
 var errKindOfKey = errors.New("holds a kind of key that cannot be served; write an RSA, ECDSA or Ed25519 key")
 
-// Pair is a chain of certificates and the private key of the first.
+// Pair is a certificate chain with the private key of its leaf certificate.
 type Pair struct {
 	Leaf  *x509.Certificate
 	Chain [][]byte // DER
 	Key   []byte   // PKCS #8
 }
 
-// ParsePair reads tls.crt and tls.key. It refuses what OpenSSL would refuse to load.
+// ParsePair parses the entries tls.crt and tls.key of a Secret. It rejects certificates and keys that OpenSSL could not load.
 func ParsePair(data map[string][]byte) (Pair, error) {
 	return ParseLabelledPair(data["tls.crt"], data["tls.key"], Labels{Chain: "tls.crt", Key: "tls.key"})
 }
 
-// Labels are what error messages call the two parts of a pair.
+// Labels holds the names that error messages use for the chain and the key, such as their file names.
 type Labels struct{ Chain, Key string }
 
-// ParseLabelledPair is ParsePair for a chain and a key in PEM that do not come from a Secret.
+// ParseLabelledPair is like ParsePair, for PEM data that does not come from a Secret.
 func ParseLabelledPair(chainPEM, keyPEM []byte, labels Labels) (Pair, error) {
 	chain, err := parseChain(chainPEM)
 	if err != nil {
@@ -65,7 +65,7 @@ func ParseLenientPair(data map[string][]byte) (Pair, error) {
 	chain, chainErr := textfile.PEM(data["tls.crt"])
 	key, keyErr := textfile.PEM(data["tls.key"])
 	pair, err := tls.X509KeyPair(chain, key)
-	if chainErr != nil || keyErr != nil || err != nil { // the last may quote the key
+	if chainErr != nil || keyErr != nil || err != nil { // Do not return err, because it may quote the private key.
 		return Pair{}, errors.New("write a certificate into tls.crt and its key into tls.key, both in PEM")
 	}
 	return newPair(pair.Leaf, pair.Certificate, pair.PrivateKey)
@@ -96,16 +96,16 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 	return chain, err
 }
 
-// checkStrength refuses what OpenSSL would refuse when the proxy loads it (SSL_CTX_set_security_level(3),
-// level 2): the handshake would then fail instead of serving the default certificate.
+// checkStrength rejects certificates that are too weak for OpenSSL's security level 2 (see SSL_CTX_set_security_level).
+// If such a certificate reached nginx, the handshake would fail instead of falling back to the default certificate.
 func checkStrength(c *x509.Certificate) error {
 	if key, ok := c.PublicKey.(*rsa.PublicKey); ok && key.N.BitLen() < minRSABits {
 		return fmt.Errorf("its RSA key has %d bits; use at least %d", key.N.BitLen(), minRSABits)
 	}
 	if bytes.Equal(c.RawSubject, c.RawIssuer) {
-		return nil // nobody checks the signature of a root
+		return nil // The signature of a self-signed root is never verified.
 	}
-	//nolint:exhaustive // the weak ones are listed; what else there is, is accepted.
+	//nolint:exhaustive // Only weak algorithms are listed. All others are accepted.
 	switch c.SignatureAlgorithm {
 	case x509.MD2WithRSA, x509.MD5WithRSA, x509.SHA1WithRSA, x509.DSAWithSHA1, x509.ECDSAWithSHA1:
 		return fmt.Errorf("it is signed with %s; use SHA-256 or better", c.SignatureAlgorithm)
@@ -113,12 +113,13 @@ func checkStrength(c *x509.Certificate) error {
 	return nil
 }
 
-// FromStaging reports whether a certificate is from the staging environment of Let's Encrypt, which marks the names of its issuers.
+// FromStaging reports whether a certificate was issued by the staging environment of Let's Encrypt.
 func FromStaging(c *x509.Certificate) bool {
 	return strings.HasPrefix(c.Issuer.CommonName, "(STAGING)")
 }
 
-// PrivateKey reads the first key in PEM. Its errors follow the name of what holds the key.
+// ParsePrivateKey parses the first private key in PEM data. Its error messages have no subject, so that the caller can put the name of
+// the input in front, as in "tls.key is missing".
 func PrivateKey(data []byte) (crypto.Signer, error) {
 	switch {
 	case len(data) == 0:
@@ -153,7 +154,7 @@ func parseKeyBlock(block *pem.Block) (crypto.Signer, error) {
 		key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
 	}
 	if err != nil {
-		// What the parser says could quote the key.
+		// Do not include err, because it may quote the private key.
 		return nil, fmt.Errorf("holds a PEM block %s that cannot be read; write the key as openssl wrote it", textfile.Label(block))
 	}
 	switch key := key.(type) {
@@ -167,7 +168,7 @@ func parseKeyBlock(block *pem.Block) (crypto.Signer, error) {
 	return nil, errKindOfKey
 }
 
-// checkFit makes sure that the key belongs to the first certificate.
+// checkKeyMatchesLeaf returns an error unless the key belongs to the first certificate.
 func checkFit(chain []*x509.Certificate, key crypto.Signer, labels Labels) error {
 	public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
 	if !ok {

@@ -1,6 +1,8 @@
-// Package pki reads certificates, private keys, authorities and revocation lists from the keys of Secrets and ConfigMaps, and writes
-// them in PEM. What it returns is encoded again, so no other text reaches OpenSSL. An error names the key and what to write, and never
-// holds any of its bytes.
+// Package pki parses certificates, private keys, CA bundles and revocation lists from the entries of Secrets and ConfigMaps.
+// It re-encodes everything that it returns, so that no unparsed input reaches OpenSSL.
+//
+// An error message names the entry and says how to fix it, but never quotes the entry's content. Internal functions return messages
+// without a subject, such as "is not PEM", and their callers put the entry's name in front.
 package pki
 
 import (
@@ -13,7 +15,7 @@ import (
 
 const certificateLabel = "CERTIFICATE"
 
-// CertificatesPEM encodes certificates that are in DER.
+// CertificatesPEM converts DER certificates to PEM.
 func CertificatesPEM(certificates [][]byte) []byte {
 	var text []byte
 	for _, der := range certificates {
@@ -22,12 +24,11 @@ func CertificatesPEM(certificates [][]byte) []byte {
 	return text
 }
 
-// KeyPEM encodes a private key that is in PKCS #8.
+// KeyPEM converts a PKCS #8 private key from DER to PEM.
 func KeyPEM(key []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
 }
 
-// pemBlocks gives an error that follows the name of a key of a Secret.
 func pemBlocks(data []byte) ([]*pem.Block, error) {
 	blocks, err := textfile.Blocks(data)
 	if err != nil {
@@ -36,17 +37,17 @@ func pemBlocks(data []byte) ([]*pem.Block, error) {
 	return blocks, nil
 }
 
-// listRules say which lists of certificates are valid.
+// certListRules holds the options for parsing a list of certificates.
 type listRules struct {
-	// most bounds the number of certificates; 0 sets no bound.
+	// maxCount limits the number of certificates. 0 means no limit.
 	most int
-	// anyLabel accepts a certificate whatever its PEM block is called.
+	// anyLabel accepts certificates in PEM blocks with labels other than CERTIFICATE.
 	anyLabel bool
-	// ifEmpty and ifLong say what to write.
+	// adviceIfEmpty and adviceIfTooLong complete the advice "write …" in the error messages.
 	ifEmpty, ifLong string
 }
 
-// parse returns at least one certificate, or an error that follows the name of a key.
+// parse returns the certificates in PEM data. An empty list is an error.
 func (r listRules) parse(data []byte) ([]*x509.Certificate, error) {
 	blocks, err := pemBlocks(data)
 	if err != nil {
@@ -60,7 +61,7 @@ func (r listRules) parse(data []byte) ([]*x509.Certificate, error) {
 			return nil, fmt.Errorf("holds a PEM block %s; write only certificates there", textfile.Label(block))
 		case r.most > 0 && len(list) == r.most:
 			return nil, fmt.Errorf("holds more than %d certificates; write %s", r.most, r.ifLong)
-		case err != nil: // it may quote what was taken for a certificate
+		case err != nil: // Do not include err, because it may quote the input.
 			return nil, fmt.Errorf("holds a certificate that cannot be read (number %d); check it with openssl x509", len(list)+1)
 		}
 		list = append(list, c)

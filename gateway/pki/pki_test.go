@@ -25,12 +25,13 @@ func selfSigned(t *testing.T) (certificate, key []byte) {
 	return CertificatesPEM(pair.Chain), KeyPEM(pair.Key)
 }
 
+// Each case has the content of ca.crt, and the expected output of the strict and the lenient parser. nil means an error.
 func TestAuthorities(t *testing.T) {
 	one, key := selfSigned(t)
 	most, tooMany := bytes.Repeat(one, maxAuthorities), bytes.Repeat(one, maxAuthorities+1)
 	for name, c := range map[string]struct{ text, strict, lenient []byte }{
 		"with a comment": {append([]byte("# ours\n"), one...), one, one},
-		"the most":       {most, most, most},
+		"at the limit":   {most, most, most},
 		"too many":       {tooMany, nil, tooMany},
 		"another label":  {bytes.ReplaceAll(one, []byte("CERTIFICATE"), []byte("TRUSTED CERTIFICATE")), nil, one},
 		"with a key":     {append(key, one...), nil, nil},
@@ -38,10 +39,10 @@ func TestAuthorities(t *testing.T) {
 		"empty":          {nil, nil, nil},
 	} {
 		if got, err := Authorities(c.text); !bytes.Equal(got, c.strict) || (err == nil) != (got != nil) {
-			t.Errorf("%s: Authorities returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.strict))
+			t.Errorf("%s: the strict parser returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.strict))
 		}
 		if got, err := LenientAuthorities(c.text); !bytes.Equal(got, c.lenient) || (err == nil) != (got != nil) {
-			t.Errorf("%s: LenientAuthorities returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.lenient))
+			t.Errorf("%s: the lenient parser returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.lenient))
 		}
 	}
 }
@@ -50,7 +51,7 @@ func TestKeyInTheChain(t *testing.T) {
 	certificate, key := selfSigned(t)
 	data := map[string][]byte{"tls.crt": append(certificate, key...), "tls.key": key}
 	if _, err := ParsePair(data); err == nil {
-		t.Error("ParsePair accepts it")
+		t.Error("ParsePair accepts a private key in tls.crt")
 	}
 	pair, err := ParseLenientPair(data)
 	if err != nil || !bytes.Equal(CertificatesPEM(pair.Chain), certificate) || !bytes.Equal(KeyPEM(pair.Key), key) {

@@ -1,6 +1,6 @@
 package problem
 
-// Effect is what a problem does to the traffic of its object.
+// Effect says how a problem in a Kubernetes object affects that object's traffic.
 type Effect uint8
 
 const (
@@ -21,8 +21,8 @@ func (e Effect) String() string {
 	return [...]string{"served", "last good", "left out", "no backend", "refused"}[e]
 }
 
-// usualEffect is the effect of an error unless the code that reports it sets another. An unlisted reason counts as Refused, so
-// that `headgate check` shows a new kind of error rather than hiding it.
+// defaultEffect returns the effect that an error has unless the reporting code overrides it. An unlisted reason gives Refused, the
+// most severe effect, so that `headgate check` never hides a new kind of error.
 func (r Reason) usualEffect() Effect {
 	switch r {
 	case BackendNotFound, PortNotFound, InvalidBackend, InvalidExternalName, UnresolvedExternalName, AddressRefused, PodsUnreachable,
@@ -37,10 +37,10 @@ func (r Reason) usualEffect() Effect {
 	}
 }
 
-// Outcome is an effect together with the part of the traffic that it applies to.
+// Outcome is a predefined pair of an Effect and the phrase that describes it in a message.
 type Outcome uint8
 
-// The common outcomes. The method describe has the effect and the wording of each.
+// The common outcomes; see describe for their meanings. "Closed" means that requests are rejected (fail closed).
 const (
 	PathsClosed Outcome = iota
 	ObjectClosed
@@ -90,7 +90,8 @@ func (o Outcome) describe(kind string) (Effect, string) {
 	panic("problem: unknown outcome")
 }
 
-// Until sets the effect of the problem, and ends its message with the matching "; until then …".
+// Until sets the problem's effect, and appends to the message what happens until the problem is fixed.
+// For example, PathsClosed appends "; until then the paths return 503".
 func (p Problem) Until(o Outcome) Problem { return p.UntilThen(o.describe(p.Object.Kind)) }
 
 // UntilThen is like Until, for an outcome that needs its own wording.

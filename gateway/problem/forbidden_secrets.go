@@ -7,14 +7,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ForbiddenSecret returns the message about a Secret in a namespace that has no grant.
+// ForbiddenSecret returns the error message for a Secret in a namespace where headgate has no RBAC permission to read Secrets.
 func ForbiddenSecret(grants *snapshot.SecretGrants, secret snapshot.Key) string {
 	return fmt.Sprintf("headgate may not read Secret %s, and treats it as missing; to grant all Secrets of that namespace, run `%s`",
 		SecretName(secret), snapshot.GrantSecretsCommand(grants.Account, secret.Namespace))
 }
 
-// ExplainForbiddenSecrets rewords the problems about missing Secrets that headgate may not read, because creating such a Secret would
-// not help. Their reasons and effects stay the same. It does not modify its argument, and grants may be nil.
+// ExplainForbiddenSecrets replaces the message "Secret is missing" if headgate lacks the permission to read that Secret, because
+// creating the Secret would not help. Reasons and effects stay the same. The input slice is not modified, and grants may be nil.
 func ExplainForbiddenSecrets(problems []Problem, grants *snapshot.SecretGrants) []Problem {
 	isForbidden := func(p Problem) bool { return p.Missing.Kind == "Secret" && grants.Forbids(p.Missing.Key.Namespace) }
 	if grants == nil || !slices.ContainsFunc(problems, isForbidden) {
@@ -27,5 +27,5 @@ func ExplainForbiddenSecrets(problems []Problem, grants *snapshot.SecretGrants) 
 		}
 	}
 	slices.SortFunc(problems, Compare)
-	return slices.Compact(problems) // the hosts of one Ingress that share a Secret now have the same message
+	return slices.Compact(problems) // Hosts of an Ingress that share a Secret now have identical problems.
 }

@@ -1,8 +1,8 @@
-// Package problem describes what is wrong with an object, what that means for traffic, and how to fix it.
+// Package problem describes what is wrong with a Kubernetes object, how that affects traffic, and how to fix it.
 //
-// The sources and gateway/compose find problems, and sync/status publishes them as Events and conditions. The Message of a
-// problem is for people only. Code that acts on a problem, such as `headgate check`, the admission webhook and the converters,
-// reads the fields Reason, Effect and Missing, so that any message can be reworded safely. test/check/arch enforces this.
+// gateway/translate and gateway/compose find problems, and sync/status publishes them as Events and conditions.
+// The Message of a problem is for people only. Code that acts on a problem, such as `headgate check`, the admission webhook and the
+// converters, must use the fields Reason, Effect and Missing, so that messages can be reworded safely. test/check/arch enforces this.
 package problem
 
 import (
@@ -22,8 +22,8 @@ type Problem struct {
 	// object as a whole.
 	Field  string `json:"Field"`
 	Reason Reason `json:"Reason"`
-	// Message says what is wrong, what is served meanwhile and what to write instead. It holds no
-	// secret and no time that passes: equal inputs give equal messages.
+	// Message says what is wrong, what is served meanwhile, and how to fix it. It must not contain secrets or elapsed times, and equal
+	// inputs must give equal messages.
 	Message string `json:"Message"`
 	// Warning is true when the object is served anyway.
 	Warning bool `json:"Warning"`
@@ -35,28 +35,28 @@ type Problem struct {
 	Missing Ref `json:"Missing"`
 }
 
-// New returns an error with the usual effect of its reason.
+// New returns a problem of error severity, with the default effect for its reason.
 func New(object Object, field string, reason Reason, message string) Problem {
 	return Problem{Object: object, Field: field, Reason: reason, Message: message, Effect: reason.usualEffect()}
 }
 
-// AsWarning returns the problem as one that does not keep the object from being served.
+// AsWarning downgrades the problem to a warning, which means that the object is still served.
 func (p Problem) AsWarning() Problem {
 	p.Warning = true
 	p.Effect = Served
 	return p
 }
 
-// WaitsFor returns the problem with Missing set.
+// WaitsFor records in Missing that the problem will go away once the given object exists.
 func (p Problem) WaitsFor(kind string, key snapshot.Key) Problem {
 	p.Missing = Ref{Kind: kind, Key: key}
 	return p
 }
 
-// Cause returns the message without its consequence, for places where no traffic is served.
+// Cause returns the message without its Consequence. Use it when the object is only being checked, not served.
 func (p Problem) Cause() string { return strings.TrimSuffix(p.Message, p.Consequence) }
 
-// Ref identifies an object that need not exist.
+// Ref identifies a referenced object, which may not exist.
 type Ref struct {
 	Kind string       `json:"Kind"`
 	Key  snapshot.Key `json:"Key"`
@@ -87,7 +87,7 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%s %s: %s: %s", level, at, p.Reason, p.Message)
 }
 
-// String gives "Kind namespace/name", and the origin where there is one.
+// String returns "Kind namespace/name", followed by the file and line if the object comes from a manifest.
 func (o Object) String() string {
 	s := o.Kind + " " + snapshot.Key{Namespace: o.Namespace, Name: o.Name}.String()
 	if o.Origin != "" {
@@ -96,12 +96,12 @@ func (o Object) String() string {
 	return s
 }
 
-// ObjectOf names an object of the snapshot.
+// ObjectOf returns the Object for a kind and its metadata.
 func ObjectOf(kind string, m *snapshot.Meta) Object {
 	return Object{Kind: kind, Namespace: m.Namespace, Name: m.Name, UID: m.UID, Origin: m.Origin}
 }
 
-// Compare orders problems by object, then by field; it fits slices.SortFunc.
+// Compare orders problems by object, then by field, for use with slices.SortFunc.
 func Compare(a, b Problem) int {
 	return cmp.Or(
 		cmp.Compare(a.Object.Kind, b.Object.Kind),
@@ -119,7 +119,7 @@ func Compare(a, b Problem) int {
 	)
 }
 
-// Text joins a field and a message, so that the field is named once.
+// Text returns "field: message", or only the message if it already begins with the field's name.
 func Text(field, message string) string {
 	if field == "" || Names(message, field) {
 		return message
@@ -127,8 +127,8 @@ func Text(field, message string) string {
 	return field + ": " + message
 }
 
-// Names reports whether a message begins with the name of its field. For an entry of a map, such as
-// "metadata.annotations[a/b]", that is the key: "annotation a/b is unknown".
+// StartsWithField reports whether a message begins with the name of the field. For a map entry such as "metadata.annotations[a/b]", it
+// looks for the key, as in "annotation a/b is unknown".
 func Names(message, field string) bool {
 	if m := mapEntry.FindStringSubmatch(field); m != nil {
 		field = m[1]
@@ -139,7 +139,7 @@ func Names(message, field string) bool {
 
 var mapEntry = regexp.MustCompile(`(?:annotations|data)\[(.+)\]$`)
 
-// Quote quotes a value for a message and cuts it short: an annotation may be 256 KiB long.
+// Quote quotes a value for a message. It truncates long values, because an annotation can have up to 256 KiB.
 func Quote(value string) string {
 	const most = 80
 	if len(value) <= most {

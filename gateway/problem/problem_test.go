@@ -2,6 +2,7 @@ package problem
 
 import "testing"
 
+// Text must put "field: " in front of a message, unless the message already begins with the field's name or map key.
 func TestTextNamesTheFieldOnce(t *testing.T) {
 	const annotation = "metadata.annotations[example.io/auth]"
 	for _, c := range []struct{ field, message, prefix string }{

@@ -1,46 +1,46 @@
 package problem
 
-// Reason says what is wrong with an object. It is the Reason of the Event that its author gets.
+// Reason is a machine-readable name for a problem in a Kubernetes object. It becomes the reason of the Event on that object.
 type Reason string
 
-// The reasons. If the object is served anyway, Problem.Warning is set.
+// The values of Reason. A reason does not imply a severity: Problem.Warning says whether the object is still served.
 const (
 	// UnreadableInput: an input is not an object at all, such as a broken YAML file.
 	UnreadableInput Reason = "UnreadableInput"
 	// DoubtfulInput: an input could be read, but should be changed, such as one with an old API version.
 	DoubtfulInput Reason = "DoubtfulInput"
-	// ClassNotFound: spec.ingressClassName names our class, and no such IngressClass exists.
+	// ClassNotFound: spec.ingressClassName names headgate's class, but that IngressClass does not exist.
 	ClassNotFound Reason = "ClassNotFound"
-	// NoMatchingParent: a route names no listener that exists. Objects of Gateway API have the reasons of their conditions.
+	// NoMatchingParent: a route references no existing listener. Gateway API objects use the reason names from that specification.
 	NoMatchingParent Reason = "NoMatchingParent"
-	// ClassMissing: an Ingress names no class, and is served only because it was before.
+	// ClassMissing: an Ingress has no class, and is only served because headgate was already serving it.
 	ClassMissing Reason = "ClassMissing"
 	// InvalidAnnotation: the value of an annotation cannot be read.
 	InvalidAnnotation Reason = "InvalidAnnotation"
 	// UnknownAnnotation: an annotation under headgate's prefix is unknown.
 	UnknownAnnotation Reason = "UnknownAnnotation"
-	// UnusedAnnotation: an annotation has no effect in combination with the others, or with this Service.
+	// UnusedAnnotation: an annotation has no effect, because of other annotations or of the backend's Service.
 	UnusedAnnotation Reason = "UnusedAnnotation"
 	// Unsupported: an object asks for something that headgate does not serve, such as Lua in a snippet.
 	Unsupported Reason = "Unsupported"
-	// ForeignAccessControl: access control that headgate does not enforce, such as a policy of another product, closes paths.
+	// ForeignAccessControl: requests are rejected, because headgate cannot enforce some access control, such as another product's policy.
 	ForeignAccessControl Reason = "ForeignAccessControl"
-	// MappingNotConfirmed: an object of another product that a policy replaces has changed since its fingerprint was written into the
-	// configuration, or cannot be read. The same applies to the original of a copy, and to access rules that were added after a migration.
+	// MappingNotConfirmed: after a migration, access rules of the old gateway were changed or added, or can no longer be read.
+	// So the EdgePolicy or the converted route that replaces them may be out of date.
 	MappingNotConfirmed Reason = "MappingNotConfirmed"
 	// InvalidPolicy: a field of an EdgePolicy is unknown or has a wrong value.
 	InvalidPolicy Reason = "InvalidPolicy"
 	// PolicyNotFound: an object names an EdgePolicy that does not exist, or cannot be read.
 	PolicyNotFound Reason = "PolicyNotFound"
-	// PolicyNotShared: an object names an EdgePolicy of another namespace whose shareWith does not list its own.
+	// PolicyNotShared: an object references an EdgePolicy in another namespace, and the policy's shareWith does not allow that.
 	PolicyNotShared Reason = "PolicyNotShared"
 	// PolicyNotReady: an object names an EdgePolicy that has a problem of its own.
 	PolicyNotReady Reason = "PolicyNotReady"
 	// PathNotDelegated: an object asks for paths or a host that an EdgePolicy does not delegate to its namespace.
 	PathNotDelegated Reason = "PathNotDelegated"
-	// InvalidSecret: a Secret that an EdgePolicy names lacks an entry, or has a wrong one.
+	// InvalidSecret: a Secret that an EdgePolicy references has a missing or invalid entry.
 	InvalidSecret Reason = "InvalidSecret"
-	// ProviderUnavailable: the identity provider of an EdgePolicy does not answer, or its answer cannot be used.
+	// ProviderUnavailable: the identity provider of an EdgePolicy does not respond, or its response is unusable.
 	ProviderUnavailable Reason = "ProviderUnavailable"
 	// PluginNotFound: an EdgePolicy names a plugin that is not installed on this host.
 	PluginNotFound Reason = "PluginNotFound"
@@ -52,29 +52,29 @@ const (
 	InvalidPath Reason = "InvalidPath"
 	// InvalidRegex: the proxy's PCRE does not accept the path as a regular expression.
 	InvalidRegex Reason = "InvalidRegex"
-	// InvalidBackend: a backend names neither a service nor a port that could exist.
+	// InvalidBackend: a backend does not specify a valid Service and port.
 	InvalidBackend Reason = "InvalidBackend"
 	// InvalidConfigMap: a ConfigMap that an object names is missing, cannot be read, or has a wrong entry.
 	InvalidConfigMap Reason = "InvalidConfigMap"
 	// UnusedSetting: a key of the ConfigMap of ingress-nginx has no effect.
 	UnusedSetting Reason = "UnusedSetting"
-	// OverriddenSetting: headgate.yaml has another value for a key of that ConfigMap, and wins.
+	// OverriddenSetting: headgate.yaml overrides a key of the ingress-nginx ConfigMap with a different value.
 	OverriddenSetting Reason = "OverriddenSetting"
 	// SharedSetting: the ConfigMap of one Ingress class asks for its own value of a setting that all classes share.
 	SharedSetting Reason = "SharedSetting"
 	// NoRules: an Ingress has neither rules nor a default backend.
 	NoRules Reason = "NoRules"
-	// HostConflict: an older object has already made this setting for the host.
+	// HostConflict: an older object has already configured this setting for the same hostname.
 	HostConflict Reason = "HostConflict"
 	// PathConflict: an older object holds the same path of a host.
 	PathConflict Reason = "PathConflict"
-	// ClosedForProtection: requests fail, because the access control that applies to them cannot be served.
+	// ClosedForProtection: requests are rejected, because their access control cannot be enforced.
 	ClosedForProtection Reason = "ClosedForProtection"
-	// ProtectionNotInForce: another object gets the requests that this one protects, or the reverse, and they are served.
+	// ProtectionNotInForce: requests that one object is meant to protect are served by another object, without that protection.
 	ProtectionNotInForce Reason = "ProtectionNotInForce"
-	// StreamNotServed: the stream process of this host does not run, or cannot listen on the port.
+	// StreamNotServed: this host's TCP proxy (headgate-stream) is not running, or cannot listen on the port.
 	StreamNotServed Reason = "StreamNotServed"
-	// CanaryUnmatched: no object in the namespace of a canary serves its path.
+	// CanaryUnmatched: a canary Ingress has no main Ingress for its path in the same namespace.
 	CanaryUnmatched Reason = "CanaryUnmatched"
 	// PackageMissing: an object asks for a feature whose package is not installed on this host.
 	PackageMissing Reason = "PackageMissing"
@@ -94,45 +94,45 @@ const (
 	AllPeersDown Reason = "AllPeersDown"
 	// AddressRefused: an upstream address is on the deny-list.
 	AddressRefused Reason = "AddressRefused"
-	// PodsUnreachable: pods of a Service answer neither directly nor through a NodePort.
+	// PodsUnreachable: the pods of a Service can be reached neither directly nor through a NodePort.
 	PodsUnreachable Reason = "PodsUnreachable"
-	// PodsBlocked: a NetworkPolicy or a firewall keeps the edge from the pods of a Service.
+	// PodsBlocked: a NetworkPolicy or a firewall blocks connections from the gateway to the pods of a Service.
 	PodsBlocked Reason = "PodsBlocked"
-	// PodsSilent: the pods of a Service do not answer, because they are either blocked or full.
+	// PodsSilent: the pods of a Service do not respond to connection attempts. They are either blocked or overloaded.
 	PodsSilent Reason = "PodsSilent"
-	// NoNodePort: a Service should be reached through a NodePort, and cannot be.
+	// NoNodePort: a Service has to be reached through a NodePort, but has no usable NodePort.
 	NoNodePort Reason = "NoNodePort"
-	// NodeUnreachable: a node that is Ready does not answer on the link.
+	// NodeUnreachable: a node is Ready, but does not respond on the local network.
 	NodeUnreachable Reason = "NodeUnreachable"
-	// RouteRefused: the address or a pod block of a node is on the deny-list.
+	// RouteRefused: a node's address or pod CIDR is on the deny-list.
 	RouteRefused Reason = "RouteRefused"
 	// UnusedAddress: an endpoint lists more than one address; the first is used.
 	UnusedAddress Reason = "UnusedAddress"
 	// SecretNotFound: a TLS Secret does not exist; the default certificate is served.
 	SecretNotFound Reason = "SecretNotFound"
-	// InvalidUsers is a Secret for basic or digest authentication with entries that cannot be used.
+	// InvalidUsers: a Secret for basic or digest authentication has invalid entries.
 	InvalidUsers Reason = "InvalidUsers"
 	// InvalidCertificate: a TLS Secret holds no usable certificate and key.
 	InvalidCertificate Reason = "InvalidCertificate"
 	// CertificateMismatch: a certificate is not valid for the host; the default certificate is served.
 	CertificateMismatch Reason = "CertificateMismatch"
-	// CertificateNotIssued: ACME has brought no certificate for a host; it is served as without ACME.
+	// CertificateNotIssued: ACME has not issued a certificate for a host. The host is served as if ACME were off.
 	CertificateNotIssued Reason = "CertificateNotIssued"
-	// CertificateNotRenewed: ACME has not renewed a certificate; it is served to its end.
+	// CertificateNotRenewed: ACME has not renewed a certificate. The old certificate is served until it expires.
 	CertificateNotRenewed Reason = "CertificateNotRenewed"
 	// CertificateExpired: a certificate has expired; it is served unless the host has a better one.
 	CertificateExpired Reason = "CertificateExpired"
 	// CertificateNotYetValid: a certificate is not valid yet; it is served unless the host has a better one.
 	CertificateNotYetValid Reason = "CertificateNotYetValid"
-	// TLSHostUnused: spec.tls names a host that no rule of the Ingress names, or none for a rule that serves any.
+	// TLSHostUnused: spec.tls lists a host that no rule of the Ingress uses, or lists no hosts for a rule that matches every host.
 	TLSHostUnused Reason = "TLSHostUnused"
 	// TooManySettings: the annotations of a namespace ask nginx for too many different combinations of settings.
 	TooManySettings Reason = "TooManySettings"
-	// SettingsWait: new settings of a namespace that caused many reloads of nginx wait for the next one.
+	// SettingsWait: a namespace has caused many nginx reloads, so its new settings are delayed until the next reload.
 	SettingsWait Reason = "SettingsWait"
-	// TooManyPaths: a host, or the memory of the proxy, has no room for all paths of a namespace.
+	// TooManyPaths: the paths of a namespace exceed the limit for one hostname, or do not fit into the proxy's memory.
 	TooManyPaths Reason = "TooManyPaths"
-	// HealthChecksLate: a namespace needs more health checks at the same time than its share.
+	// HealthChecksLate: health checks are delayed, because a namespace needs more than its share of concurrent checks.
 	HealthChecksLate Reason = "HealthChecksLate"
 	// TooManyEndpoints: a Service exceeds its limit of endpoints; only those within the limit get requests.
 	TooManyEndpoints Reason = "TooManyEndpoints"
@@ -154,11 +154,11 @@ const (
 	InvalidSourceRange Reason = "InvalidSourceRange"
 	// NoDirectReturn: the pods of a load balancer with externalTrafficPolicy: Local do not see the addresses of clients.
 	NoDirectReturn Reason = "NoDirectReturn"
-	// NodeLeftOut: a node gets no new connections of a load balancer with direct return, because it fails the probes of that path.
+	// NodeLeftOut: a node fails the probes for direct server return, so the load balancer sends it no new connections.
 	NodeLeftOut Reason = "NodeLeftOut"
-	// PortConflict: an older object, the proxy or the host has the port.
+	// PortConflict: the port is already used by an older object, by the proxy, or by the host.
 	PortConflict Reason = "PortConflict"
-	// TooManyPorts: a namespace has more TCP and UDP ports than it may.
+	// TooManyPorts: a namespace exceeds its limit of TCP and UDP ports.
 	TooManyPorts Reason = "TooManyPorts"
 	// ConfigRejected: nginx refuses the configuration that the routes need.
 	ConfigRejected Reason = "ConfigRejected"

@@ -1,6 +1,5 @@
-// Package redact hides values that may be secrets before commands or the API show them: header and parameter values, credentials in
-// URLs, and regular expressions. A value is hidden unless it is known to be harmless. Callers apply the same rule to their own
-// fields.
+// Package redact hides possible secrets before a command or the API displays them: values of headers and parameters, credentials in
+// URLs, and regular expressions. A value is hidden unless it is known to be harmless. Callers should treat other fields the same way.
 package redact
 
 import (
@@ -15,10 +14,10 @@ import (
 // Mark replaces a hidden value.
 const Mark = "[redacted]"
 
-// Hider returns the replacement for a secret.
+// Hider is a function that returns the text to show in place of a secret. Its methods decide which parts of a value are secret.
 type Hider func(secret string) string
 
-// Blank is the Hider that says nothing about the secret.
+// Blank is a Hider that replaces every secret with Mark.
 func Blank(string) string { return Mark }
 
 var (
@@ -26,8 +25,8 @@ var (
 	onlyHidden = regexp.MustCompile(`^\[redacted( [0-9a-f]{32})?\]$`)
 )
 
-// Digest is the Hider for comparisons between processes. A short secret can be guessed from its digest, so output for users must
-// pass through WithoutDigests. A value that is already hidden stays as it is.
+// Digest is a Hider that replaces a secret with its hash, so that processes can compare their values. It leaves an already redacted
+// value unchanged. A short secret can be guessed from its hash, so pass any output for users through WithoutDigests.
 func Digest(secret string) string {
 	if onlyHidden.MatchString(secret) {
 		return secret
@@ -46,19 +45,21 @@ var (
 		`(permissions|referrer)-policy|strict-transport-security|x-(content-type-options|frame-options|robots-tag|xss-protection)|` +
 		`x-forwarded-(host|port|prefix|proto|scheme)|(x-)?((api-)?version|canary|env|environment)|lang|page|` +
 		`document-root|redirect-status|script-(filename|name))$`)
-	// harmlessValue matches switches, and values that consist of variables.
+	// harmlessValue matches flags such as "true" or "off", and values that only consist of variables, such as "${scheme}://${host}".
 	harmlessValue = regexp.MustCompile(`^(|0|1|true|false|on|off|always|never|([:/?|, -]*\$\{\w+\})+)$`)
-	// userinfo also matches a password that contains "/", unless it could be a port.
+	// userinfo captures the scheme and the credentials in "https://user:password@". The password may contain "/", unless only digits
+	// precede that slash: in "https://a.test:8443/@ann", they are a port.
 	userinfo = regexp.MustCompile(`^([^/?#]*//)([^/]*|[^/:]*:[^/]*[^/0-9][^/]*/.*)@`)
-	// bareUserinfo is userinfo for a URL whose author forgot the scheme.
+	// bareUserinfo matches "user:password@" without a scheme. Its empty first group gives it the same group numbers as userinfo.
 	bareUserinfo = regexp.MustCompile(`^()([^/:]*:[^/]*)@`)
-	// pathEnd matches the start of a fragment, and of a query that was written in a field for a path. The groups mark the place.
+	// pathEnd matches the "#" of a fragment, or an escaped "?" followed by a parameter, as in "/a%3Fkey=value".
+	// The two empty groups mark the position where the parameters begin.
 	pathEnd = regexp.MustCompile(`#()|%3[Ff]()[\w.-]+=`)
-	// ofPath matches a regular expression for a path without a query.
+	// pathRegex matches regular expressions that are clearly for a URL path: after any flags and anchors comes "/", and there is no "=".
 	ofPath = regexp.MustCompile(`^(\(\?[a-z-]+\)|\(\?:|[(^\\])*/[^=]*$`)
 )
 
-// Value gives the value of a header or a parameter as it may be shown.
+// Value redacts the value of a header or parameter, unless its name or the value itself is known to be harmless.
 func (hide Hider) Value(name, value string) string {
 	if harmlessValue.MatchString(value) || harmlessName.MatchString(strings.ReplaceAll(strings.ToLower(name), "_", "-")) {
 		return value
@@ -66,7 +67,7 @@ func (hide Hider) Value(name, value string) string {
 	return hide(value)
 }
 
-// Header is Value for a line "Name: value".
+// Header applies Value to a line of the form "Name: value".
 func (hide Hider) Header(line string) string {
 	name, value, found := strings.Cut(line, ":")
 	if !found {
@@ -75,7 +76,7 @@ func (hide Hider) Header(line string) string {
 	return name + ": " + hide.Value(name, strings.TrimSpace(value))
 }
 
-// URL keeps the scheme, host and path of a URL, which need not be valid or absolute, and the names in its query and fragment.
+// URL redacts the credentials in a URL, and the parameter values in its query and fragment. The URL may be relative or invalid.
 func (hide Hider) URL(text string) string {
 	text, query, hasQuery := strings.Cut(text, "?")
 	for _, credentials := range []*regexp.Regexp{userinfo, bareUserinfo} {
@@ -84,7 +85,7 @@ func (hide Hider) URL(text string) string {
 		}
 	}
 	if at := pathEnd.FindStringSubmatchIndex(text); at != nil {
-		start := max(at[2], at[4])
+		start := max(at[2], at[4]) // The group that did not match has the index -1.
 		text = text[:start] + hide.parameters(text[start:])
 	}
 	if !hasQuery {
@@ -108,7 +109,7 @@ func (hide Hider) parameters(query string) string {
 	return strings.Join(pairs, "&")
 }
 
-// Conditions gives a copy whose values may be shown. c may be nil.
+// Conditions returns a copy of a route's match conditions with redacted header and query values. c may be nil.
 func (hide Hider) Conditions(c *model.Conditions) *model.Conditions {
 	if c == nil {
 		return nil
@@ -122,10 +123,10 @@ func (hide Hider) Conditions(c *model.Conditions) *model.Conditions {
 	return &model.Conditions{Method: c.Method, Headers: shown(c.Headers), Query: shown(c.Query)}
 }
 
-// URL is Hider.URL with Blank.
+// URL replaces the secrets in a URL with Mark. See Hider.URL.
 func URL(text string) string { return Hider(Blank).URL(text) }
 
-// Pattern keeps a regular expression for paths. Any other may be compared with a token.
+// Pattern redacts a regular expression, unless it is for a URL path. Any other pattern might contain a token to match against.
 func Pattern(pattern string) string {
 	if ofPath.MatchString(pattern) {
 		return pattern
@@ -133,7 +134,7 @@ func Pattern(pattern string) string {
 	return Mark
 }
 
-// Verdict returns PCRE's message about a pattern. Quotations of the pattern are removed, unless Pattern keeps it.
+// RegexError removes the quoted pattern from a PCRE error message if Pattern would redact that pattern.
 func Verdict(pattern, verdict string) string {
 	if ofPath.MatchString(pattern) {
 		return verdict

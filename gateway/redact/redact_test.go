@@ -4,7 +4,7 @@ import "testing"
 
 func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 	hide := Hider(Blank)
-	for _, c := range [][2]string{
+	for _, c := range []struct{ got, want string }{
 		{URL("https://ann:p/w@a.test/b?key=k&page=2&token&rd=${scheme}://${host}"), "https://[redacted]@a.test/b?key=[redacted]&page=2&[redacted]&rd=${scheme}://${host}"},
 		{URL("https://a.test:8443/users/@ann"), "https://a.test:8443/users/@ann"},
 		{URL("https://a.test/#access_token=k"), "https://a.test/#access_token=[redacted]"},
@@ -24,8 +24,8 @@ func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 		{WithoutDigests("a " + Digest("k")), "a " + Mark},
 		{Digest(Digest("k")), Digest("k")},
 	} {
-		if c[0] != c[1] {
-			t.Errorf("got %q, want %q", c[0], c[1])
+		if c.got != c.want {
+			t.Errorf("got %q, want %q", c.got, c.want)
 		}
 	}
 	if Digest("a") == Digest("b") {
