@@ -14,18 +14,23 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts the Policy resources of the NGINX Ingress Controller into filters and EdgePolicies (headgate's policy resource).
+// Reading an input field marks it as converted. An unread field that might restrict access makes its routes fail closed, as does an
+// explicit Close. Differs and Note only add a finding to the migration report.
+
 const (
 	noIssuer = "headgate checks the issuer and the audience of every token, and they are not named here; write an EdgePolicy with authenticate"
 	noWAF    = "App Protect has no equivalent; remove it from the input to serve the route without it"
 )
 
-// policyRef names a Policy in a field.
+// policyRef is a reference to a Policy, with the input field that contains the reference.
 type policyRef struct {
 	field           framework.Field
 	namespace, name string
 }
 
-// applyPolicies gives a location its own policies, and those of its server unless it has one of the same type.
+// applyPolicies converts the policies of a location and of its server. The location's policies replace server policies of the same
+// type. A policy's type is the key in its spec, such as rateLimit.
 func (l *location) applyPolicies(ofServer, own []policyRef) {
 	byType := map[string][]framework.Field{}
 	var types []string
@@ -43,7 +48,8 @@ func (l *location) applyPolicies(ofServer, own []policyRef) {
 					replaced = append(replaced, key)
 					byType[key] = nil
 				}
-				types, byType[key] = append(types, key), append(byType[key], policy.Get("spec").Key(key))
+				types = append(types, key)
+				byType[key] = append(byType[key], policy.Get("spec").Key(key))
 			}
 		}
 	}
@@ -53,7 +59,8 @@ func (l *location) applyPolicies(ofServer, own []policyRef) {
 	}
 }
 
-// applyType leaves an unknown type unread, which closes. Of most types, only the first policy counts.
+// applyPoliciesOfType converts the policies of one type. Except for accessControl and rateLimit, only the first policy counts. An
+// unknown type stays unread, so the rule fails closed.
 func (l *location) applyType(key string, specs []framework.Field) {
 	spec := l.from(specs[0])
 	name := specs[0].Object().Name
@@ -82,7 +89,7 @@ func (l *location) applyType(key string, specs []framework.Field) {
 				directives = append(directives, directive)
 			}
 		}
-		spec.Get("behindProxy").AcceptBool() // browsers heed it only over https
+		spec.Get("behindProxy").AcceptBool() // It makes no difference, because browsers ignore HSTS over plain HTTP.
 		l.setHSTS(spec.Get("maxAge").Int(), directives...)
 	case "ingressMTLS":
 		l.verifyClients(spec)
@@ -97,7 +104,7 @@ func (l *location) applyType(key string, specs []framework.Field) {
 	}
 }
 
-// controlAccess joins the lists. Any list of allowed clients overrides those of denied ones.
+// convertIPLists merges the IP lists of all accessControl policies. If there is any allow list, the deny lists are ignored.
 func (l *location) controlAccess(specs []framework.Field) {
 	var allow, deny []string
 	for _, spec := range specs {
@@ -114,7 +121,8 @@ func (l *location) authenticate(field framework.Field, name, method string, spec
 	l.check(field, name, framework.Map{"authenticate": []framework.Map{{method: spec}}})
 }
 
-// secret reads the name of a Secret. The controller demands types of its own, such as nginx.org/ca, so the result is mostly a copy.
+// resolveSecret returns a Secret that headgate can use in place of the one that a field names. The controller requires its own Secret
+// types, such as nginx.org/ca, so the result is usually a copy with the given keys.
 func (l *location) secret(name framework.Field, keys ...string) snapshot.Key {
 	key := snapshot.Key{Namespace: name.Object().Namespace, Name: name.Text()}
 	if key.Name != "" {
@@ -124,7 +132,8 @@ func (l *location) secret(name framework.Field, keys ...string) snapshot.Key {
 }
 
 func (l *location) askPassword(secret, realm framework.Field, name string) {
-	basic := framework.Map{"secret": l.secret(secret, "htpasswd").Name, "forwardPassword": true} // nginx leaves the header in the request
+	// Forward the password, because nginx also passes the Authorization header to the backend.
+	basic := framework.Map{"secret": l.secret(secret, "htpasswd").Name, "forwardPassword": true}
 	if realm.Text() != "" {
 		basic["realm"] = realm.Text()
 	}
@@ -152,7 +161,8 @@ func (l *location) askKey(spec framework.Field) {
 	l.check(spec, spec.Object().Name, framework.Map{"authenticate": methods})
 }
 
-// askServer leaves authSnippets and the fields for TLS unread, which closes.
+// convertExternalAuth converts an externalAuth policy. It deliberately leaves authSnippets and the TLS settings unread, so that a
+// policy with those fields fails closed.
 func (l *location) askServer(spec framework.Field) {
 	namespace, service := reference(spec.Object().Namespace, spec.Get("authServiceName").Text())
 	ports := spec.Get("authServicePorts").Items()
@@ -189,7 +199,8 @@ func (l *location) allowOrigins(spec framework.Field) {
 	l.Filters = append(l.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: cors})
 }
 
-// verifyClients leaves crlFileName unread, which closes.
+// convertIngressMTLS records that the host verifies client certificates. It deliberately leaves crlFileName unread, so that a policy
+// with a revocation list fails closed.
 func (l *location) verifyClients(spec framework.Field) {
 	mode := spec.Get("verifyClient").Text()
 	secret := snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
@@ -230,7 +241,7 @@ func (l *location) verifyBackends(spec framework.Field) {
 	}
 }
 
-// rateLimit has the fields of a limit, which annotations and policies name differently.
+// rateLimit holds the input fields of a rate limit, which have different names in annotations and in Policies.
 type rateLimit struct {
 	rate, key, burst, dryRun, status, condition, scale framework.Field
 	harmless                                           []framework.Field
@@ -246,7 +257,7 @@ func (l *location) limitRate(name string, limit rateLimit) {
 		return
 	}
 	for _, field := range limit.harmless {
-		field.AcceptText() // no request waits, and there are no zones
+		field.AcceptText() // headgate neither delays requests nor has nginx's zone settings.
 	}
 	parts := rateForm.FindStringSubmatch(strings.ToLower(limit.rate.Text()))
 	burst := limit.burst.Int()
@@ -265,7 +276,7 @@ func (l *location) limitRate(name string, limit rateLimit) {
 	case !byAddress.MatchString(key):
 		limit.key.Differs("the limit counts for each client address instead")
 	}
-	requests, _ := strconv.Atoi(parts[1]) // nine digits fit
+	requests, _ := strconv.Atoi(parts[1]) // The pattern allows at most nine digits, so this cannot fail.
 	if burst > requests {
 		limit.burst.Differs("a client may send %d requests at once, as many as in one period", requests)
 	}
@@ -273,7 +284,7 @@ func (l *location) limitRate(name string, limit rateLimit) {
 		limit.status.Differs("requests over the limit get 429")
 	}
 	entry := framework.Map{"requests": requests, "per": map[string]string{"s": "second", "m": "minute"}[parts[2]]}
-	if limit.scale.Bool() { // the controller divides the rate among its pods
+	if limit.scale.Bool() { // The controller's pods shared the rate, so the edge hosts share it too.
 		entry["scope"] = "group"
 	}
 	l.Policies = append(l.Policies, l.Policy(limit.rate, name, framework.Map{"limits": []framework.Map{entry}}))

@@ -11,26 +11,28 @@ import (
 	"headgate/migrate/framework"
 )
 
-// server is one host with the routes of all objects that serve it.
+// server corresponds to an nginx server block: one hostname, with the routes of all objects that serve it. It adjusts the converted
+// rules so that headgate chooses the same rule for a request as nginx did.
 type server struct {
 	*converter
-	// root is the Ingress, master or VirtualServer that has the host.
+	// root is the Ingress, master Ingress or VirtualServer that defines the host.
 	root  *framework.Object
 	parts []part
-	// redirect is the status of the redirect to https, or 0.
+	// redirectCode is the status code of the redirect to HTTPS, or 0 for no redirect.
 	redirect int
-	// httpsPort is the port of that redirect, or 0 for the usual one.
+	// httpsPort is the port to redirect to, or 0 for the default port.
 	httpsPort int
 }
 
 // site is a host on one Gateway.
 type site struct{ gateway, host string }
 
+// ownerOf returns the object that owns a host on the Gateway of the given object, or nil.
 func (c *converter) ownerOf(o *framework.Object, host string) *framework.Object {
 	return c.owners[site{c.gatewayOf(o), host}]
 }
 
-// rejected reports whether the status of a custom resource says that the controller does not serve it.
+// rejected reports whether the controller has marked a custom resource as invalid. If so, it adds a finding to the migration report.
 func rejected(o *framework.Object) bool {
 	state := o.Get("status.state")
 	if state.Peek() == "Invalid" {
@@ -39,12 +41,14 @@ func rejected(o *framework.Object) bool {
 	return state.Peek() == "Invalid"
 }
 
+// serverRoute is one of a server's routes, with the locations that become its rules.
 type part struct {
 	route     *framework.Route
 	locations []*location
 }
 
-// settleHosts gives each host to its oldest Ingress or VirtualServer. The controller serves no other for it, so those must not open.
+// assignHostOwners makes the oldest Ingress or VirtualServer of each host its owner. The controller ignores newer objects for the same
+// host, so the migration must not expose them. A minion Ingress only adds paths to its master's host, and never owns one.
 func (c *converter) settleHosts() {
 	objects := slices.DeleteFunc(slices.Concat(c.Ingresses(), c.Objects(kindServer)), rejected)
 	slices.SortStableFunc(objects, func(a, b *framework.Object) int { return a.Created.Compare(b.Created) })
@@ -70,7 +74,7 @@ func hostsOf(o *framework.Object) (hosts []framework.Field) {
 
 const lostHost = "%s has the same host, and the controller serves only the oldest of them; merge the two, or remove one"
 
-// closeUnlessOwner closes the route of an object that has lost its host.
+// closeUnlessOwner makes a route reject all requests if another object owns its host.
 func (c *converter) closeUnlessOwner(r *framework.Route) {
 	for _, field := range hostsOf(r.Source) {
 		if owner := c.ownerOf(r.Source, field.Text()); owner != r.Source && slices.Contains(r.Hostnames, field.Text()) {
@@ -82,7 +86,7 @@ func (c *converter) closeUnlessOwner(r *framework.Route) {
 	}
 }
 
-// finish does what depends on all locations of the host.
+// finish resolves the precedence among the host's locations, stores their rules in the routes, and applies the TLS settings.
 func (s *server) finish() {
 	var all, regexes []*location
 	var verifying *location
@@ -109,7 +113,8 @@ func (s *server) finish() {
 	}
 }
 
-// secure redirects to https. verifying is a location of the host that asks for client certificates, or nil.
+// applyTLS chooses the route's Gateway and adds the redirect to HTTPS, if any. mtlsLocation is a location of the host that asks for
+// client certificates, or nil.
 func (s *server) secure(r *framework.Route, verifying *location) {
 	status := s.redirect
 	hasTLS := slices.ContainsFunc(r.On, framework.Listener.IsHTTPS)
@@ -119,7 +124,7 @@ func (s *server) secure(r *framework.Route, verifying *location) {
 			verifying.verifies.Close("it asks for client certificates, and host %s has no TLS; give it a certificate", strings.Join(r.Hostnames, ""))
 		}
 		gateway = s.VerifyingGateway(gateway, verifying.authority, verifying.mode)
-		status = cmp.Or(status, movedPermanently) // http would get around the check
+		status = cmp.Or(status, movedPermanently) // Always redirect, because plain HTTP would bypass the certificate check.
 	}
 	for i := range r.On {
 		r.On[i].Gateway = gateway
@@ -134,7 +139,8 @@ func (s *server) secure(r *framework.Route, verifying *location) {
 	}
 }
 
-// separateSlashes leaves /a only itself beside /a/. As prefixes of Gateway API, the two would be the same.
+// separateTrailingSlashes turns the prefix /a into an exact match if the host also has the prefix /a/. Gateway API ignores a trailing
+// slash, so the two prefixes would otherwise be identical.
 func separateSlashes(all []*location) {
 	for _, l := range all {
 		if l.StringPrefix == "" || !slices.ContainsFunc(all, func(other *location) bool { return other.StringPrefix == l.StringPrefix+"/" }) {
@@ -147,13 +153,14 @@ func separateSlashes(all []*location) {
 	}
 }
 
-// shieldPrefixes keeps regular expressions from the prefixes that go before them in nginx: those with ^~, and those that were made of
-// an earlier expression.
+// excludePriorityPrefixes stops regular expressions from matching paths that nginx would give to a prefix location. It does so with a
+// negative lookahead: next to "^~ /static", the pattern `.*\.png` becomes `(?!/static).*\.png`.
+// A ^~ prefix beats all regular expressions. A prefix that was converted from a regular expression beats only the later ones.
 func shieldPrefixes(all []*location) {
 	for i, l := range all {
 		guard := regexp.QuoteMeta(l.beforeRegexes)
 		rivals := all
-		for _, p := range all { // ^~ counts only for the longest prefix
+		for _, p := range all { // nginx honors ^~ only on the longest matching prefix, so make an exception for longer prefixes.
 			if rest, longer := strings.CutPrefix(p.StringPrefix, l.beforeRegexes); longer && rest != "" && !l.wasRegex {
 				guard += "(?!" + regexp.QuoteMeta(rest) + ")"
 			}
@@ -169,10 +176,10 @@ func shieldPrefixes(all []*location) {
 	}
 }
 
-// literalStart finds what the paths of a pattern begin with, and perhaps one character more.
+// literalStart matches the literal text at the start of an anchored pattern. Its last character may be optional, as in "^/apps?".
 var literalStart = regexp.MustCompile(`^\^/[\w/-]*`)
 
-// start is what all paths of a regular expression begin with, in lower case.
+// literalPrefix returns a lowercase prefix that all paths matching the location's regular expression share. It may be "".
 func (l *location) start() string {
 	text := strings.ToLower(literalStart.FindString(l.pattern))
 	if strings.Contains(withoutGroups(l.pattern), "|") {
@@ -183,7 +190,8 @@ func (l *location) start() string {
 
 func mayOverlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
-// keepOrder lengthens regular expressions with a comment. nginx takes the first that matches, and headgate the longest.
+// preserveRegexOrder keeps the precedence of overlapping regular expressions. nginx uses the first one that matches, but headgate uses
+// the longest. So each pattern is padded with a regex comment until it is longer than the overlapping patterns after it.
 func keepOrder(regexes []*location) {
 	for i, l := range slices.Backward(regexes) {
 		own := l.Matches[0].Path.Value

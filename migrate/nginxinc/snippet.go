@@ -8,13 +8,16 @@ import (
 	"headgate/migrate/framework"
 )
 
-// convertSnippet takes the directives that a route can say. Any other one may restrict access.
+// convertSnippet converts a snippet, which is raw nginx configuration in an annotation or a field, into filters and policies of the
+// rule. An unknown directive might restrict access, so it makes the rule fail closed.
 func (l *location) convertSnippet(field framework.Field) {
 	directives, err := nginxsyntax.Parse(l.from(field).Text())
 	if err != nil {
 		l.close(field, "%v; correct the snippet", err)
 		return
 	}
+	// nginx applies the first "allow" or "deny" that matches. Only this order can be converted: denied addresses, allowed addresses, and
+	// finally "deny all". Without "deny all", the allowed addresses make no difference.
 	var allow, deny []string
 	deniesAll := false
 	for _, d := range directives {
@@ -44,6 +47,8 @@ func (l *location) convertSnippet(field framework.Field) {
 	}
 }
 
+// convertDirective converts a directive, or adds a finding to the migration report if the directive can safely be left out. It returns
+// false for an unknown directive.
 func (l *location) convertDirective(field framework.Field, d nginxsyntax.Directive) (known bool) {
 	switch n := len(d.Args); {
 	case d.Name == "proxy_set_header" && n == 2:

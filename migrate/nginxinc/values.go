@@ -10,10 +10,10 @@ import (
 	"headgate/migrate/framework"
 )
 
-// list splits a text at commas.
+// splitList splits text at commas and whitespace.
 func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
-// reference reads "name" or "namespace/name".
+// parseReference parses "name" or "namespace/name".
 func reference(namespace, text string) (inNamespace, name string) {
 	if other, name, qualified := strings.Cut(text, "/"); qualified {
 		return other, name
@@ -23,31 +23,32 @@ func reference(namespace, text string) (inNamespace, name string) {
 
 var (
 	sizeForm = regexp.MustCompile(`^(\d{1,9})([kmg]?)$`)
+	// timePattern captures the days, the part that time.ParseDuration understands, and a final number of seconds without a unit.
 	timeForm = regexp.MustCompile(`^(?:(\d{1,4})d)?((?:\d{1,9}(?:h|ms|m|s))*)(\d{0,9})$`)
 )
 
-// parseSize reads a size as nginx writes it.
+// parseSize parses an nginx size, such as "512", "16k" or "10m".
 func parseSize(text string) (bytes int64, ok bool) {
 	parts := sizeForm.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
 	if parts == nil {
 		return 0, false
 	}
-	bytes, _ = strconv.ParseInt(parts[1], 10, 64) // nine digits fit
+	bytes, _ = strconv.ParseInt(parts[1], 10, 64) // The pattern allows at most nine digits, so this cannot fail.
 	return bytes << map[string]int{"k": 10, "m": 20, "g": 30}[parts[2]], true
 }
 
-// parseTime reads a time as nginx writes it, where a number alone is in seconds.
+// parseTime parses an nginx duration, such as "1d 2h" or "500ms". A number without a unit means seconds.
 func parseTime(text string) (d time.Duration, ok bool) {
 	parts := timeForm.FindStringSubmatch(strings.ReplaceAll(text, " ", ""))
 	if parts == nil || parts[0] == "" {
 		return 0, false
 	}
-	days, _ := strconv.Atoi(parts[1]) // none is 0
-	d, err := time.ParseDuration(parts[2] + "0" + parts[3] + "s")
+	days, _ := strconv.Atoi(parts[1])                             // An empty string gives 0.
+	d, err := time.ParseDuration(parts[2] + "0" + parts[3] + "s") // The "0" keeps the text valid if parts[3] is empty.
 	return d + time.Duration(days)*24*time.Hour, err == nil
 }
 
-// sizeText and timeText leave a wrong value as it is, so that the configuration refuses it.
+// sizeText converts an nginx size to headgate's notation. It returns an invalid value unchanged, so that validation rejects it later.
 func sizeText(field framework.Field) string {
 	if bytes, ok := parseSize(field.Text()); ok {
 		return units.Size(bytes)
@@ -55,6 +56,7 @@ func sizeText(field framework.Field) string {
 	return field.Text()
 }
 
+// timeText is like sizeText, for a duration.
 func timeText(field framework.Field) string {
 	if d, ok := parseTime(field.Text()); ok {
 		return units.Duration(d)
@@ -62,7 +64,7 @@ func timeText(field framework.Field) string {
 	return field.Text()
 }
 
-// algorithm returns "" for a method that headgate has no equivalent of on routes.
+// balancingAlgorithm returns headgate's name for an nginx load-balancing method, or "" if routes have no equivalent.
 func algorithm(field framework.Field) string {
 	switch method := strings.Join(strings.Fields(field.Text()), " "); {
 	case method == "round_robin" || method == "least_conn" || method == "random":

@@ -10,7 +10,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// virtualServer is the work on a VirtualServer and its VirtualServerRoutes.
+// virtualServer converts a VirtualServer and the VirtualServerRoutes that it delegates paths to into HTTPRoutes.
+// Problems are reported on the input field: with Close if the route must reject all requests, and otherwise with Differs or Note.
 type virtualServer struct {
 	server
 	on []framework.Listener
@@ -35,6 +36,7 @@ func (c *converter) convertVirtualServers() {
 		for _, p := range v.parts {
 			c.AddRoute(p.route)
 			for _, upstream := range p.route.Source.Get("spec.upstreams").Items() {
+				// Converting an action reads its upstream, so an unread upstream is unused.
 				if upstream.Get("service").Unread() != nil {
 					upstream.Note("no action names it")
 				}
@@ -52,13 +54,14 @@ func (c *converter) convertVirtualServers() {
 	}
 }
 
+// readListeners determines the HTTP and HTTPS listeners of the VirtualServer, and its redirect to HTTPS.
 func (v *virtualServer) listen() {
 	spec := v.root.Get("spec")
 	spec.Get("ingressClassName").AcceptText()
 	v.on = []framework.Listener{framework.HTTP()}
 	if tls := spec.Get("tls"); tls.Exists() {
 		v.on = append(v.on, framework.HTTPS(v.root.Namespace, tls.Get("secret").Text()))
-		tls.Get("redirect.basedOn").AcceptText() // at the edge, both mean the scheme
+		tls.Get("redirect.basedOn").AcceptText() // With no proxy in front, both of its values mean the request's scheme.
 		if status := cmp.Or(tls.Get("redirect.code").Int(), movedPermanently); tls.Get("redirect.enable").Bool() {
 			v.redirect = status
 		}
@@ -78,7 +81,8 @@ func (v *virtualServer) listen() {
 	}
 }
 
-// newPart begins the route of the VirtualServer, or of one of its VirtualServerRoutes.
+// newServerRoute creates an empty route for the VirtualServer or one of its VirtualServerRoutes. from lists the input fields whose
+// findings apply to the route; the host-wide fields of the VirtualServer are added to it.
 func (v *virtualServer) newPart(source *framework.Object, from []framework.Field) part {
 	spec := v.root.Get("spec")
 	for _, key := range spec.Keys() {
@@ -89,7 +93,8 @@ func (v *virtualServer) newPart(source *framework.Object, from []framework.Field
 	return part{route: &framework.Route{Source: source, Hostnames: []string{spec.Get("host").Text()}, On: slices.Clone(v.on), From: from}}
 }
 
-// delegate converts the subroutes of a VirtualServerRoute, and returns that. If the controller would not serve it, it closes the path.
+// convertDelegation converts the VirtualServerRoute that a route refers to, and returns that object. If the object is missing or the
+// controller would not serve it, the delegated path fails closed and the result is nil.
 func (v *virtualServer) delegate(own *part, route framework.Field) *framework.Object {
 	namespace, name := reference(v.root.Namespace, route.Get("route").Text())
 	child := v.Find(kindServerRoute, namespace, name)
@@ -110,7 +115,8 @@ func (v *virtualServer) delegate(own *part, route framework.Field) *framework.Ob
 	return child
 }
 
-// newLocation reads the path of a route.
+// newLocation creates a location that matches a route's path. The path may start with one of nginx's modifiers: "~" (regular
+// expression), "~*" (case-insensitive regular expression), "=" (exact) or "^~" (prefix that beats regular expressions).
 func (v *virtualServer) newLocation(p *part, route framework.Field) *location {
 	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{route}}, of: p.route.Source}
 	path := route.Get("path").Text()
@@ -131,7 +137,8 @@ func (v *virtualServer) newLocation(p *part, route framework.Field) *location {
 	return l
 }
 
-// convertRoute adds a location for each of the matches of a route, and one for the other requests. A subroute inherits from outer.
+// convertRoute adds a location for each conditional match of a route, and a last one for all other requests. parent is the delegating
+// route, from which a subroute inherits policies and snippets. For a top-level route, it is the route itself.
 func (v *virtualServer) convertRoute(p *part, route, outer framework.Field) {
 	inherited := func(key string) framework.Field {
 		if outer.Get(key).Use(); route.Get(key).Exists() {
@@ -146,7 +153,7 @@ func (v *virtualServer) convertRoute(p *part, route, outer framework.Field) {
 		for _, condition := range conditions {
 			l.addCondition(condition)
 		}
-		// Gateway API goes by the kinds and the number of conditions.
+		// nginx tries matches in the order written, but Gateway API orders them by the kind and number of their conditions.
 		if rank := l.rank(); previous >= 0 && rank > previous {
 			holder.Get("conditions").Differs("this match now goes before the one above it, for it has more conditions, or one on the method")
 		}
@@ -166,7 +173,7 @@ func policyRefs(field framework.Field) (refs []policyRef) {
 	return refs
 }
 
-// portOf finds a listener of the GlobalConfiguration.
+// listenerPort returns the port of a named listener in the GlobalConfiguration, or 0 if there is no such listener.
 func (c *converter) portOf(name framework.Field) int {
 	for _, global := range c.Objects(kindGlobal) {
 		for _, listener := range global.Get("spec.listeners").Items() {
@@ -184,6 +191,7 @@ func (c *converter) portOf(name framework.Field) int {
 	return 0
 }
 
+// convertTransportServer converts a TransportServer into a TLSRoute, TCPRoute or UDPRoute.
 func (c *converter) convertTransportServer(o *framework.Object) {
 	spec := o.Get("spec")
 	spec.Get("ingressClassName").AcceptText()

@@ -17,13 +17,14 @@ import (
 	"headgate/migrate/report"
 )
 
-// TestInPlace converts the inputs of testdata/in-place with --in-place. A line "..." separates inputs, and comments hold the rest:
+// TestInPlace converts the manifests in testdata/in-place as `headgate migrate --in-place` does, and checks the output.
+// A line "..." separates the test cases of a file. Special YAML comments hold a case's options and expectations:
 //
-//	#@ NAME=ADDRESS    the address of a class, or of a Gateway if the name has a slash
-//	#= SUBJECT: TEXT   the text must be there
-//	#! SUBJECT: TEXT   the text must not be there
+//	#@ NAME=ADDRESS    sets the address of a class, or of a Gateway if the name has a slash
+//	#= SUBJECT: TEXT   the output for SUBJECT must contain TEXT
+//	#! SUBJECT: TEXT   the output for SUBJECT must not contain TEXT
 //
-// A subject is a top-level key of headgate.yaml (as JSON), an object of the input (its verdict and findings), objects, findings or plan.
+// convertInPlace describes the subjects.
 func TestInPlace(t *testing.T) {
 	files, _ := filepath.Glob("testdata/in-place/*.yaml")
 	if len(files) == 0 {
@@ -48,6 +49,10 @@ func TestInPlace(t *testing.T) {
 	}
 }
 
+// convertInPlace runs the migration, and returns its output as text, keyed by subject:
+//   - "objects", "findings" and "plan": the generated manifests, the general findings and the migration plan.
+//   - A top-level key of the generated headgate.yaml: its value as JSON.
+//   - "KIND NAME" of an input object: its verdict and findings.
 func convertInPlace(t *testing.T, manifests string) map[string]string {
 	inPlace := &framework.InPlace{ClassAddresses: map[string][]netip.Addr{}, GatewayAddresses: map[string][]netip.Addr{}}
 	for line := range strings.Lines(manifests) {

@@ -14,8 +14,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// TestWrittenObjects covers what a request over http cannot show. In the input, a line "#= KIND NAMESPACE/NAME: TEXT" demands a text
-// in the JSON of an object of the output, or in the verdict of one of the input. A line "..." separates inputs.
+// TestWrittenObjects converts the manifests in testdata/objects, and checks details of the output that HTTP requests cannot reveal.
+// A line "..." separates the test cases of a file. A comment "#= SUBJECT: TEXT" requires that the output for SUBJECT contains TEXT.
 func TestWrittenObjects(t *testing.T) {
 	files, _ := filepath.Glob("testdata/objects/*.yaml")
 	if len(files) == 0 {
@@ -38,6 +38,10 @@ func TestWrittenObjects(t *testing.T) {
 	}
 }
 
+// convertToText runs the conversion, and returns its output as text, keyed by subject:
+//   - "KIND NAMESPACE/NAME": the JSON of a generated object, or the verdict and findings of an input object.
+//   - A key of headgate.yaml: the values that the conversion sets.
+//   - "plan" and "findings": the steps of the migration plan, and the general findings.
 func convertedTexts(t *testing.T, manifests string) map[string]string {
 	in := framework.NewInput(All())
 	for text := range strings.SplitSeq(manifests, "\n---\n") {

@@ -10,8 +10,8 @@ import (
 	"headgate/migrate/traefik"
 )
 
-// All is the only list of them. The commands and the tables of the documentation follow from it. Ingresses that name no class go to
-// the first product that is found.
+// All returns every supported product. The subcommands and the tables in the documentation are generated from this list.
+// The order matters: an Ingress without a class is assigned to the first of these products that is found in the input.
 func All() []framework.Product {
 	return []framework.Product{envoygateway.Product(), traefik.Product(), contour.Product(), nginxinc.Product(), kong.Product()}
 }

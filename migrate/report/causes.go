@@ -10,13 +10,14 @@ import (
 	"strings"
 )
 
-// Cause is one finding together with all the routes that have it. For example, one middleware that is not converted may close 12 routes.
+// Cause is one finding of the migration report, together with all routes that it affects. For example, a single middleware that cannot
+// be converted may make 12 routes fail closed. The user can declare a cause harmless with `headgate migrate --accept ID`.
 type Cause struct {
 	Finding
 	Routes []Route
 }
 
-// Causes groups the findings of routes. The worst causes come first, and among equally bad ones those with the most routes.
+// Causes groups identical findings across routes. It sorts the groups by severity and then by number of routes, highest first.
 func Causes(routes []Route) []Cause {
 	type key struct {
 		level                   Level
@@ -49,7 +50,7 @@ func (c *Cause) add(r Route, commands []string) {
 	}
 }
 
-// extent says how many routes a cause has, and how to accept it.
+// summaryLine returns the number of affected routes and, if applicable, how to accept the cause.
 func (c Cause) extent() string {
 	count := fmt.Sprintf("%d routes", len(c.Routes))
 	if len(c.Routes) == 1 {
@@ -61,7 +62,8 @@ func (c Cause) extent() string {
 	return count
 }
 
-// acceptHint is "" for a finding that cannot be accepted, or needs no decision.
+// acceptHint tells the user which --accept flag dismisses the finding. It returns "" for a mere note, and for a finding that cannot be
+// accepted.
 func (f Finding) acceptHint() string {
 	switch {
 	case f.Cause == "" || f.Level == Alike:
@@ -72,20 +74,20 @@ func (f Finding) acceptHint() string {
 	return "if this is harmless: --accept " + f.Cause
 }
 
-// CauseID names a cause for the flag --accept. It is the same in every run in which the texts are the same.
+// CauseID returns the ID of a cause for the flag --accept. It is a hash of the texts, so it is stable between runs.
 func CauseID(subject, message string) string {
 	const length = 4 // bytes
 	sum := sha256.Sum256([]byte(subject + "\x00" + message))
 	return hex.EncodeToString(sum[:length])
 }
 
-// Accepted holds the causes that the person who migrates has found harmless.
+// Accepted holds the IDs of the causes that the user has declared harmless.
 type Accepted struct {
-	// met has an entry for each ID, which is true once a finding has had that ID.
+	// matched has an entry for each accepted ID. The entry becomes true when a finding with that ID is seen.
 	met map[string]bool
 }
 
-// Accept takes the values of --accept.
+// Accept builds the set from the values of --accept.
 func Accept(ids []string) Accepted {
 	a := Accepted{met: map[string]bool{}}
 	for _, id := range ids {
@@ -94,7 +96,7 @@ func Accept(ids []string) Accepted {
 	return a
 }
 
-// Has reports whether a cause is accepted.
+// Has reports whether a cause is accepted, and records that its ID has matched a finding.
 func (a Accepted) Has(id string) bool {
 	_, accepted := a.met[id]
 	if accepted {
@@ -103,11 +105,11 @@ func (a Accepted) Has(id string) bool {
 	return accepted
 }
 
-// AcceptedMessage is the message of a finding that has become a note.
+// AcceptedMessage returns the message to show for an accepted finding.
 func AcceptedMessage(id, message string) string { return message + " (accepted as " + id + ")" }
 
-// Apply gives each difference an ID, and turns the accepted ones into notes, in place. Only the converter can open a closed route, and
-// nobody can accept that a route is not served, so those findings stay as they are.
+// Apply assigns an ID to each finding of the level Different, and downgrades the accepted ones to notes, in place. Other levels stay
+// unchanged: accepting a Closed finding changes the generated route, so the converter handles it, and NotServed cannot be accepted.
 func (a Accepted) Apply(findings []Finding) {
 	for i := range findings {
 		f := &findings[i]
@@ -122,7 +124,7 @@ func (a Accepted) Apply(findings []Finding) {
 	}
 }
 
-// ApplyToRoutes is Apply for the findings of routes, whose verdicts it updates.
+// ApplyToRoutes calls Apply on each route's findings, and updates the route's verdict.
 func (a Accepted) ApplyToRoutes(routes []Route) {
 	for i := range routes {
 		a.Apply(routes[i].Findings)
@@ -130,7 +132,7 @@ func (a Accepted) ApplyToRoutes(routes []Route) {
 	}
 }
 
-// Unmet returns a note for each accepted ID that no finding has had. Call it last.
+// Unmatched returns a note for each accepted ID that matched no finding. Call it after all findings have been processed.
 func (a Accepted) Unmet() (notes []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(a.met)) {
 		if !a.met[id] {

@@ -13,12 +13,13 @@ import (
 //go:embed report.css
 var style string
 
-// attributes are pairs of name and value.
+// attributes holds HTML attributes as alternating names and values.
 type attributes []string
 
 func styled(name string) attributes { return attributes{"class", name} }
 
-// element takes attributes, nodes and lists of nodes. Any other part becomes text, which html.Render escapes.
+// element builds an HTML element. Each part may be attributes, a child node or a slice of child nodes. Any other value becomes text,
+// which html.Render escapes.
 func element(name string, parts ...any) *html.Node {
 	e := &html.Node{Type: html.ElementNode, Data: name}
 	for _, part := range parts {
@@ -40,7 +41,7 @@ func element(name string, parts ...any) *html.Node {
 	return e
 }
 
-// each gives every item a line of the file.
+// renderEach renders every item as a node, followed by a newline in the HTML source.
 func each[T any](items []T, node func(T) *html.Node) []*html.Node {
 	var nodes []*html.Node
 	for _, item := range items {
@@ -49,10 +50,10 @@ func each[T any](items []T, node func(T) *html.Node) []*html.Node {
 	return nodes
 }
 
-// HTML returns the report as one page that loads nothing and runs no script.
+// HTML returns the migration report as a self-contained page without scripts.
 //
-// It is a tree and not an html/template, because a template calls methods by name. The linker then keeps every exported method of
-// the program, which adds 36 MB to the binary and 19 MiB to each of its processes.
+// The page is built from nodes rather than with html/template, because templates call methods by name. That forces the linker to keep
+// every exported method of the program, which adds 36 MB to the binary and 19 MiB to each of its processes.
 func (r *Page) HTML() ([]byte, error) {
 	head := element("head",
 		element("meta", attributes{"charset", "utf-8"}),
@@ -85,6 +86,7 @@ func (r *Page) body() *html.Node {
 			count(Alike, r.Summary.Alike, "served alike"),
 			count("", Decisions(r.Findings), "settings that need a person")),
 		nav)
+	// addSection adds a section and its navigation link, unless the section has no items.
 	section := func(id, title string, items int, content any) {
 		if items > 0 {
 			short, _, _ := strings.Cut(title, ",")
@@ -93,7 +95,8 @@ func (r *Page) body() *html.Node {
 		}
 	}
 	causes := Causes(r.Routes)
-	closing := len(slices.DeleteFunc(slices.Clone(causes), func(c Cause) bool { return c.Level != Closed })) // they come first
+	// Causes that make routes fail closed are sorted first, so their count splits the list.
+	closing := len(slices.DeleteFunc(slices.Clone(causes), func(c Cause) bool { return c.Level != Closed }))
 	section("closed", "Closed, so that nothing opens", closing, each(causes[:closing], Cause.node))
 	section("installation", "The installation", len(r.Findings), each(r.Findings, Finding.node))
 	section("causes", "Differences and notes", len(causes)-closing, each(causes[closing:], Cause.node))
@@ -132,7 +135,7 @@ func (c Cause) node() *html.Node {
 	return c.row(c.extent(), strings.Join(names, ", "))
 }
 
-// row shows a finding, with some lines of details below it.
+// htmlRow renders a finding, with the non-empty lines of details below it.
 func (f Finding) row(details ...string) *html.Node {
 	color := string(f.Level)
 	sentence := element("p", f.Message)

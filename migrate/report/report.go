@@ -10,31 +10,30 @@ import (
 	"headgate/internal/shell"
 )
 
-// Level says how much a finding matters. As the verdict on an object, it is that of its worst finding.
+// Level is the severity of a finding. The verdict on an object is the level of its worst finding.
 type Level string
 
-// The levels. Alike marks a finding that needs no action. Closed and NotServed also stand for an object that loses only some of
-// its paths.
+// The levels, from least to most severe. An object is NotServed or Closed even if only some of its paths are affected.
 const (
-	Alike     Level = "alike"
-	Different Level = "different"
-	NotServed Level = "notServed"
-	Closed    Level = "closed"
+	Alike     Level = "alike"     // behaves as before; no action is needed
+	Different Level = "different" // is served, but behaves differently
+	NotServed Level = "notServed" // is not served by headgate
+	Closed    Level = "closed"    // rejects requests, because a setting could not be converted safely
 )
 
-// WorseFirst orders levels by how much they need a person.
+// WorseFirst is a comparison function that sorts the most severe level first.
 func WorseFirst(a, b Level) int {
 	order := []Level{Closed, NotServed, Different, Alike}
 	return cmp.Compare(slices.Index(order, a), slices.Index(order, b))
 }
 
-// Finding is one thing to know before the move.
+// Finding is something that the user should know before migrating.
 type Finding struct {
 	Level Level `json:"level"`
-	// Subject is the flag or object that it is about, if that is not the object that lists it.
+	// Subject is the flag or object that the finding is about. It is "" if that is the route under which the finding is listed.
 	Subject string `json:"subject,omitempty"`
 	Message string `json:"message"`
-	// Lines are shell commands that deal with it.
+	// Lines are shell commands that resolve the finding.
 	Lines []string `json:"lines,omitempty"`
 	// Cause is the ID with which --accept turns the finding into a note. It is "" if the finding cannot be accepted.
 	Cause string `json:"cause,omitempty"`
@@ -48,7 +47,7 @@ func Sorted(findings []Finding) []Finding {
 	return findings
 }
 
-// Decisions counts the findings that need a person.
+// CountActionable counts the findings that the user must review, which are all except notes.
 func Decisions(findings []Finding) (n int) {
 	for _, f := range findings {
 		if f.Level != Alike {
@@ -58,9 +57,9 @@ func Decisions(findings []Finding) (n int) {
 	return n
 }
 
-// Route is the verdict on one object that asks for routes.
+// Route is the verdict on one input object that defines routes, such as an Ingress or an HTTPRoute.
 type Route struct {
-	// Kind is "" in a report on Ingresses alone.
+	// Kind is "" if the report covers only Ingresses.
 	Kind      string    `json:"kind,omitempty"`
 	Namespace string    `json:"namespace"`
 	Name      string    `json:"name"`
@@ -70,14 +69,14 @@ type Route struct {
 	Findings  []Finding `json:"findings,omitempty"`
 }
 
-// Judge adds the findings that the route does not have yet, and sets the verdict.
+// AddFindings adds findings to the route, removes duplicates, and updates the verdict.
 func (r *Route) Judge(findings ...Finding) {
 	all := Sorted(slices.Concat(r.Findings, findings))
 	r.Findings = nil
 	r.Verdict = Alike
 	for _, f := range all {
 		if !slices.ContainsFunc(r.Findings, func(other Finding) bool {
-			// In a report on Ingresses alone, a problem may be listed for both the Ingress and an object that it references.
+			// If the report covers only Ingresses, a problem may be listed for both the Ingress and an object that it references.
 			sharedWithIngress := r.Kind == "" && (other.Subject == "" || f.Subject == "")
 			return other.Message == f.Message && (other.Subject == f.Subject || sharedWithIngress)
 		}) {
@@ -101,7 +100,7 @@ func Summarize(routes []Route) (s Summary) {
 	return s
 }
 
-// Summary counts the verdicts. Others are the objects that are meant for another controller.
+// Summary counts the objects by verdict. Others counts the objects that belong to another controller.
 type Summary struct {
 	Alike     int `json:"alike"`
 	Different int `json:"different"`
@@ -110,7 +109,7 @@ type Summary struct {
 	Others    int `json:"others"`
 }
 
-// Total does not include Others.
+// Total returns the number of objects with a verdict, which excludes Others.
 func (s Summary) Total() int { return s.Alike + s.Different + s.NotServed + s.Closed }
 
 // Annotation counts the Ingresses that use an annotation.
@@ -120,34 +119,36 @@ type Annotation struct {
 	Difference string `json:"difference,omitempty"`
 }
 
-// Setting is a key of the written headgate.yaml. Value hides what may be a secret.
+// Setting is a key of the generated headgate.yaml. Possible secrets in Value are redacted.
 type Setting struct {
 	Key    string `json:"key"`
 	Value  string `json:"value"`
 	Origin string `json:"origin"`
 }
 
-// Step is one step of the plan, or of the way back. Lines are shell commands; words in capitals are for the reader to fill in.
+// Step is one step of the migration or rollback plan. Lines are shell commands, in which uppercase words are placeholders.
 type Step struct {
 	Text  string   `json:"text"`
 	Lines []string `json:"lines,omitempty"`
 }
 
-// Page is a report as people read it.
+// Page holds everything that the text and HTML reports show.
 type Page struct {
-	// From names the products, and Installation describes what was found of them. Title is the short form of the latter.
+	// From names the products that the user migrates from. Installation describes their installation as found in the input, and Title is
+	// a short version of that description.
 	From, Installation, Title string
-	// Noun is what Routes are called, and Counts the line that sums them up.
-	Noun, Counts  string
-	Summary       Summary
-	Findings      []Finding
-	Routes        []Route
-	Annotations   []Annotation
-	Settings      []Setting
+	// Noun is the heading for Routes, such as "Ingresses". Counts is a one-line summary of their verdicts.
+	Noun, Counts string
+	Summary      Summary
+	Findings     []Finding
+	Routes       []Route
+	Annotations  []Annotation
+	Settings     []Setting
+	// The steps to migrate, and the steps to roll back.
 	Plan, WayBack []Step
 }
 
-// Kubectl writes a command for a shell. namespace may be "".
+// Kubectl returns a kubectl command line with shell-quoted arguments. namespace may be "".
 func Kubectl(namespace string, args ...string) string {
 	if namespace != "" {
 		args = append([]string{"-n", namespace}, args...)
@@ -159,8 +160,8 @@ func Kubectl(namespace string, args ...string) string {
 	return line
 }
 
-// Compact writes JSON on one line.
+// Compact returns a value as single-line JSON.
 func Compact(value any) string {
-	text, _ := json.Marshal(value) // it holds only texts, numbers, lists and objects
+	text, _ := json.Marshal(value) // Callers pass only strings, numbers, lists and maps, so this cannot fail.
 	return string(text)
 }

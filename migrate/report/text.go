@@ -10,7 +10,7 @@ import (
 
 const wayBack = "The way back, from the step that you have reached"
 
-// words returns a level as people read it.
+// displayName returns the level as it is shown in a report.
 func (l Level) words() string {
 	if l == NotServed {
 		return "not served"
@@ -18,7 +18,7 @@ func (l Level) words() string {
 	return string(l)
 }
 
-// label returns the word for a finding.
+// label returns the severity label that is shown in front of a finding.
 func (f Finding) label() string {
 	if f.Level == Alike {
 		return "note"
@@ -26,11 +26,12 @@ func (f Finding) label() string {
 	return f.Level.words()
 }
 
-// Printable keeps text of the input from beginning a line or reaching the terminal.
+// Printable replaces control characters with "?", so that text from the input cannot inject line breaks or terminal escape sequences.
 func Printable(text string) string {
 	return textfile.Printable(text, '?')
 }
 
+// textWriter builds the plain-text version of the migration report.
 type text struct{ bytes.Buffer }
 
 func (t *text) line(format string, args ...any) {
@@ -41,7 +42,7 @@ func (t *text) heading(title string) {
 	t.WriteString("\n" + title + "\n")
 }
 
-// findings prints a command once, after the last finding that has it.
+// writeFindings writes a list of findings. If consecutive findings have the same commands, they are written once, after the last.
 func (t *text) findings(indent string, all []Finding) {
 	for i, f := range all {
 		t.line("%s%-11s %s", indent, f.label(), f.sentence())
@@ -68,7 +69,8 @@ func (t *text) steps(title string, steps []Step) {
 	}
 }
 
-// causes prints those of one level under a heading. Each cause is followed by its commands and its routes.
+// writeCauses writes the causes of one level, under a heading if there are any. A cause is a finding that routes have in common; it is
+// followed by the commands that resolve it and by the affected routes.
 func (t *text) causes(all []Cause, level Level) {
 	heading := map[Level]string{
 		Closed:    "Closed, in whole or in part, so that nothing opens",
@@ -91,7 +93,7 @@ func (t *text) causes(all []Cause, level Level) {
 	}
 }
 
-// alike lists the routes that need no decision.
+// writeUnchangedRoutes lists the routes that will behave as before.
 func (t *text) alike(all []Route) {
 	heading := "Served alike"
 	for _, r := range all {

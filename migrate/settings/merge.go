@@ -4,7 +4,7 @@ import (
 	"headgate/config"
 )
 
-// Keys lists the keys that the file has, in their order.
+// Keys lists the keys of the generated headgate.yaml, in the order in which they were first set.
 func (f *File) Keys() []string {
 	var keys []string
 	for _, e := range f.entries {
@@ -13,7 +13,8 @@ func (f *File) Keys() []string {
 	return keys
 }
 
-// Derived returns what was passed to Derive for a key. origin is "" if the file lacks the key.
+// Lookup returns the values of a key, and its origin: the setting of the old gateway that the key was derived from. origin is "" if
+// the key is not set.
 func (f *File) Derived(key string) (origin string, texts []string) {
 	for _, e := range f.entries {
 		if e.key == key {
@@ -23,7 +24,7 @@ func (f *File) Derived(key string) (origin string, texts []string) {
 	return "", nil
 }
 
-// DeriveClasses writes the key ingressClasses.
+// DeriveClasses sets the key ingressClasses, and validates the resulting configuration.
 func (f *File) DeriveClasses(origin string, classes []config.IngressClass) error {
 	f.IngressClasses = classes
 	if err := f.WriteList("ingressClasses", origin); err != nil {
@@ -32,6 +33,7 @@ func (f *File) DeriveClasses(origin string, classes []config.IngressClass) error
 	return f.Check()
 }
 
+// classAddresses returns the IP addresses of all ingress classes.
 func (f *File) classAddresses() []string {
 	var all []string
 	for _, class := range f.IngressClasses {

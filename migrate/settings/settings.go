@@ -1,4 +1,5 @@
-// Package settings collects the keys of the headgate.yaml that a migration writes, each with its origin. It does no I/O.
+// Package settings builds the headgate.yaml that a migration generates. It records the origin of each key, such as a setting of the
+// old gateway or the flag --set. It does no I/O.
 package settings
 
 import (
@@ -16,7 +17,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// File is a headgate.yaml. Config is what it says.
+// File is a headgate.yaml under construction. Config is the effective configuration, including defaults. entries holds only the keys
+// that will appear in the file.
 type File struct {
 	config.Config
 	entries []entry
@@ -25,14 +27,15 @@ type File struct {
 type entry struct {
 	key, origin string
 	texts       []string
-	// node takes the place of texts for a key whose entries have fields.
+	// node is used instead of values if the key holds a list of objects.
 	node *yaml.Node
 }
 
 // New returns a file without keys.
 func New() File { return File{Config: config.Default()} }
 
-// Derive writes a key, unless headgate would refuse the value.
+// Derive sets a key to values that were derived from origin. If that would make the configuration invalid, it changes nothing and
+// returns false.
 func (f *File) Derive(key, origin string, texts ...string) bool {
 	trial := f.Config
 	if err := trial.Set(key, texts...); err != nil || trial.Check() != nil {
@@ -43,7 +46,7 @@ func (f *File) Derive(key, origin string, texts ...string) bool {
 	return true
 }
 
-// WriteList writes a key whose entries have fields, with the value that it has in Config. An empty list is left out.
+// WriteList adds a key that holds a list of objects, taking its value from Config. An empty list is left out.
 func (f *File) WriteList(key, origin string) error {
 	list := f.Value(key)
 	if reflect.ValueOf(list).Len() == 0 {
@@ -65,7 +68,7 @@ func (f *File) note(e entry) {
 	}
 }
 
-// Finish marks the keys as written, and lists them for the report.
+// Finish records in Config which keys the file sets explicitly, and returns them for the migration report, with secrets redacted.
 func (f *File) Finish() (all []report.Setting) {
 	for _, e := range f.entries {
 		all = append(all, report.Setting{Key: e.key, Value: fmt.Sprint(f.Shown(e.key, redact.Blank)), Origin: e.origin})
@@ -74,7 +77,8 @@ func (f *File) Finish() (all []report.Setting) {
 	return all
 }
 
-// Override takes key=value, with lists separated by commas. The keys are checked together, because some need each other.
+// Override applies the key=value pairs of the flag --set; list values are separated by commas. It validates the configuration only
+// after the last pair, because some keys depend on each other.
 func (f *File) Override(pairs []string) error {
 	keys := config.Keys()
 	for _, pair := range pairs {
@@ -97,6 +101,7 @@ func (f *File) Override(pairs []string) error {
 		}
 		f.note(entry{key: key, origin: "--set", texts: texts})
 	}
+	// A host that does not read its objects from a cluster needs no cluster settings.
 	if len(f.Manifests) > 0 || f.Standalone {
 		f.entries = slices.DeleteFunc(f.entries, func(s entry) bool { return s.key == "kubeconfig" || s.key == "namespaces" })
 		f.Kubeconfig = ""
@@ -119,7 +124,7 @@ func SplitList(text string) []string {
 	return entries
 }
 
-// Text writes the file, with the origin of each key above it. by completes "Written by".
+// Text returns the file as YAML, with each key's origin in a comment above it. generator names the command in the file's header.
 func (f *File) Text(by string) ([]byte, error) {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	for _, s := range f.entries {
@@ -142,6 +147,7 @@ func (f *File) Text(by string) ([]byte, error) {
 	if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {
 		return nil, fmt.Errorf("write headgate.yaml: %w", err)
 	}
+	// The migration cannot discover the addresses of headgate's hosts. If none were given, append an example for the user to fill in.
 	hasHosts := len(f.VIP.Addresses)+len(f.Publish.Addresses)+len(f.Gossip.Peers) > 0
 	if addresses := f.classAddresses(); !hasHosts && len(addresses) > 0 {
 		fmt.Fprintf(&b, `
@@ -160,6 +166,7 @@ func (f *File) Text(by string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
+// ensureSection returns the mapping under a key of parent, and creates it if needed. Content alternates between keys and values.
 func section(parent *yaml.Node, name string) *yaml.Node {
 	for i := 0; i < len(parent.Content); i += 2 {
 		if parent.Content[i].Value == name {

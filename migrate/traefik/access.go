@@ -10,12 +10,18 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts Traefik's access control middlewares. Each converter takes the middleware's configuration and returns the spec of
+// an EdgePolicy, headgate's policy resource. Calling Close on an input field makes the routes that use it reject all requests; Differs
+// and Note only add a finding to the migration report.
+
+// convertIPAllowList converts an ipAllowList middleware, and records whether it checks the connection's address or X-Forwarded-For.
 func (t *translation) allowList(s scope, f framework.Field) framework.Map {
 	var trusted []string
 	for _, e := range s.entryPoints {
 		trusted = append(trusted, networks(e.option("forwardedheaders.trustedips").list())...)
 	}
-	// Without the proxies, their own address would be checked, and such a list often admits it.
+	// headgate finds the client in X-Forwarded-For only behind trusted proxies. If the strategy relies on other proxies, headgate would
+	// check a proxy's address instead of the client's. Allow lists often include that address, so fail closed.
 	strategy := f.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
 	excluded := networks(strategy.Get("excludedIPs").Texts())
@@ -38,13 +44,15 @@ func (t *translation) allowList(s scope, f framework.Field) framework.Map {
 	return framework.Map{"clients": framework.Map{"allow": networks(ranges)}}
 }
 
+// convertBasicAuth converts a basicAuth middleware. If the users are listed inline, or in a Secret with the keys username and
+// password, it creates a new Secret in htpasswd format.
 func (t *translation) basicAuth(st *step, d definition, f framework.Field) framework.Map {
 	secret := f.Get("secret").Text()
 	var lines []framework.Value
 	if data, _ := t.SecretData(d.namespace, secret); data["username"] != "" && data["password"] != "" {
 		lines = append(lines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
 	}
-	for _, user := range f.Get("users").Texts() { // in a file
+	for _, user := range f.Get("users").Texts() { // Traefik's file provider lists users inline.
 		lines = append(lines, framework.Value{Hidden: user})
 	}
 	if lines != nil {
@@ -60,15 +68,16 @@ func (t *translation) basicAuth(st *step, d definition, f framework.Field) frame
 	}
 	spec := framework.Map{"authenticate": []framework.Map{{"basic": basic}}}
 	if name := f.Get("headerField").Text(); name != "" {
-		spec["forward"] = framework.Map{name: "sub"}
+		spec["forward"] = framework.Map{name: "sub"} // The claim "sub" holds the user name.
 		st.identity = []string{name}
 	}
 	return spec
 }
 
-// notForwarded are the headers that the block forward of a policy refuses.
+// unforwardableHeader matches the header names that an EdgePolicy may not set for the backend in its "forward" block.
 var notForwarded = regexp.MustCompile(`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
 
+// convertForwardAuth converts a forwardAuth middleware, which asks an external server whether to allow each request.
 func (t *translation) forwardAuth(st *step, s scope, d definition, f framework.Field) framework.Map {
 	address, err := url.Parse(f.Get("address").Text())
 	if err != nil || address.Host == "" || address.User != nil {
@@ -81,16 +90,21 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f framework.F
 	if signIn := f.Get("authSigninURL").Text(); signIn != "" {
 		server["signIn"] = signIn
 	}
+	// To pass on a header of the auth server's response, the policy stores it as a claim, and forwards that claim to the backend.
 	claims, forward := framework.Map{}, framework.Map{}
 	for _, item := range f.Get("authResponseHeaders").Items() {
 		switch name := item.Text(); {
 		case notForwarded.MatchString(name):
 			item.Differs("the backend does not get header %s from the server", name)
 			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
+				// Remove the header from the request, so that a client cannot forge it.
 				st.request = append(st.request, header{name: name})
 			}
 		case claims[strings.ToLower(name)] == nil:
-			claims[strings.ToLower(name)], forward[name], st.identity = name, strings.ToLower(name), append(st.identity, name)
+			claim := strings.ToLower(name)
+			claims[claim] = name
+			forward[name] = claim
+			st.identity = append(st.identity, name)
 		}
 	}
 	spec := framework.Map{"authenticate": []framework.Map{{"external": server}}}
@@ -116,7 +130,7 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f framework.F
 	return spec
 }
 
-// listTuning lists the fields of forwardAuth that are left out, and that decide nothing about access.
+// reportDroppedAuthOptions reports the fields of forwardAuth that are not converted but do not affect who gets access.
 func listTuning(f framework.Field) {
 	for _, pair := range [][2]string{
 		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
@@ -134,7 +148,9 @@ func listTuning(f framework.Field) {
 	}
 }
 
-// clusterName completes the name of a Service, because the DNS of an edge host has no search path for it.
+// qualifyServiceHost expands a short Service name, such as "auth" or "auth.shop", to "auth.shop.svc". headgate runs outside the
+// cluster, and so lacks the DNS search path of a pod. A bare name gets the first of the namespaces that has such a Service, or else
+// the first namespace. Other hostnames are returned unchanged.
 func (t *translation) clusterName(host string, namespaces ...string) string {
 	switch service, namespace, dotted := strings.Cut(host, "."); {
 	case dotted && (slices.Contains(namespaces, namespace) || t.Find("Service", namespace, service) != nil):

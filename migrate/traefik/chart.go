@@ -10,13 +10,15 @@ import (
 	"headgate/migrate/report"
 )
 
-// chartObjects returns the manifests that the chart makes of its values: its Gateway, and extraObjects without templates.
+// chartObjects returns the manifests that Traefik's Helm chart would render from the values: the Gateway, the GatewayClass, and the
+// entries of extraObjects that contain no template expressions.
 func chartObjects(values framework.Field) (all []framework.Map) {
 	for _, f := range values.Get("extraObjects").Items() {
 		if !strings.Contains(report.Compact(f.Peek()), "{{") {
 			all = append(all, framework.Plain(f.YAML().Peek()))
 		}
 	}
+	// Peek returns the raw value, or nil if it is not set. So "!= false" tests an option that is on by default.
 	if g := values.Get("gateway"); values.Get("providers.kubernetesGateway.enabled").Peek() == true && g.Get("enabled").Peek() != false {
 		class := cmp.Or(values.Get("gatewayClass.name").Text(), "traefik")
 		all = append(all, framework.Map{
@@ -34,10 +36,12 @@ func chartObjects(values framework.Field) (all []framework.Map) {
 	return all
 }
 
+// chartListeners converts the chart value gateway.listeners into Gateway API listeners. Like Helm, it merges the user's values over
+// the chart's default listener "web".
 func chartListeners(written framework.Field) (all []framework.Map) {
 	byName := map[string]framework.Map{"web": {"port": 8000, "protocol": "HTTP"}}
 	for _, name := range written.Keys() {
-		if !written.Key(name).Exists() { // null removes the chart's own
+		if !written.Key(name).Exists() { // In Helm, a null value removes the default.
 			delete(byName, name)
 			continue
 		}

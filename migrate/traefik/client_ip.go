@@ -9,7 +9,7 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// readTrust reads which proxies in front of an entry point may name the client IP.
+// readTrustedProxies reads which proxies may tell a Traefik entry point the client IP, by X-Forwarded-For or by the PROXY protocol.
 func (t *translation) readTrust(e *entryPoint) {
 	if all := e.option("forwardedheaders.insecure"); all.on() {
 		all.from.Note("headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
@@ -31,8 +31,9 @@ func (t *translation) readTrust(e *entryPoint) {
 	}
 }
 
-// settleClientIP decides whether headgate believes X-Forwarded-For. In Traefik, each list of addresses decides that for itself: without
-// ipStrategy, it checks the address of the connection. headgate has one client IP for all checks.
+// chooseClientIPSource decides whether headgate trusts X-Forwarded-For. In Traefik, each ipAllowList makes that choice: without an
+// ipStrategy, it checks the address of the connection. headgate uses one client IP for all checks. So if both kinds of lists exist,
+// the header is trusted, and the lists that check the connection fail closed.
 func (t *translation) settleClientIP() {
 	if len(t.trusting) == 0 {
 		return
@@ -55,9 +56,11 @@ func (t *translation) settleClientIP() {
 	}
 }
 
-// exemptClients converts the usual way to spare an office the login: a router with ClientIP and without the middleware, before a router
-// for everybody else. Gateway API cannot route by client IP, so the first router gets the checks of the second, with an exception for
-// its networks. routers has the highest priority first.
+// convertClientIPExemptions converts a common Traefik pattern that lets, for example, an office network skip a login. It has two
+// routers for the same requests: the exempt router matches on ClientIP and lacks the auth middleware, and a fallback router serves
+// everyone else.
+// Gateway API cannot route by client IP, so the exempt router takes over the fallback's checks, with an exception for its networks.
+// routers must be sorted by descending priority.
 func (t *translation) exemptClients(routers []*router) {
 	for i, office := range routers {
 		clients, others := office.fallsTo(routers[i+1:])
@@ -69,7 +72,8 @@ func (t *translation) exemptClients(routers []*router) {
 			continue
 		}
 		merged := *office
-		merged.steps = append(steps, &step{from: others.from}) // whatever closes the second router closes this one, too
+		// Depend on the fallback's input, so that the merged router fails closed whenever the fallback does.
+		merged.steps = append(steps, &step{from: others.from})
 		merged.matches = slices.Clone(office.matches)
 		for j := range merged.matches {
 			merged.matches[j].Clients = ""
@@ -80,8 +84,8 @@ func (t *translation) exemptClients(routers []*router) {
 	}
 }
 
-// fallsTo returns the networks of the router's ClientIP, and the router that gets the same requests from all other clients. That is nil
-// unless there is exactly one, and it has the same backends.
+// findFallback returns the networks in the router's ClientIP matcher, and the lower-priority router that receives the same requests
+// from all other clients. The fallback is nil unless exactly one such router exists and it has the same backends.
 func (r *router) fallsTo(lower []*router) (clients string, next *router) {
 	for _, m := range r.matches {
 		own := r.clientsOf(m)
@@ -104,13 +108,13 @@ func sameBackends(a, b *service) bool {
 	return reflect.DeepEqual(a.backends, b.backends) && reflect.DeepEqual(a.mirrors, b.mirrors) && reflect.DeepEqual(a.session, b.session)
 }
 
-// exemptSteps returns the steps of the router for all clients. The checks that the office's router lacks get an exception for its
-// networks. It is not possible if the two routers differ in anything but such checks.
+// mergeExemptSteps returns the steps (converted middlewares) of the merged router. Each access check that only the fallback has gets
+// an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
 func (t *translation) exemptSteps(office, others *router, clients string) (steps []*step, possible bool) {
 	acts := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
 	shared := slices.DeleteFunc(slices.Clone(office.steps), func(st *step) bool { return !acts(st) })
 	for _, st := range office.steps {
-		if !acts(st) { // it only stands for an object that the router was read from
+		if !acts(st) { // An empty step only records an input that the router depends on.
 			steps = append(steps, st)
 		}
 	}

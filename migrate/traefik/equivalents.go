@@ -7,9 +7,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// listEquivalents tells the frame which Middlewares are replaced by policies alone, such as a chain of basicAuth and rateLimit.
+// registerEquivalents tells the migration framework which Traefik Middlewares can be fully replaced by EdgePolicies, such as a chain
+// of basicAuth and rateLimit. An in-place migration can then map each such Middleware once, for all routes that reference it.
 func (t *translation) listEquivalents() {
-	if len(t.installations) > 1 { // a Middleware may mean something else to each, for example because they trust other proxies
+	// With several Traefik installations, a Middleware may behave differently in each, for example if they trust different proxies.
+	if len(t.installations) > 1 {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(t.steps)) {
@@ -28,6 +30,8 @@ func (t *translation) listEquivalents() {
 	}
 }
 
+// needsMoreThanPolicy reports whether a step (a converted middleware) does something that its policy does not cover: it edits headers,
+// rewrites or redirects, handles CORS, retries, restricts hostnames, or restricts access without a policy.
 func (st *step) needsMoreThanPolicy() bool {
 	editsHeaders := len(st.request)+len(st.response)+len(st.secure) > 0
 	return editsHeaders || st.move != nil || st.cors != nil || st.retry != nil || len(st.only) > 0 || st.guards && st.policy == nil
