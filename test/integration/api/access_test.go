@@ -19,6 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// sessionCookieHeader checks the attributes of the session cookie in a login response, and returns a Cookie header that sends it back.
 func cookieOf(t *testing.T, a httpclient.Response) string {
 	t.Helper()
 	has(t, a.Header.Get("Set-Cookie"), "HttpOnly", "SameSite=Strict")
@@ -26,12 +27,16 @@ func cookieOf(t *testing.T, a httpclient.Response) string {
 	return "Cookie: " + pair
 }
 
+// Clients of the REST API authenticate with a bearer token or with a session cookie. `headgate dashboard` prints a one-time login link
+// that starts a session.
+// In the helper calls, the number after t is the expected HTTP status or exit code. callAPI sends an admin token by default.
 func TestWhoMayLook(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
 	own := "Origin: http://" + h.dashboard
 	viewer := h.run(t, 0, "token", "create", "wall")
 	link := h.run(t, 0, "dashboard")
+	// A HEAD request must not use up the one-time link.
 	send(t, anyStatus, "HEAD", link, "")
 	cookie := cookieOf(t, send(t, 303, "GET", link, ""))
 
@@ -43,11 +48,13 @@ func TestWhoMayLook(t *testing.T) {
 			route := o.Method + " " + regexp.MustCompile(`\{.*?\}`).ReplaceAllString(o.Path, "x")
 			h.call(t, 401, route, "", noToken)
 			h.call(t, 401, route, "", bearer(h.token+"x"))
+			// A viewer may only read, explain a request, and log in or out.
 			if o.Method != http.MethodGet && !strings.Contains("/explain /session", o.Path) {
 				h.call(t, 403, route, "", bearer(viewer))
 			}
 		}
 		h.call(t, 200, "GET /status", "", bearer(viewer))
+		// Even an admin token cannot create further credentials.
 		h.call(t, 403, "POST /tokens", `{"name": "more", "role": "admin"}`)
 		h.call(t, 403, "POST /links", `{"role": "admin"}`)
 		h.logs(t, `who="token wall" action=drain err=`)
@@ -97,13 +104,14 @@ func TestWhoMayLook(t *testing.T) {
 		h.call(t, 401, "GET /session", "", bearer(token))
 	})
 
+	// No token, login code or session ID may appear in the credentials file, the log or the token list.
 	stored, err := os.ReadFile(filepath.Join(h.Dir, "state", "credentials.json"))
 	product.Must(t, err)
 	_, code, _ := strings.Cut(link, "=")
 	_, session, _ := strings.Cut(cookie, "=")
 	lacks(t, string(stored)+h.Log.String()+h.run(t, 0, "token", "list"), h.token, viewer, code, session)
 
-	// The daemon starts while its port is in use, takes it later, and still knows its sessions.
+	// Restart the daemon while the dashboard's port is in use. The daemon binds the port once it is free, and the old session still works.
 	h.Stop()
 	other, err := net.Listen("tcp", h.dashboard)
 	product.Must(t, err)
@@ -124,11 +132,13 @@ func TestAListenerKeepsThePortOfTheDashboard(t *testing.T) {
 	has(t, h.run(t, 1, "dashboard"), "for something else")
 }
 
+// With dashboard.url and dashboard.service, an Ingress can publish the dashboard through the gateway's own proxy, over HTTPS only.
 func TestPublishing(t *testing.T) {
 	t.Parallel()
 	const name = "Host: edge.test"
 	h := newHost(t, "  url: https://edge.test/\n  service: edge/dashboard\nstandalone: true\nupstreams: {}").start(t)
-	h.call(t, 200, "PUT /manifests/dashboard", `{apiVersion: v1, kind: Service, metadata: {name: dashboard, namespace: edge}, spec: {ports: [{port: 80}]}}
+	h.call(t, 200, "PUT /manifests/dashboard", `{apiVersion: v1, kind: Service, metadata: {name: dashboard, namespace: edge},
+	    spec: {ports: [{port: 80}]}}
 `+ingress("dashboard, namespace: edge", "edge.test", "dashboard"))
 	public := "https://" + h.HTTPS
 	send(t, 401, "GET", public+"/api/v1/status", "", name)
@@ -142,13 +152,14 @@ func TestPublishing(t *testing.T) {
 	send(t, 200, "POST", public+"/api/v1/accept", "", name, cookieOf(t, login), "Origin: https://edge.test")
 	awaitLine(t, stream, `for alice from 127.0.0.1","action":"accept"`)
 
-	// Other namespaces get neither a path of the host nor loopback.
+	// Other namespaces can neither add a path to the dashboard's hostname nor route to a loopback address.
 	path := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
 	has(t, h.call(t, 200, "PUT /manifests/other?force", path).Body, "reserved for the dashboard")
 	send(t, 401, "GET", public+"/api/v1/status", "", name)
 	has(t, h.call(t, 422, "PUT /manifests/other", backend(t, "dashboard")+ingress("other", "other.test", "dashboard")).Body, "loopback")
 }
 
+// An Ingress of another namespace must not capture the dashboard's hostname with an alias, a www redirect, a wildcard or a catch-all rule.
 func TestNobodyElseGetsTheHostOfTheDashboard(t *testing.T) {
 	t.Parallel()
 	const name = "Host: edge.test"
@@ -157,6 +168,7 @@ func TestNobodyElseGetsTheHostOfTheDashboard(t *testing.T) {
 		return "other, annotations: {nginx.ingress.kubernetes.io/" + annotation + "}"
 	}
 	for _, c := range [][3]string{
+		// Columns: the Ingress's name and metadata, the host of its rule, and a hostname that it may serve.
 		{annotated("server-alias: edge.test"), "other.test", "other.test"},
 		{annotated("from-to-www-redirect: 'true'"), "www.edge.test", "www.edge.test"},
 		{"other", "'*.test'", "other.test"},

@@ -9,6 +9,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The daemon serves objects from a cluster together with manifests that are applied through its REST API. This test covers conflicts
+// between the two sources, and an outage of the cluster. The number in each helper call is the expected HTTP status.
 func TestApplyBesideACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -19,22 +21,25 @@ func TestApplyBesideACluster(t *testing.T) {
 	h := newHost(t, "status: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
 	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
 	web := backend(t, "web")
+	// The API rejects an Ingress whose name or path is already taken by an Ingress in the cluster.
 	has(t, h.call(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body, "the cluster defines it already")
 	has(t, h.call(t, 422, "PUT /manifests/shop", web+ingress("mine", "theirs.test", "web")).Body, "PathConflict")
 	h.call(t, 200, "PUT /manifests/shop", web+ingress("mine", "mine.test", "web"))
 	h.serves(t, "theirs.test", 200)
 
+	// If the cluster later defines an Ingress of the same name, the applied Ingress is still served.
 	inCluster("mine", "later.test")
 	product.Until(t, "the second definition is reported", func() bool {
 		return strings.Contains(h.call(t, 200, "GET /problems", "").Body, "the applied one is served")
 	})
 	h.serves(t, "mine.test", 200)
 
+	// Manifests can still be applied while the cluster is down.
 	cluster.Kill(t)
 	h.call(t, 200, "PUT /manifests/shop", web+ingress("mine", "outage.test", "web"))
 	h.serves(t, "outage.test", 200)
 
-	// After a restart without the cluster, nothing can be checked, and nothing is lost.
+	// After a restart without the cluster, the daemon rejects changes because it cannot validate them. It keeps serving its saved state.
 	h.Stop()
 	h.startUntil(t, func(s admin.Status) bool { return s.LastKnownGood })
 	h.readAll(t)

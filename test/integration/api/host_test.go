@@ -1,4 +1,4 @@
-// Package api tests the API and its commands against the real daemon and nginx. Every answer that a test gets is also checked
+// Package api tests the REST API and the matching CLI commands against the real daemon and nginx. API responses are also validated
 // against the OpenAPI document.
 package api
 
@@ -21,15 +21,16 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testcluster")) }
 
-// host is a daemon with its proxy, and a token of the role admin.
+// host is the gateway under test: a daemon with its nginx proxy.
 type host struct {
 	*product.Gateway
-	dashboard, token string
-	document         *document
-	started          int // where the log of the newest daemon begins
+	dashboard string // listen address of the dashboard and the REST API
+	token     string // API token with the admin role
+	document  *document
+	started   int // offset in Log at which the daemon was last started
 }
 
-// newHost writes a configuration; nothing runs yet.
+// newHost creates and configures a host without starting it. See configure for the format of settings.
 func newHost(t *testing.T, keys string) *host {
 	t.Helper()
 	h := &host{Gateway: product.NewGateway(t, ""), dashboard: product.FreeAddress(t), document: newDocument(t)}
@@ -38,7 +39,8 @@ func newHost(t *testing.T, keys string) *host {
 	return h
 }
 
-// configure appends keys to the section dashboard: those that are indented belong to it. There is no source unless keys name one.
+// configure writes the host's configuration. settings is YAML that directly follows the "dashboard:" section, so its leading indented
+// lines belong to that section. The host reads no manifest folder unless settings names one.
 func (h *host) configure(keys string) {
 	if !strings.Contains(keys, "manifests:") {
 		keys += "\nmanifests: []"
@@ -51,6 +53,7 @@ func (h *host) start(t *testing.T) *host {
 	return h.startUntil(t, func(s admin.Status) bool { return s.Ready })
 }
 
+// startUntil starts the daemon and waits until ready accepts its status. The first start also creates the admin token.
 func (h *host) startUntil(t *testing.T, ready func(admin.Status) bool) *host {
 	t.Helper()
 	h.started = len(h.Log.String())
@@ -62,7 +65,7 @@ func (h *host) startUntil(t *testing.T, ready func(admin.Status) bool) *host {
 	return h
 }
 
-// run gives the output of a command, or its error message if it is to fail.
+// runCLI runs a headgate command and checks its exit code. It returns stdout, or stderr if the command is expected to fail.
 func (h *host) run(t *testing.T, code int, args ...string) string {
 	t.Helper()
 	var out, errOut bytes.Buffer
@@ -77,12 +80,13 @@ func (h *host) run(t *testing.T, code int, args ...string) string {
 	return strings.TrimSpace(out.String())
 }
 
-// open starts a request whose response is a stream. header are lines "Name: value".
+// openStream sends a request and returns the response with its body unread. Each header has the form "Name: value".
 func open(t *testing.T, method, url, body string, header ...string) *http.Response {
 	t.Helper()
 	return httpclient.Client{Gzip: true}.Open(t, httpclient.Request{Method: method, URL: url, Body: body, Header: header})
 }
 
+// sendRequest sends a request, and stops the test unless the response has wantStatus.
 func send(t *testing.T, status int, method, url, body string, header ...string) httpclient.Response {
 	t.Helper()
 	got := httpclient.Client{Gzip: true}.Do(t.Context(), httpclient.Request{Method: method, URL: url, Body: body, Header: header}).Must(t)
@@ -93,13 +97,14 @@ func send(t *testing.T, status int, method, url, body string, header ...string) 
 }
 
 const (
-	anyStatus = 0
-	noToken   = "Authorization: "
+	anyStatus = 0                 // as wantStatus, accepts every status
+	noToken   = "Authorization: " // as a header, keeps callAPI from adding the admin token
 )
 
 func bearer(token string) string { return "Authorization: Bearer " + token }
 
-// call sends a request such as "GET /status" with the host's token, unless header has another.
+// callAPI sends an API request such as "GET /status", and validates the response's status and schema. It authenticates with the admin
+// token, unless the caller passes an Authorization header.
 func (h *host) call(t *testing.T, status int, route, body string, header ...string) httpclient.Response {
 	t.Helper()
 	method, path, _ := strings.Cut(route, " ")
@@ -111,25 +116,28 @@ func (h *host) call(t *testing.T, status int, route, body string, header ...stri
 	return a
 }
 
-// serves asks the proxy once: a change is served when its answer has come.
+// expectProxyStatus checks the status with which the proxy responds for a hostname. It does not retry, because the API confirms a
+// change only once the proxy serves it.
 func (h *host) serves(t *testing.T, name string, status int) {
 	t.Helper()
 	send(t, status, "GET", "http://"+h.HTTP+"/", "", "Host: "+name)
 }
 
+// awaitLog waits until the daemon's log since its last start matches a regular expression.
 func (h *host) logs(t *testing.T, pattern string) {
 	t.Helper()
 	product.Until(t, "the log has "+pattern, func() bool { return regexp.MustCompile(pattern).MatchString(h.Log.String()[h.started:]) })
 }
 
-// backend gives a Service of that name, with a server behind it.
+// startBackend starts an HTTP server, and returns the manifest of a Service that points to it.
 func backend(t *testing.T, name string) string {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(server.Close)
 	return product.Service{Name: name}.At(server.Listener.Addr().String())
 }
 
-// ingress routes a host to a Service. metadata begins with the name.
+// ingress returns the manifest of an Ingress that routes a host to a Service. metadata is the name, optionally followed by more
+// fields, as in "shop, namespace: edge".
 func ingress(metadata, host, service string) string {
 	return fmt.Sprintf(`---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s},
@@ -137,6 +145,7 @@ func ingress(metadata, host, service string) string {
 `, metadata, host, service)
 }
 
+// standalone is the setting for a daemon that runs without a cluster.
 const standalone = "standalone: true\n"
 
 func write(t *testing.T, path, text string) string {

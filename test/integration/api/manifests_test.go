@@ -13,6 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This test follows a named, versioned manifest through apply, restart, rollback and delete, with both the CLI and the REST API.
+// In the helper calls, the number is the expected HTTP status or exit code.
 func TestApplyWithoutACluster(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
@@ -25,9 +27,11 @@ func TestApplyWithoutACluster(t *testing.T) {
 	has(t, h.run(t, 0, "apply", "-f", file(one), "--if-version", "0"), "shop: applied (version 1)")
 	h.serves(t, "one.test", 200)
 	has(t, h.run(t, 0, "apply", "-f", file(one)), "shop: unchanged (version 1)")
+	// PowerShell writes files as UTF-16LE with a byte order mark and CRLF. That encoding does not make a new version.
 	powerShell := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(one, "\n", "\r\n"), ""), "\x00") + "\x00"
 	has(t, h.run(t, 0, "apply", "-f", file(powerShell)), "shop: unchanged (version 1)")
 
+	// Lua plugins can only be changed with the local CLI, not with an API token.
 	t.Run("no token changes a plugin", func(t *testing.T) {
 		const source = "return { log = function() end }"
 		h.call(t, 403, "PUT /manifests/p.lua?plugin=true", source)
@@ -41,6 +45,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 	t.Run("one mistake refuses the whole", func(t *testing.T) {
 		annotated := func(a string) string { return ingress("x, annotations: {"+a+"}", "x.test", "web") }
 		for want, text := range map[string]string{
+			// Each entry maps a part of the expected error to a manifest that causes it.
 			"this is not YAML":        two + "---\na: [",
 			"there is no such field":  two + ingress("x, title: z", "x.test", "web"),
 			"defines it already":      two + two,
@@ -86,7 +91,8 @@ func TestApplyWithoutACluster(t *testing.T) {
 		const value = "bob:{PLAIN}open-sesame"
 		encoded := base64.StdEncoding.EncodeToString([]byte(value))
 		shown := h.call(t, 200, "PUT /manifests/users", fmt.Sprintf(`# %s
-{apiVersion: v1, kind: SecretList, items: [{metadata: {name: users, annotations: {copy: %[1]q}}, stringData: {auth: %[1]q}, data: {other: %q}}]}
+{apiVersion: v1, kind: SecretList, items: [{metadata: {name: users, annotations: {copy: %[1]q}},
+    stringData: {auth: %[1]q}, data: {other: %q}}]}
 `, value, encoded)+ingress("closed, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, "+
 			"nginx.ingress.kubernetes.io/auth-secret: users}", "closed.test", "web")).Body
 		h.serves(t, "closed.test", 401)
@@ -98,6 +104,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 		h.call(t, 409, "POST /manifests/users/rollback", "")
 	})
 
+	// Manifests and their history survive a restart.
 	h.Stop()
 	h.start(t).serves(t, "two.test", 200)
 	has(t, h.run(t, 0, "rollback", "shop"), "shop: rolled back to 1 (version 3)")
@@ -132,9 +139,10 @@ func TestApplyBesideAFolder(t *testing.T) {
 	h.serves(t, "h7.test", 200)
 	has(t, h.run(t, 0, "diff", "--manifests", folder), "nothing would change")
 
-	// The loss guard would hold a loss of this size while the source is in trouble.
+	// While a source is unhealthy, the daemon normally delays the removal of this many objects (the loss guard). An explicit delete must
+	// still take effect at once.
 	product.Must(t, os.Rename(folder, folder+".away"))
-	product.Until(t, "the folder is missed", func() bool {
+	product.Until(t, "the daemon notices that the folder is gone", func() bool {
 		return strings.Contains(h.call(t, 200, "GET /status", "").Body, `"healthy":false`)
 	})
 	h.run(t, 0, "delete", "many")

@@ -17,10 +17,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// document is the OpenAPI document as an independent library reads it.
+// openAPIDocument is the REST API's OpenAPI document, parsed by an independent library. Tests validate responses against it.
 type document struct {
 	*openapi3.T
-	routes *http.ServeMux
+	routes *http.ServeMux // only used to find the documented path pattern of a request
 }
 
 func newDocument(t *testing.T) *document {
@@ -30,7 +30,8 @@ func newDocument(t *testing.T) *document {
 	loaded, err := openapi3.NewLoader().LoadFromData(text)
 	product.Must(t, err)
 	product.Must(t, loaded.Validate(t.Context()))
-	for _, s := range loaded.Components.Schemas { // clients must accept further fields, but this version may send none
+	// The document allows unknown fields, so that clients accept newer servers. Forbid them here to catch undocumented fields.
+	for _, s := range loaded.Components.Schemas {
 		s.Value.AdditionalProperties.Has = new(false)
 	}
 	d := &document{loaded, http.NewServeMux()}
@@ -42,6 +43,7 @@ func newDocument(t *testing.T) *document {
 	return d
 }
 
+// validateResponse checks a response body against the schema of its operation, or against the error schema if the status is not 200.
 func (d *document) check(t *testing.T, a httpclient.Response) {
 	t.Helper()
 	response := d.Components.Responses["Error"]
@@ -58,7 +60,7 @@ func (d *document) check(t *testing.T, a httpclient.Response) {
 	}
 }
 
-// readAll asks for everything that needs no parameter.
+// callAllGetOperations calls every GET operation that has no path parameter. Each response must match its schema, and must not be a 500.
 func (h *host) readAll(t *testing.T) {
 	t.Helper()
 	for _, o := range daemon.Operations() {
@@ -71,6 +73,7 @@ func (h *host) readAll(t *testing.T) {
 	}
 }
 
+// Each subtest name continues the sentence "API responses ...". In the helper calls, the number is the expected HTTP status or exit code.
 func TestAnswers(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
@@ -79,6 +82,7 @@ func TestAnswers(t *testing.T) {
 		ingress("a", "a.test", "web")+ingress("b", "b.test", "cart")+ingress("c", "c.test", "missing"))
 	h.readAll(t)
 
+	// A CLI command with "-o json" and its API operation must return the same values in the listed fields.
 	t.Run("are those of the commands", func(t *testing.T) {
 		for _, c := range []struct{ command, route, body, fields string }{
 			{"status", "GET /status", "", "pid source counts problems certificates"},
@@ -95,7 +99,7 @@ func TestAnswers(t *testing.T) {
 		} {
 			printed := decode[map[string]any](t, h.run(t, 0, strings.Fields(c.command+" -o json")...))
 			answered := decode[map[string]any](t, h.call(t, 200, c.route, c.body).Body)
-			for field := range strings.FieldsSeq(c.fields) { // the others move with the time
+			for field := range strings.FieldsSeq(c.fields) { // the remaining fields change over time
 				if want, there := printed[field]; !there || !cmp.Equal(want, answered[field]) {
 					t.Errorf("%s: %s is %v, but the command prints %v", c.route, field, answered[field], printed)
 				}
@@ -117,6 +121,7 @@ func TestAnswers(t *testing.T) {
 		has(t, h.call(t, 400, "PUT /log-level", `{"level": "loud"}`).Body, "write debug")
 	})
 
+	// POST /diff previews a change without applying it.
 	t.Run("to what if change nothing", func(t *testing.T) {
 		body := h.call(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).Body
 		has(t, body, `"action":"add","kind":"host","name":"new.test"`, `"action":"remove","kind":"host","name":"a.test"`)
@@ -125,6 +130,7 @@ func TestAnswers(t *testing.T) {
 		h.serves(t, "a.test", 200)
 	})
 
+	// Operations that control the daemon are written to the audit log, even at the log level "error".
 	t.Run("to steering are recorded at any log level", func(t *testing.T) {
 		events := open(t, "GET", "http://"+h.dashboard+"/api/v1/events?types=audit", "", bearer(h.token))
 		h.call(t, 200, "PUT /log-level", `{"level": "error"}`)

@@ -2,6 +2,8 @@ package applications_test
 
 import "strings"
 
+// explainNamesTheSettingForDroppedHeaders is a scenario of TestApplications. By default, the proxy drops request headers with an
+// underscore or a dot in their name. `headgate explain` must name the setting that lets such a header through.
 func explainNamesTheSettingForDroppedHeaders(s *site) {
 	for name, setting := range map[string]string{"tenant_id": "headers.underscores: true", "trace.id": "headers.ignoreInvalid: false"} {
 		if got := s.browser().Get(s.t.Context(), s.url("/"), name+": 1").MustEcho(s.t); got.Header.Get(name) != "" {

@@ -16,11 +16,13 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
+// scenario is one subtest. It runs against its own site: a route with two pods, configured by options.
 type scenario struct {
 	options
 	run func(*site)
 }
 
+// These YAML fragments are HTTPRoute rule fields and annotations for the options of the scenarios.
 const (
 	sessions      = "sessionPersistence: {type: Cookie}"
 	retries       = "retry: {attempts: 2, codes: [503]}"
@@ -30,6 +32,7 @@ const (
 	stickyIngress = nginx + "affinity: cookie"
 )
 
+// scenarios returns all scenarios by subtest name.
 func scenarios() map[string]scenario {
 	all := map[string]scenario{
 		"pause-balanced":   {options{ingress: stickyIngress}, pausedPodKeepsItsSessions},
@@ -61,6 +64,7 @@ func scenarios() map[string]scenario {
 		"large-annotation": {options{ingress: anySize + ", " + nginx + `proxy-request-buffering: "on"`}, bodyBeyondTheSpaceGets(507)},
 		"large-policy":     {options{policy: "proxy: {bufferRequests: true}"}, bodyBeyondTheSpaceGets(507)},
 	}
+	// Repeat three basic scenarios with each of these features enabled.
 	for feature, o := range map[string]options{
 		"sessions": {rule: sessions},
 		"retries":  {rule: sessions + ", " + retries},

@@ -8,6 +8,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// pausedPodKeepsItsSessions pauses the pod of a sticky session, like a long garbage collection would. New clients must go to the other
+// pod, while the session's requests wait for their own pod. TestApplications runs the scenarios in this file.
 func pausedPodKeepsItsSessions(s *site) {
 	user, pod := s.beginSession()
 	resume := pod.Pause(s.t)
@@ -18,7 +20,7 @@ func pausedPodKeepsItsSessions(s *site) {
 	for i := range 8 {
 		newcomer := s.browser()
 		newcomer.From = fmt.Sprint("127.0.1.", i+1)
-		s.get(newcomer, "/").MustEcho(s.t) // the paused pod would not respond
+		s.get(newcomer, "/").MustEcho(s.t) // a response proves that the request avoided the paused pod
 	}
 	resume()
 	s.awaitLog(pod, "is back")
@@ -30,6 +32,7 @@ func pausedPodKeepsItsSessions(s *site) {
 	}
 }
 
+// repeatedPausesCauseNoBackOff pauses a pod four times. The proxy ejects it from load balancing each time, but never for more than 15 s.
 func repeatedPausesCauseNoBackOff(s *site) {
 	pod := s.pods["first"]
 	impatient := s.browser()
@@ -48,6 +51,7 @@ func repeatedPausesCauseNoBackOff(s *site) {
 	}
 }
 
+// sessionsLeaveAPodThatStaysSilent checks that a sticky session moves to another pod only after its pod has not responded for 30 s.
 func sessionsLeaveAPodThatStaysSilent(s *site) {
 	user, pod := s.beginSession()
 	paused := time.Now()

@@ -24,16 +24,17 @@ type options struct {
 	drains      bool // the pod of a session starts to terminate once the session has begun
 }
 
-// site is a namespace with two pods.
+// site is the test application of one scenario: a namespace with a route, a Service and two fake pods behind the shared gateway.
 type site struct {
 	options
 	t          *testing.T
 	gateway    *product.Gateway
 	name, host string
 	pods       map[string]*backend.Backend
-	endStreams chan struct{}
+	endStreams chan struct{} // closing it makes the pods finish their streaming responses
 }
 
+// newSite starts the site's pods and writes its manifests.
 func newSite(t *testing.T, g *product.Gateway, name string, o options) *site {
 	s := &site{options: o, gateway: g, name: name, pods: map[string]*backend.Backend{}, endStreams: make(chan struct{})}
 	for _, pod := range []string{"first", "second"} {
@@ -58,6 +59,8 @@ func newSite(t *testing.T, g *product.Gateway, name string, o options) *site {
 	return s
 }
 
+// podHandler returns the HTTP handler of a pod. The request path selects the behaviour. A SilentStream sends its first argument, stays
+// idle until the channel is closed, and then sends its second argument.
 func (s *site) application(pod string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -81,6 +84,7 @@ func (s *site) application(pod string) http.HandlerFunc {
 	}
 }
 
+// writePods writes the Service and an EndpointSlice for each pod. It marks the given pod, which may be nil, as terminating.
 func (s *site) writePods(terminating *backend.Backend) {
 	service := product.Service{Name: "web", Namespace: s.name, Annotations: s.service, Spec: s.serviceSpec}
 	documents := []string{service.At()}
@@ -126,7 +130,7 @@ func (s *site) beginSession() (httpclient.Client, *backend.Backend) {
 	return client, pod
 }
 
-// stateOf asks the proxy about a pod.
+// endpointState returns the proxy's load-balancing state for a pod, such as whether it is ejected or draining.
 func (s *site) stateOf(pod *backend.Backend) luapush.PeerView {
 	control := httpclient.Unix(s.gateway.RuntimeDir + "/proxy/control.sock")
 	var upstream luapush.UpstreamPeers

@@ -12,6 +12,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// expectTruncated checks that the gateway aborted a response after sending its headers, before the client itself timed out.
 func (s *site) expectCut(got httpclient.Response) {
 	s.t.Helper()
 	if got.Status != http.StatusOK || got.Err == nil || errors.Is(got.Err, context.DeadlineExceeded) {
@@ -19,10 +20,13 @@ func (s *site) expectCut(got httpclient.Response) {
 	}
 }
 
+// silentStreamStaysOpen checks that an idle streaming response outlives the proxy's read timeout. TestApplications runs the scenarios
+// in this file.
 func silentStreamStaysOpen(s *site) {
 	user, _ := s.beginSession()
 	stream := user.Open(s.t, httpclient.Request{URL: s.url("/watch")})
-	// This response has a Content-Length, and begins later. So its end shows that the read timeout has passed.
+	// The read timeout does apply to this stalled response, because it has a Content-Length. It starts after the stream, so once it is
+	// aborted, the stream has been idle for longer than the timeout.
 	s.expectCut(s.get(user, "/stalled-file"))
 	close(s.endStreams)
 	if got := httpclient.Read(stream); got.Err != nil || got.Body != "first\nlast\n" {
@@ -32,6 +36,8 @@ func silentStreamStaysOpen(s *site) {
 
 func silentStreamIsCut(s *site) { s.expectCut(s.get(s.browser(), "/watch")) }
 
+// headersArriveBeforeTheBody checks that a client gets the response headers while the pod has sent no body yet. Some nginx versions
+// delay them over HTTP/2. For such a version, `headgate doctor` must warn, and the test uses HTTP/1.
 func headersArriveBeforeTheBody(s *site) {
 	proxy, err := nginxproc.Detect(s.t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(s.t, err)
@@ -48,6 +54,7 @@ func headersArriveBeforeTheBody(s *site) {
 	}
 }
 
+// timedOutRequestIsAttempted returns a scenario that checks how often the proxy sends a DELETE request to pods that never respond.
 func slowRequestRuns(want int) func(*site) {
 	return func(s *site) {
 		got := s.browser().Do(s.t.Context(), httpclient.Request{Method: http.MethodDelete, URL: s.url("/slow")})
@@ -66,8 +73,11 @@ func slowRequestRuns(want int) func(*site) {
 	}
 }
 
+// idleConnectionIsNotReused checks that the proxy does not send a POST over a backend connection that has been idle for 2 s. The
+// backend could be closing that connection at the same moment.
 func idleConnectionIsNotReused(s *site) {
 	client := s.browser()
+	// Use a single client connection, so that the same nginx worker handles all requests.
 	oneWorker := client.Transport()
 	defer oneWorker.CloseIdleConnections()
 	post := func() (connection string) {
@@ -80,7 +90,7 @@ func idleConnectionIsNotReused(s *site) {
 	}
 	time.Sleep(2 * time.Second) // gunicorn closes an idle connection after this time
 
-	// A worker that has had no CPU time meanwhile runs its timers after this request, which reaches no pod.
+	// On a busy machine, the worker may not have run its idle timers yet. Wake it with a request that reaches no pod.
 	client.Do(s.t.Context(), httpclient.Request{URL: s.url("/"), Header: []string{"Host: nobody.route.test"}, Via: oneWorker}).Must(s.t)
 	if connection := post(); earlier[connection] {
 		s.t.Errorf("a POST has used the idle connection %s", connection)

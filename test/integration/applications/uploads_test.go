@@ -17,9 +17,11 @@ import (
 	"headgate/test/kit/slowlink"
 )
 
-// beyondTheSpace is larger than the gateway's proxy.bodySpace.
+// largeBodyBytes exceeds the space that the test gateway has for buffering request bodies (proxy.bodySpace, 4 MiB).
 const beyondTheSpace = 5 << 20
 
+// distantClientUploadsAndDownloads sends 1.5 MB over a link with high latency, and expects the pod to send it back intact.
+// TestApplications runs the scenarios in this file.
 func distantClientUploadsAndDownloads(s *site) {
 	user, pod := s.beginSession()
 	user.HTTPS = slowlink.Far
@@ -31,13 +33,14 @@ func distantClientUploadsAndDownloads(s *site) {
 	}
 }
 
+// largeUploadGetsStatus returns a scenario that uploads largeBodyBytes over HTTP/1 and HTTP/2, and expects the given status.
 func bodyBeyondTheSpaceGets(status int) func(*site) {
 	return func(s *site) {
 		for _, protocol := range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
 			client := s.browser()
 			client.Protocol = protocol
 			transport := client.Transport()
-			if status != http.StatusOK { // a client that is still sending might miss the refusal
+			if status != http.StatusOK { // wait for 100 Continue, because a client that is still sending might miss the error response
 				transport.ExpectContinueTimeout = product.WaitTimeout
 			}
 			s.t.Cleanup(transport.CloseIdleConnections)
@@ -56,11 +59,11 @@ func bodyBeyondTheSpaceGets(status int) func(*site) {
 	}
 }
 
-// uploader begins uploads on one HTTP/2 connection, and so in one worker. It never sends their bodies.
+// uploader starts uploads on a single HTTP/2 connection, so the same nginx worker handles them all. It never sends their bodies.
 type uploader struct {
 	*site
 	frames *http2.Framer
-	next   uint32 // the next stream ID
+	next   uint32
 }
 
 func (s *site) uploader() *uploader {
@@ -90,7 +93,8 @@ func (u *uploader) begin() (large bool) {
 	}
 	product.Must(u.t, u.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Bytes(), EndHeaders: true}))
 
-	// nginx may send the reply to a ping ahead of other frames, so only the second reply shows that no update follows.
+	// Add up the window updates until nginx has acknowledged two pings. One ping is not enough, because nginx may send its
+	// acknowledgement ahead of a pending window update.
 	window := uint32(64 << 10)
 	for range 2 {
 		product.Must(u.t, u.frames.WritePing(false, [8]byte{}))
@@ -112,6 +116,8 @@ func uploadGetsALargeWindow(s *site) {
 	}
 }
 
+// largeWindowsAreLimited checks that a worker grants at most 32 large flow control windows at once, and frees them when uploads are
+// cancelled.
 func largeWindowsAreLimited(s *site) {
 	u := s.uploader()
 	large := 0

@@ -14,6 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// onlyFailuresInARowEject checks that three consecutive failures eject a pod (remove it from load balancing), and that a success
+// resets the count. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
 func onlyFailuresInARowEject(s *site) {
 	s.serve(`headgate.io/eject-statuses: "503"`, s.pod(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/fail" {
@@ -35,8 +37,10 @@ func onlyFailuresInARowEject(s *site) {
 	s.await("ejections", 1)
 }
 
+// retryBudgetIsShared checks that all workers together stay within one retry budget.
 func retryBudgetIsShared(s *site) {
 	var seen sync.Map
+	// Requests for /fail always fail. Paths that end in 9 fail only on their first attempt.
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		_, isRetry := seen.LoadOrStore(r.URL.Path, true)
 		if r.URL.Path == "/fail" || !isRetry && strings.HasSuffix(r.URL.Path, "9") {
@@ -62,12 +66,15 @@ func retryBudgetIsShared(s *site) {
 	}
 	all.Wait()
 	retries := float64(pods[0].requests.Load() + pods[1].requests.Load() - 2*requests)
+	// The budget is 20% of the requests of both rounds, plus three retries per second.
 	allowed := 0.2*2*requests + 3*(time.Since(began).Seconds()+2)
 	if retries > 1.1*allowed || retries < 0.25*requests {
 		s.t.Errorf("%.0f retries, where the budget allows %.0f", retries, allowed)
 	}
 }
 
+// slowStartAppliesToUnusedUpstream adds a fourth pod to a Service that has had no traffic yet. The new pod must still start with a
+// small share.
 func slowStartHoldsForAnUnusedUpstream(s *site) {
 	pods := []*pod{s.pod(respond), s.pod(respond), s.pod(respond), s.pod(respond)}
 	const annotations = "headgate.io/slow-start: 1h, headgate.io/load-balance: least_conn"
@@ -83,7 +90,8 @@ func slowStartHoldsForAnUnusedUpstream(s *site) {
 	}
 }
 
-// try sends a request over a new connection, and waits only briefly. It returns the status, or 0 and leaves the request open.
+// getWithShortTimeout sends a request over a new connection, and waits 50 ms for the response. If none arrives, it returns status 0
+// and leaves the connection open.
 func (s *site) try(path string) (*client, int) {
 	c := s.client()
 	_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
@@ -94,6 +102,8 @@ func (s *site) try(path string) (*client, int) {
 	return c, status
 }
 
+// hungPodIsEjected checks hang detection. When a request gets no response, the proxy probes the pod, and ejects it if it ignores the
+// probe too. clientsAbort selects whether the clients disconnect or keep waiting.
 func hungPodIsEjected(s *site, clientsAbort bool) {
 	hung := s.pod(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/recovered" {
@@ -132,6 +142,7 @@ func hungPodIsEjected(s *site, clientsAbort bool) {
 	}
 }
 
+// longPollsAndAbortsEjectNobody checks that pods which hold requests open are not ejected as long as they respond to probes.
 func longPollsAndAbortsEjectNobody(s *site) {
 	polled := s.pod(s.hang)
 	s.addBreaker()
@@ -148,6 +159,7 @@ func longPollsAndAbortsEjectNobody(s *site) {
 	s.expect("ejections", s.count("ejections"), 0)
 }
 
+// podThatServesClientsIsNotEjected checks that a pod which ignores probes is not ejected as long as it responds to some clients.
 func podThatServesClientsIsNotEjected(s *site) {
 	busy := s.pod(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/poll" {
@@ -181,11 +193,12 @@ func breakerOpensForAHungService(s *site) {
 	})
 }
 
-// This test changes the package's network namespace, so it must not run in parallel with others.
+// The test leaves the proxy 8 source ports for 14 WebSockets. The 6 failures are not the pod's fault, so they must not count against it.
+// It changes the package's network namespace, so it must not run in parallel with other tests.
 func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	needs.OrSkip(t, netns.Isolated())
 	s := startGateway(t, 2, "").site(t, "ports")
-	s.ProxyIsKilled = true // nginx logs each failed connect() as critical
+	s.ProxyIsKilled = true // skips the check of the error log, where nginx reports each failed connect() as critical
 	s.serve("", s.pod(acceptWebSocket))
 	clients := s.clients(14)
 

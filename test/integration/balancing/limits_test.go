@@ -10,6 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// limitAnnotations returns Service annotations that limit the concurrent requests per pod. Excess requests wait in a queue of the
+// given size. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
 func limit(perPod, queue int) string {
 	return fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "%d", headgate.io/queue-timeout: 1m`, perPod, queue)
 }
@@ -24,6 +26,7 @@ func queueServesInOrderOfArrival(s *site) {
 	})
 	s.serve(limit(1, size), p)
 	clients := s.clients(size + 4)
+	// The first request reaches the pod, the next ones fill the queue, and the last three are rejected.
 	admitted := clients[:size+1]
 	for i, c := range admitted {
 		c.send(fmt.Sprint("/", i))
@@ -64,6 +67,8 @@ func queueServesEverybodyUnderLoad(s *site) {
 	s.expect("requests at the pod at once", int(p.peak.Load()), 4)
 }
 
+// abortedRequestsStillCount disconnects two clients whose requests are at the pod, and one whose request is queued. The queued request
+// is dropped. The other two keep counting against the limit, because the pod is still working on them.
 func abortedRequestsStillCount(s *site) {
 	release := make(chan struct{})
 	p := s.pod(s.respondAfter(release))
@@ -88,6 +93,7 @@ func abortedRequestsStillCount(s *site) {
 	s.expect("requests at the pod at once", int(p.peak.Load()), 2)
 }
 
+// abortedStreamFreesItsCapacity checks that a request stops counting if its client has left and the pod has started the response.
 func abortedStreamFreesItsCapacity(s *site) {
 	p := s.pod(func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
@@ -102,6 +108,8 @@ func abortedStreamFreesItsCapacity(s *site) {
 	s.await("inFlight", 0)
 }
 
+// idleConnectionsStayWithinTheLimit checks that keepalive connections do not exceed a pod's concurrency limit. If the limit is too low
+// for each worker to keep a connection, the proxy sends "Connection: close".
 func idleConnectionsStayWithinTheLimit(s *site) {
 	small := s.pod(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Close != (s.workers > 1) {
@@ -123,6 +131,8 @@ func idleConnectionsStayWithinTheLimit(s *site) {
 	s.expect("keepalive connections under a high limit", int(large.connections.Load()), 1)
 }
 
+// surplusIdleConnectionsAreClosed checks that all workers together keep only one idle connection to each pod, and that requests still
+// succeed afterwards.
 func hostKeepsOneUnusedConnectionForEachPod(s *site) {
 	first := s.pod(respond)
 	second := s.pod(respond)
@@ -142,7 +152,8 @@ func hostKeepsOneUnusedConnectionForEachPod(s *site) {
 	useBothPods()
 }
 
-// WebSockets keep the workers of eight earlier generations alive, so that the newest ones are beyond the first 256.
+// Each worker needs a slot in the shared counters, and limits must also work for slots beyond the first 256. To reach those slots, the
+// test reloads nginx eight times with 40 workers, and keeps the old workers alive with open WebSockets.
 func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	g := startGateway(t, 40, "")
 	g.loadProfiles(t) // a ninth reload would end the oldest workers

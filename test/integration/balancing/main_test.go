@@ -1,5 +1,6 @@
-// Package balancing_test checks limits, the queue, ejection, retries, slow start and the circuit breaker with the real binary and nginx.
-// Each scenario runs with one worker and with 64, and must give the same result. Its clients are spread over all workers.
+// Package balancing_test checks concurrency limits, the request queue, ejection of failing pods, retries, slow start and the circuit
+// breaker with the real binary and nginx.
+// Each scenario runs with 1 and with 64 nginx workers, and must give the same result. Its clients are spread over the workers.
 package balancing_test
 
 import (
@@ -34,6 +35,7 @@ func TestBalancing(t *testing.T) {
 	for _, workers := range []int{1, 64} {
 		t.Run(fmt.Sprint(workers, "-workers"), func(t *testing.T) {
 			g := startGateway(t, workers, "upstreamKeepAlive: {timeout: 60s}") // some scenarios count idle connections
+			// The scenarios share one gateway, and an nginx reload would close their connections. So apply all settings that need a reload first.
 			g.loadProfiles(t)
 			reloads := g.Status(t).Reloads
 			var all sync.WaitGroup // the scenarios mostly wait, so they all run at once
@@ -44,7 +46,7 @@ func TestBalancing(t *testing.T) {
 			}
 			all.Wait()
 			if now := g.Settle(t).Reloads; !maps.Equal(now, reloads) {
-				t.Errorf("a reload closed the connections of other scenarios (%v, then %v): add its cause to loadProfiles", reloads, now)
+				t.Errorf("a reload closed the connections of other scenarios (%v, then %v): add its cause to preloadNginxSettings", reloads, now)
 			}
 		})
 	}

@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The pod is ejected only if its healthy sibling understands the probe.
+// The proxy ejects a hung pod from load balancing only if another pod of the Service responds to the same probe. So an ejection proves
+// that the proxy's probe is valid in the backend's protocol.
 func TestHungPodsOfOtherProtocols(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, 2, "")
@@ -46,7 +47,7 @@ func listen(t *testing.T) net.Listener {
 	return listener
 }
 
-// serveProtocol returns when the listener is closed.
+// serveProtocol serves empty responses in the given backend protocol until the listener is closed.
 func serveProtocol(listener net.Listener, protocol string, certificate *tls.Certificate) {
 	server := &http.Server{Handler: http.HandlerFunc(respond), TLSConfig: &tls.Config{Certificates: []tls.Certificate{*certificate}}}
 	switch protocol {
@@ -61,10 +62,13 @@ func serveProtocol(listener net.Listener, protocol string, certificate *tls.Cert
 	}
 }
 
+// A stream of server-sent events on an HTTPRoute may be idle for longer than the read timeout, even across an nginx reload. The
+// timeout still applies to other responses, and to event streams on an Ingress.
 func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 	t.Parallel()
 	s := startGateway(t, 2, "upstreams: {allowLoopback: true, readTimeout: 4s}").site(t, "events")
 	next := make(chan struct{}, 2)
+	// The query string selects the content type. /stream sends an event for each signal on sendEvent; other paths send only headers.
 	p := s.pod(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/"+r.URL.RawQuery+"; charset=utf-8")
 		_ = http.NewResponseController(w).Flush()
@@ -96,7 +100,8 @@ func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 		return c
 	}
 
-	// The other two responses begin later than each silence of the stream, so their end shows that the timeout has passed.
+	// Before each event, wait until the proxy aborts another idle response (status 0). That response started later than the stream's
+	// pause, so the stream has then been idle for longer than the read timeout.
 	stream := open("route.test", "/stream?event-stream")
 	s.expect("another silent response", open("route.test", "/?plain").status(), 0)
 	s.reload(t)

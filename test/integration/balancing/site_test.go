@@ -27,12 +27,13 @@ const (
 	waitAnHour    = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`
 )
 
+// gateway is a running headgate that several load-balancing scenarios share. Each scenario has its own site.
 type gateway struct {
 	*product.Gateway
 	workers  int
 	settings string
 	reloads  int
-	dialing  sync.Mutex // one site at a time spreads its clients
+	dialing  sync.Mutex // serializes clientsAcrossWorkers, which counts accepted connections
 }
 
 func startGateway(t *testing.T, workers int, settings string) *gateway {
@@ -44,7 +45,8 @@ func startGateway(t *testing.T, workers int, settings string) *gateway {
 	return g
 }
 
-// loadProfiles serves a route for each annotation and policy of the scenarios that can need a reload, so that the scenarios cause none.
+// preloadNginxSettings adds a route for each annotation and policy that can need an nginx reload at its first use. Scenarios that use
+// them later then cause no reload, which would close the connections of other scenarios.
 func (g *gateway) loadProfiles(t *testing.T) {
 	profiles := map[string]string{"retry-profile": retryOn503, "upload-profile": streamUploads, "slow-profile": waitAnHour}
 	for name, annotations := range profiles {
@@ -57,7 +59,7 @@ func (g *gateway) loadProfiles(t *testing.T) {
 	guarded.serve(limit(1, 1), guarded.pod(respond))
 }
 
-// reload starts a new generation of workers.
+// reload forces an nginx reload, and so a new generation of workers, by changing an unimportant setting.
 func (g *gateway) reload(t *testing.T) {
 	g.reloads++
 	g.Configure(fmt.Sprintf("%s\nhttp: {keepAliveRequests: %d}", g.settings, 2000+g.reloads))
@@ -76,13 +78,13 @@ type site struct {
 
 func (g *gateway) site(t *testing.T, name string) *site { return &site{gateway: g, t: t, name: name} }
 
-// serve routes the site's host to the pods, through a Service with these annotations.
+// routeToPods routes the site's hostname to the pods, through a Service with these annotations. It waits until the proxy serves the route.
 func (s *site) serve(annotations string, pods ...*pod) {
 	s.write(annotations, pods...)
 	s.Settle(s.t)
 }
 
-// write is serve without the wait for the change to take effect.
+// writeManifests is like routeToPods, but does not wait.
 func (s *site) write(annotations string, pods ...*pod) {
 	service := product.Service{Name: "web", Namespace: s.name, Annotations: annotations}
 	documents := []string{service.At(), fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
@@ -94,13 +96,14 @@ func (s *site) write(annotations string, pods ...*pod) {
 	s.Write(s.name+".yaml", documents...)
 }
 
+// addBreaker attaches a circuit breaker policy to the site. Call it before routeToPods.
 func (s *site) addBreaker() {
 	s.ingressAnnotations = "headgate.io/policies: breaker"
 	s.Write(s.name+"-policy.yaml", `{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy,
  metadata: {name: breaker, namespace: `+s.name+`}, spec: {breaker: {window: 5m, pause: 1h}}}`)
 }
 
-// control reads a page of the proxy's control socket.
+// queryControlSocket returns the response body for a path of the proxy's control API.
 func (s *site) control(path string) string {
 	c := s.connect("unix", s.RuntimeDir+"/proxy/control.sock")
 	defer c.Close()
@@ -109,7 +112,8 @@ func (s *site) control(path string) string {
 	return body
 }
 
-// count adds up a numeric field of the proxy's report on the site's upstream, such as "queued" or "ejections".
+// upstreamStat returns a statistic of the site's Service, such as "queued" or "ejections". It sums all occurrences of that field in
+// the proxy's JSON report.
 func (s *site) count(field string) (sum int) {
 	report := s.control("/v1/peers?upstream=" + s.name + "/web/80")
 	parts := strings.Split(report, `"`+field+`":`)
@@ -136,7 +140,7 @@ func (s *site) expect(what string, got, want int) {
 	}
 }
 
-// client is one connection, and so belongs to one worker.
+// client is a single HTTP/1.1 connection, so the same nginx worker handles all its requests.
 type client struct {
 	net.Conn
 	reader *bufio.Reader
@@ -153,7 +157,8 @@ func (s *site) connect(network, address string) *client {
 
 func (s *site) client() *client { return s.connect("tcp", s.HTTP) }
 
-// clients opens connections to n different workers, as far as there are so many.
+// clientsAcrossWorkers opens n connections, each to a different nginx worker if there are enough workers. Workers take turns at
+// accepting, so it keeps one connection out of every acceptsPerTurn.
 func (s *site) clients(n int) []*client {
 	s.dialing.Lock()
 	defer s.dialing.Unlock()
@@ -171,7 +176,7 @@ func (s *site) clients(n int) []*client {
 	return list
 }
 
-// send writes a request. An error shows when the response is read.
+// send writes a GET request. It ignores write errors, because reading the response then fails too.
 func (c *client) send(path string, headers ...string) {
 	_, _ = fmt.Fprintf(c, "GET %s HTTP/1.1\r\n%s\r\n\r\n", path, strings.Join(append(headers, "Host: "+c.host), "\r\n"))
 }
@@ -205,7 +210,8 @@ func (c *client) openWebSocket() int {
 	return c.status()
 }
 
-// pod is a backend that counts what it gets. It answers probes at once, unless ignoresProbes is set.
+// pod is a backend that counts requests and connections. peak is the highest value of inFlight. The pod responds to the proxy's
+// hang-detection probes at once, unless ignoresProbes is set.
 type pod struct {
 	address                                       string
 	requests, probes, inFlight, peak, connections atomic.Int32
@@ -259,7 +265,7 @@ func (s *site) hang(_ http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// respondAfter waits for the channel, whether or not the proxy is still there.
+// respondAfter returns a handler that responds once it receives from release. It keeps waiting even if the proxy disconnects.
 func (s *site) respondAfter(release <-chan struct{}) http.HandlerFunc {
 	return func(http.ResponseWriter, *http.Request) {
 		select {

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// secretManifest has the certificate as its own authority, too.
+// secretManifest returns a TLS Secret that uses the certificate both as tls.crt and as ca.crt.
 func secretManifest(name string, c *tls.Certificate) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: %s, namespace: shop}, type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q, ca.crt: %[2]q}}",
 		name, product.CertificatePEM(c), product.KeyPEM(c))
@@ -51,7 +51,8 @@ spec:
       http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 443}}}}]}
 `
 
-// forms are the ways in which a secret might have got into a file.
+// encodingsOf returns the forms in which a secret could leak into a file: plain, base64, hex, with escaped newlines, or as a single
+// PEM line.
 func forms(secret []byte) []string {
 	text := string(secret)
 	list := []string{
@@ -82,7 +83,8 @@ gossip: {keyFile: %q, peers: [127.0.0.1]}
 vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-password-xyz]}
 # a comment with a password: hunter2-in-a-comment`, g.Path("gossip.key")))
 	g.Start("--stop-proxy-with-daemon", "--log-level", "debug")
-	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready }) // and degraded, because no VIP process runs
+	// Wait only for readiness. The status stays degraded, because the test does not start the process that manages virtual IPs.
+	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 
 	const token, password = "token-in-a-query-1", "cGFzc3dvcmQtb2YtYS1jbGllbnQ="
 	request(t, g.HTTP, token, password)
@@ -103,6 +105,7 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 			}
 		}
 	}
+	// An empty archive would pass the check above, so also check that each file has its expected content.
 	for name, want := range map[string]string{
 		"state.json": `"key": "sha256:`, "status.json": `"ready": true`, "problems.json": "[", "nginx.conf": "worker_connections 256",
 		"config.txt": "proxy.mode = \"managed\"", "metrics.txt": "headgate_", "peers.json": "shop/web", "doctor.json": `"verdict"`,
@@ -115,7 +118,7 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 	}
 }
 
-// request meets a peer that is not there, which nginx tells in its log with the request.
+// sendFailingRequest sends credentials to a route whose endpoint is down. That makes nginx write the request line to its error log.
 func request(t *testing.T, to, token, password string) {
 	t.Helper()
 	got := httpclient.To(to).Get(t.Context(), "http://shop.test/cart?token="+token, "Authorization: Basic "+password)
@@ -124,6 +127,7 @@ func request(t *testing.T, to, token, password string) {
 	}
 }
 
+// createSupportBundle runs `headgate support-bundle`, and returns the contents of the archive's files by name.
 func bundle(t *testing.T, g *product.Gateway) map[string]string {
 	t.Helper()
 	out := g.Path("bundle.tar.gz")
@@ -135,7 +139,7 @@ func bundle(t *testing.T, g *product.Gateway) map[string]string {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the bundle: %v, %v", info, err)
 	}
-	f, err := os.Open(out) //nolint:gosec // ours
+	f, err := os.Open(out) //nolint:gosec // the test chose this path
 	product.Must(t, err)
 	defer func() { _ = f.Close() }()
 	zipped, err := gzip.NewReader(f)
