@@ -11,24 +11,31 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The annotations of the cases. "$" stands for their prefix.
+// This file checks that access control fails closed: a typo, an invalid edit or a conflict must not expose a protected path. A path
+// that fails closed returns 503 or 500, and a path with working authentication returns 401.
+//
+// In these annotations, "$/" stands for "nginx.ingress.kubernetes.io/".
 const (
 	locked   = "$/auth-type: basic\n    $/auth-secret: staff"
-	mistyped = "$/ssl-redirect: false" // a folder refuses this
+	mistyped = "$/ssl-redirect: false" // makes the manifest invalid, because annotation values must be strings
 	invalid  = "$/rewrite-target: \"a b\\n\""
-	asEve    = " | Authorization: Basic ZXZlOnB3"
+	asEve    = " | Authorization: Basic ZXZlOnB3" // a request header with the login eve:pw
 )
 
-// protection is a case. Its objects are in one file, which the edit replaces. In all texts HOST is its host, and CASE its name.
+// protectionCase is a manifest file, an optional edit of that file, and the expected responses. In all texts, CASE stands for the
+// case's name, HOST for its hostname and PORT for the gateway's port.
 type protection struct {
-	name         string
-	objects      []string
-	edit         []string
-	before, want []string // see answers; a line that begins with "/" is for HOST
-	problems     []string
+	name    string
+	objects []string
+	edit    []string // if set, replaces objects
+	// wantBefore and want apply before and after the edit. Each has the form "URL -> status or name of the backend".
+	// A URL that begins with "/" is relative to HOST.
+	before, want []string
+	problems     []string // strings that `headgate status` must print
 }
 
-// ingressText writes an Ingress of a year. A path is "[host]/path[ service]".
+// ingressYAML returns an Ingress that was created in the given year, which matters because the older object wins a conflict. Each path
+// has the form "[host]/path[ service]". The defaults are HOST and the Service web.
 func ingressText(name string, year int, annotations string, paths ...string) string {
 	text := fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: CASE-%s\n  creationTimestamp: %d-01-01T00:00:00Z\n  annotations:\n    %s\n"+
 		"spec:\n  ingressClassName: headgate\n  rules:\n", name, year, strings.ReplaceAll(annotations, "$/", "nginx.ingress.kubernetes.io/"))
@@ -41,7 +48,8 @@ func ingressText(name string, year int, annotations string, paths ...string) str
 	return text
 }
 
-// routeText writes an HTTPRoute of a year. A rule is a match, and has ExternalAuth if "!" comes first.
+// httpRouteYAML returns an HTTPRoute that was created in the given year. Each rule is a path prefix or the YAML of a match. A leading
+// "!" adds an ExternalAuth filter, whose server always responds with 401.
 func routeText(name string, year int, rules ...string) string {
 	text := fmt.Sprintf("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata:\n  name: CASE-%s\n  creationTimestamp: %d-01-01T00:00:00Z\n"+
 		"spec:\n  parentRefs: [{name: edge, namespace: default}]\n  hostnames: [HOST]\n  rules:\n", name, year)
@@ -64,6 +72,7 @@ func elsewhere(text string) string {
 	return changed(text, "metadata:\n", "metadata:\n  namespace: other\n")
 }
 
+// manifestMistakeCases covers mistakes that only manifest files can contain, because no API server validates them.
 func mistakesInFolders() []protection {
 	site, admin := ingressText("site", 2020, "", "/"), ingressText("admin", 2021, locked, "/admin")
 	root, open, guarded := routeText("r", 2020, "/"), routeText("r", 2020, "/", "/admin"), routeText("r", 2020, "/", "!/admin")
@@ -84,6 +93,7 @@ func mistakesInFolders() []protection {
 	}, {
 		name: "unprotected", objects: []string{site, ingressText("new", 2021, mistyped, "/new next")}, want: []string{"/new -> web"},
 	}, {
+		// The next two edits remove the user eve, but are invalid. The old Secret must not let her in.
 		name: "user", objects: []string{users, team}, edit: []string{changed(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), team},
 		before: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
@@ -92,6 +102,7 @@ func mistakesInFolders() []protection {
 	}, {
 		name: "user-kept", objects: []string{users, team}, edit: []string{users, team, "a: [\n"}, want: []string{"/admin" + asEve + " -> web"},
 	}, {
+		// The next cases define the same object more than once.
 		name: "twice", objects: []string{site, ingressText("site", 2020, "", "/"), users, users, team}, want: []string{"/ -> web", "/admin" + asEve + " -> web"},
 	}, {
 		name: "second", objects: []string{site, ingressText("site", 2020, locked, "/")}, want: []string{"/ -> 503"},
@@ -108,6 +119,7 @@ func mistakesInFolders() []protection {
 		name: "grant", objects: []string{grant, across}, edit: []string{changed(grant, "kind: Service", "kind: Service, nam: next"), across},
 		before: []string{"/ -> web"}, want: []string{"/ -> 500"},
 	}}
+	// Each mistake is a list of old and new strings that corrupts the manifest of the protected Ingress.
 	for i, mistake := range [][]string{
 		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"}, {"annotations:", "annotation:"}, {"  annotations:", "annotations:"},
 		{"\n    nginx", "\n  nginx"}, {"pathType: ImplementationSpecific", "pathType: prefix"}, {`"/admin"`, "admin"}, {"    http:\n      paths", "    paths"},
@@ -129,6 +141,7 @@ func mistakesInFolders() []protection {
 			name: fmt.Sprint("ingress-", i), objects: []string{site}, edit: []string{site, changed(admin, mistake...)}, want: []string{"/admin -> 503", "/ -> web"},
 		})
 	}
+	// These mistakes corrupt an HTTPRoute. Each is tested as an edit of an existing route, and in a new route.
 	for i, mistake := range [][]string{
 		{"port: 80}]", `port: "80"}]`}, {"filters", "filter"}, {"externalAuth:", "externalauth:"}, {"hostnames: [HOST]", "hostnames: HOST"},
 		{"protocol: HTTP", "protocol: HTTP, timeout: 1s"}, {"{value: /admin}", "/admin"}, {"  rules:", "  rules: []\n  rules:"},
@@ -143,6 +156,8 @@ func mistakesInFolders() []protection {
 	return cases
 }
 
+// lastGoodVersionCases covers invalid objects. The gateway normally keeps serving the last good version of such an object, but must
+// not do so for paths that the new version would have protected.
 func lastGoodVersions() []protection {
 	site, regex := ingressText("site", 2020, "", "/"), locked+"\n    $/use-regex: 'true'"
 	lockedSite, broken := ingressText("site", 2020, locked, "/"), locked+"\n    "+invalid
@@ -188,6 +203,7 @@ func lastGoodVersions() []protection {
 	}}
 }
 
+// conflictCases covers protected rules whose requests go to another, older object.
 func conflicts() []protection {
 	site, admin := ingressText("site", 2020, "", "/", "/admin/help"), routeText("r", 2021, "!/admin", "/admin/news")
 	pages := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
@@ -206,6 +222,7 @@ func conflicts() []protection {
 	}, {
 		name: "resolved", objects: []string{site, admin}, edit: []string{site}, before: []string{"/admin -> 503"}, want: []string{"/admin -> web"},
 	}, {
+		// An object in another namespace must not be able to block the path, so the conflict is only reported.
 		name: "stranger", objects: []string{site, elsewhere(admin)}, want: []string{"/admin -> web"},
 		problems: []string{`HTTPRoute other/CASE-r restricts access to "/admin" on host "HOST", but Ingress default/CASE-site gets those requests, so that check is not in force`},
 	}, {
@@ -220,6 +237,7 @@ func conflicts() []protection {
 		name: "alias", objects: []string{site, ingressText("admin", 2021, locked+"\n    $/server-alias: HOST", "a.HOST/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
+		// In the remaining cases, a Service may serve the error pages only if it is not the backend of a protected path.
 		name: "error-page", objects: []string{ingressText("shop", 2020, locked+pages+"next", "/ next", "/api")}, want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
 	}, {
 		name: "drafted", want: []string{"/ -> 401"}, objects: []string{
@@ -252,7 +270,8 @@ func TestWhatIsProtectedStaysClosed(t *testing.T) {
 	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
 	s.apply("common", `{apiVersion: v1, kind: Secret, metadata: {name: staff}, stringData: {auth: "ann:{PLAIN}pw"}}
 ---
-{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 8400, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]}}`)
+{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
+    listeners: [{name: http, port: 8400, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]}}`)
 	(&site{daemon: s.daemon, t: t, namespace: "other"}).echoes("web")
 
 	var before, want, problems []string
@@ -274,10 +293,11 @@ func TestWhatIsProtectedStaysClosed(t *testing.T) {
 
 	s.Stop()
 	s.Start()
-	s.edits.Add(1)
+	s.edits.Add(1) // makes the next request wait until the restarted daemon is in sync
 	s.answers(want...)
 }
 
+// The default IP allow-list of the host's configuration also applies to TLSRoutes and TCPRoutes.
 func TestDefaultRangesHoldForRoutesOfEveryKind(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

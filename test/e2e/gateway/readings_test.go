@@ -24,10 +24,13 @@ const (
 	forOthers    = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
 )
 
-// spelled is a daemon whose Ingresses and routes get request targets byte for byte.
+// pathFixture tests ambiguous paths, which it sends byte for byte to its own daemon.
+//
+// Backends normalize paths in different ways. For example, the gateway routes /admin;a to the rule for "/", but a backend may strip
+// ";a" and serve /admin. The gateway must respond with 400 if any such interpretation would bypass access control.
 type spelled struct {
 	*site
-	// port is that of http. https has the next one, and the Gateway the one after that.
+	// port serves the Ingresses over HTTP, port+1 serves them over HTTPS, and port+2 serves the Gateway.
 	port      int
 	manifests []string
 }
@@ -50,7 +53,7 @@ func newSpelled(t *testing.T, port int, settings string) *spelled {
 	return s
 }
 
-// ingress adds an Ingress with one path, which is Exact if it begins with "=".
+// addIngress adds an Ingress with one path. A leading "=" selects the path type Exact.
 func (s *spelled) ingress(host, path string, annotations ...string) {
 	pathType := "ImplementationSpecific"
 	if exact, found := strings.CutPrefix(path, "="); found {
@@ -60,21 +63,23 @@ func (s *spelled) ingress(host, path string, annotations ...string) {
 	if strings.Contains(strings.Join(annotations, ""), "canary") {
 		service = "next"
 	}
-	s.manifests = append(s.manifests, fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: i%03d, annotations: {%s}}, spec: {ingressClassName: headgate,
+	s.manifests = append(s.manifests, fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: i%03d, annotations: {%s}},
+	    spec: {ingressClassName: headgate,
 		rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
 		len(s.manifests), strings.Join(annotations, ", "), host, path, pathType, service))
 }
 
-// route adds an HTTPRoute. Hosts of routes end in ".gw".
+// addHTTPRoute adds an HTTPRoute. Its host must end in ".gw", so that portOf sends its requests to the Gateway.
 func (s *spelled) route(host string, rules ...string) {
 	s.manifests = append(s.manifests, ruleRoute("HTTPRoute", fmt.Sprintf("r%03d", len(s.manifests)), strconv.Quote(host), rules...))
 }
 
+// ruleWithAuth returns an HTTPRoute rule that requires an Authorization header.
 func checked(match string) string {
 	return `{matches: [` + match + `], filters: [` + authBy("auth", "protocol: HTTP") + `], backendRefs: [{name: web, port: 80}]}`
 }
 
-// asWritten sends a target that package url would spell differently.
+// rawTargetTransport sends a request target unchanged, without the escaping that net/url would apply.
 type asWritten struct {
 	http.RoundTripper
 	target string
@@ -82,7 +87,7 @@ type asWritten struct {
 
 func (w asWritten) RoundTrip(r *http.Request) (*http.Response, error) {
 	if strings.HasPrefix(w.target, "//") {
-		r.URL.Path = w.target
+		r.URL.Path = w.target // in Opaque, a leading "//" would start a host
 	} else {
 		r.URL.Opaque = w.target
 	}
@@ -96,6 +101,7 @@ func (s *spelled) portOf(host string) int {
 	return s.port
 }
 
+// getOverHTTP1 returns the status, followed by the request target that the backend received, if any.
 func (s *spelled) overHTTP1(host, target string, header []string) string {
 	s.settle()
 	conn, err := (&net.Dialer{}).DialContext(s.t.Context(), "tcp", net.JoinHostPort(s.address, strconv.Itoa(s.portOf(host))))
@@ -135,7 +141,9 @@ func (s *spelled) explained(host, target string) (e explain.Explanation) {
 	return e
 }
 
-// check serves what was added. A line is "host target[ signed] -> status[ what the backend gets]", and "200" alone means the target.
+// applyAndExpect applies the added objects, and checks each line over HTTP/1.1 and HTTP/2. A line has the form "host target[ signed]
+// -> status[ target at the backend]". The word "signed" adds a valid login. A bare "200" means that the backend must receive the
+// target unchanged.
 func (s *spelled) check(lines ...string) {
 	s.t.Helper()
 	s.ingress("ready.test", "/", withRegex)
@@ -152,7 +160,9 @@ func (s *spelled) check(lines ...string) {
 			want += " " + target
 		}
 		got := s.overHTTP1(host, target, header)
-		if i <= 1 { // regexes are served once the proxy has checked them, so the first line has one
+		// The proxy serves regular expressions only after validating them, so poll for ready.test and for the caller's first line. That line
+		// should use a regular expression.
+		if i <= 1 {
 			s.eventually(func() error {
 				if got = s.overHTTP1(host, target, header); got != want {
 					return fmt.Errorf("%s: got %s", line, got)
@@ -164,7 +174,7 @@ func (s *spelled) check(lines ...string) {
 			s.t.Errorf("%s: got %s", line, got)
 		}
 		if strings.ContainsAny(host, `:@\?#%,`) || target[0] != '/' {
-			continue // Go's client does not send these
+			continue // Go's HTTP/2 client cannot send such hosts or targets
 		}
 		if got = s.overHTTP2(host, target, header); got != want {
 			s.t.Errorf("%s: got %s over HTTP/2", line, got)
@@ -172,6 +182,7 @@ func (s *spelled) check(lines ...string) {
 	}
 }
 
+// addCommonHosts adds the hosts that both tests use. Each host mixes protected and public paths.
 func (s *spelled) addPlainHosts() {
 	s.ingress("a.test", "/", "headgate.io/deny-paths: /metrics")
 	s.ingress("a.test", "/admin", withPassword)
@@ -183,7 +194,8 @@ func (s *spelled) addPlainHosts() {
 	s.ingress("closed.test", "/café")
 	s.ingress("closed.test", "=/healthz")
 	s.ingress("closed.test", "/.well-known/acme-challenge", withPassword)
-	s.ingress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; } location = /key { return 403; }
+	s.ingress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
+	    location = /key { return 403; }
 		location /slow { limit_req zone=z burst=100 nodelay; } if ($http_host = "alias.test") { return 403; }'`,
 		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; if ($request_uri ~ "^/flag") { set $ban 1; } if ($ban = 1) { return 403; }'`,
 		"nginx.ingress.kubernetes.io/server-alias: alias.test")
@@ -226,7 +238,8 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 	s.ingress("a.test", "/c%20d", withPassword)
 	s.ingress("moved.test", "/")
 	s.ingress("moved.test", "/admin", withPassword)
-	s.ingress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test") // the backend would refuse odd names itself
+	// replaces malformed Host headers, which the backend would reject
+	s.ingress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
 	s.route("*.wild.gw", checked(`{path: {value: /admin}}`))
 	s.route("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
 	s.route("mq.gw", checked(""), checked(`{path: {value: /queues/x}}`))
@@ -236,12 +249,13 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 		"regex.test /api/7/admin -> 401", "regex.test /api/7%0a/admin -> 400", "regex.test /%61pi/7%0A/%61dmin -> 400", "regex.test /api/7%0a -> 200",
 		"strict.test /ping -> 200", "strict.test /ping%0a -> 400", "strict.test /ping%0a signed -> 400",
 
-		// app-root does not hide the checks of "/".
+		// The app-root redirect does not hide that "/" is protected.
 		"root.test / -> 302", "root.test /pub/..;/ -> 400", "root.test /;a signed -> 200",
 		"exact-root.test / -> 302", "exact-root.test /pub/..;/ -> 400", "open-root.test /;a -> 200",
 
-		// The checks of the route come first.
+		// If the matched route denies the request, its status takes precedence over 400.
 		"a.test /metrics -> 403", "a.test /x/../metrics -> 403", "a.test /admin/users/7 -> 401", "a.test //admin -> 401", "a.test /%61dmin -> 401", "a.test /x/../gone -> 503",
+		// Dot segments, path parameters, backslashes and double encoding could each lead a backend to a protected path.
 		"a.test /metrics/../x -> 400", "a.test /admin/users/7%2f..%2f..%2f..%2fx -> 400", "a.test /admin/%2e%2E/x -> 400", "a.test /admin/x/../help -> 400",
 		"a.test /admin;a -> 400", "a.test /;a/admin -> 400", "a.test /x/..;/admin -> 400", "a.test /admin%3Ba -> 400", `a.test /admin\x -> 400`,
 		"a.test /x%5C..%5Cadmin -> 400", "a.test /%2561dmin -> 400", "a.test /x/%252e%252e/admin -> 400", "a.test /admin%3Fx -> 400", "a.test /admin%23 -> 400",
@@ -252,14 +266,16 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 		"closed.test /.well-known/acme-challenge/x -> 200", "closed.test /.well-known/acme-challenge/..;/..;/x -> 400", "closed.test /x/../healthz -> 400",
 		"a.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 400",
 
-		// Where the readings have the same checks, or fewer, the spelling passes.
+		// An ambiguous path is allowed if no interpretation has more access control than the matched route.
 		"a.test /queues/%2F -> 200", "a.test /a;b/../c//%252e?/../admin -> 200", "a.test /admin/queues/%2F signed -> 200", "a.test /admin/../staff signed -> 200",
 		"a.test /x/../admin signed -> 200", "closed.test /caf%C3%A9/a%20b -> 200", "mq.test /queues/%2F/..;/x signed -> 200", "a.test /ADMIN -> 200", "a.test /Status/ -> 200",
 		"open.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 200", "open.test /admin/../x -> 200",
 
+		// Restrictions in nginx snippets count as access control too.
 		"snippet.test /private/../x -> 400", "snippet.test /private;a/x -> 400", "snippet.test /key;a -> 400", "snippet.test /%66lag -> 400", "snippet.test /slow/../x -> 400",
 		"snippet.test /slow/a;b -> 200", "snippet.test /a;b/%2F -> 200", "ALIAS.test.:1 / -> 403",
 
+		// The path is also checked after a rewrite.
 		"rewrite.test /app/admin -> 401", "rewrite.test /app/admin%0ax -> 400", "rewrite.test /app/..;/admin -> 400", `rewrite.test /app/..\admin -> 400`,
 		"rewrite.test /static../admin -> 400", "rewrite.test /files../admin -> 400", "rewrite.test /app/a%2Fb/wait... -> 200 /a%2Fb/wait...",
 		"login.test /admin -> 200 /login", "login.test /;a/admin -> 400", "login.test /admin;a -> 200 /login",
@@ -269,8 +285,10 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 		"server.test /go/admin -> 401", "server.test /go/admin;x -> 400", "server.test /go/x -> 200 /x",
 		"a.test /c%20d -> 400", "a.test /c%20d/x -> 400", "a.test /c%20d;a -> 400", "a.test /c%20e -> 200",
 
+		// The Host header can be ambiguous as well.
 		"A.TEST.:80 /admin -> 401", "a.test.:8.0 /admin -> 400", "x@a.test /admin -> 400", "a.test,x /admin -> 400", "%61.test /admin -> 400", `a.test\admin /x -> 400`,
 
+		// The same rules apply to Gateway API routes.
 		"a.gw /admin/users/7 -> 401", "a.gw /admin/users/7%0a -> 400", "a.gw /projects/app/admin -> 401", "a.gw /projects/team%2Fapp/admin -> 400",
 		"a.gw /key;a -> 400", "a.gw /key%0a -> 400", "a.gw /x/..;/key -> 400", `a.gw /admin\x -> 400`, "a.gw /x%2F..%2Fkey%3Ba -> 400", "a.gw /admin/../x -> 200 /x",
 		"a.gw /old/x/..;/y -> 400", "a.gw /old/%2F;a -> 200 /a/b/;a", "a.gw /queues/%2F -> 200", "mq.gw /queues/%2F/x signed -> 200",
@@ -281,6 +299,7 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 	if proxy.Version < "1.29" { // newer nginx refuses such hosts itself
 		s.check("x@a.test /x -> 200", "x@open.test /admin -> 200")
 	}
+	// `headgate explain` must say why a request is rejected.
 	for question, why := range map[string]string{
 		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has a check that this request does not pass (Ingress ` + s.namespace + "/i002)",
 		"a.test /gone;a":     "which is closed", "snippet.test /key;a": `"/key"`, "a.gw /projects/a%2Fb/admin": "HTTPRoute", "rewrite.test /static../admin": "rewritten path",
@@ -295,6 +314,7 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 	}
 }
 
+// With guardLoosePaths, the gateway also assumes that a backend may ignore letter case and a trailing slash.
 func TestGuardLoosePaths(t *testing.T) {
 	s := newSpelled(t, 8420, limitZone+"\nguardLoosePaths: true")
 	s.addPlainHosts()

@@ -10,7 +10,9 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// ruleRoute writes a route of the Gateway "edge". Each rule is "matches -> Service", or written out.
+// routeManifest returns a route that attaches to the Gateway "edge". metadata is the route's name, optionally followed by more YAML
+// fields. Each rule is either full YAML or the shorthand "matches -> Service". For example, "-> web" sends every request to the
+// Service web.
 func ruleRoute(kind, metadata, hostnames string, rules ...string) string {
 	for i, rule := range rules {
 		if matches, service, short := strings.Cut(rule, "-> "); short {
@@ -21,7 +23,8 @@ func ruleRoute(kind, metadata, hostnames string, rules ...string) string {
 		kind, metadata, hostnames, strings.Join(rules, ", "))
 }
 
-// answers checks lines of "[METHOD ]host/path[ | Header: value]... -> answer". They must all hold in one pass.
+// awaitResults sends one request for each line, and repeats them until all have the expected result in the same round. A line has the
+// form "[METHOD ]host/path[ | Header: value]... -> result". The result is the name of an echo backend, or a status code.
 func (s *site) answers(lines ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -40,6 +43,8 @@ func (s *site) answers(lines ...string) {
 	})
 }
 
+// Each backend is named after the kind of match that leads to it ("one" and "two" count header matches). Among equal matches, the
+// oldest route wins, then the first route by name, and then the first rule.
 func TestPrecedenceOfMatches(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
@@ -66,6 +71,7 @@ func TestPrecedenceOfMatches(t *testing.T) {
 		"PUT a.test/p | X-One: v | X-Two: b -> method", "a.test/age -> old", "a.test/name -> old", "b.test/ -> 404")
 }
 
+// The most specific hostname that has a matching rule wins: the exact name, then longer wildcards, then a route without hostnames.
 func TestPrecedenceOfHostNames(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
@@ -80,6 +86,7 @@ func TestPrecedenceOfHostNames(t *testing.T) {
 	s.answers("a.b.c.test/2 -> far")
 }
 
+// An invalid rule returns 500 for the requests that it was probably meant to match. It must not block the routes of other namespaces.
 func TestBrokenRulesStayClosedAndSpareOtherNamespaces(t *testing.T) {
 	s := newSite(t)
 	s.gateway(`{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}`)
@@ -101,12 +108,14 @@ func TestBrokenRulesStayClosedAndSpareOtherNamespaces(t *testing.T) {
 		"a.test/missing -> 500", "a.test/none -> 500", "a.test/weight -> 500")
 }
 
+// A broken backend keeps its share of the requests. They get 500 if its Service is missing, and 503 if it has no endpoints.
 func TestWeightsIncludeBrokenBackends(t *testing.T) {
 	s := newSite(t)
 	s.gateway()
 	s.echoes("most", "never")
 	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `{backendRefs: [{name: never, port: 80, weight: 0}, {name: most, port: 80, weight: 4},
-	  {name: missing, port: 80}, {name: empty, port: 80}]}`)+`{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {ports: [{port: 80}]}}`)
+	  {name: missing, port: 80}, {name: empty, port: 80}]}`)+
+		`{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {ports: [{port: 80}]}}`)
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
 	s.eventually(func() error {
@@ -152,6 +161,7 @@ func TestHTTPRoutesTakeLargeBodies(t *testing.T) {
 	s.await(upload, "201")
 }
 
+// Editing one route must not disturb the 100 other routes of the same host.
 func TestManyRulesOnOneHost(t *testing.T) {
 	s := newSite(t)
 	s.gateway()

@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// secondPod adds an echo to a Service.
+// addEchoPod adds an endpoint to a Service. The endpoint responds with its name, which the tests use as the expected result.
 func (s *site) secondPod(service, name string) *httptest.Server {
 	return s.addPod(service, name, echo.Handler{Name: name})
 }
@@ -22,25 +22,32 @@ func (s *site) secondPod(service, name string) *httptest.Server {
 func (s *site) addPod(service, name string, handler http.Handler) *httptest.Server {
 	server := httptest.NewServer(handler)
 	s.t.Cleanup(server.Close)
-	s.apply("pod-"+name, fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s, labels: {kubernetes.io/service-name: %s}},
- addressType: IPv4, ports: [{name: main, port: %d}], endpoints: [{addresses: [127.0.0.1]}]}`, name, service, server.Listener.Addr().(*net.TCPAddr).Port))
+	s.apply("pod-"+name, fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+ metadata: {name: %s, labels: {kubernetes.io/service-name: %s}},
+ addressType: IPv4, ports: [{name: main, port: %d}], endpoints: [{addresses: [127.0.0.1]}]}`,
+		name, service, server.Listener.Addr().(*net.TCPAddr).Port))
 	return server
 }
 
+// A route splits its traffic between the Service "old", with the pods "old" and "second", and the Service "new". A session must stay
+// on its pod until the session expires or the pod goes away.
 func TestSessionPersistence(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.gateway()
 	s.echoes("old", "new")
 	second := s.secondPod("old", "second")
+	// setOldWeight applies the route with a weight for "old". The path /weight-<n> shows when that version is being served.
 	weigh := func(old int) {
 		s.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], rules: [
- {%[1]s, matches: [{path: {value: /cookie}}], sessionPersistence: {sessionName: cart, absoluteTimeout: 1h, cookieConfig: {lifetimeType: Permanent}}},
+ {%[1]s, matches: [{path: {value: /cookie}}],
+     sessionPersistence: {sessionName: cart, absoluteTimeout: 1h, cookieConfig: {lifetimeType: Permanent}}},
  {%[1]s, matches: [{path: {value: /header}}], sessionPersistence: {type: Header, sessionName: X-Session}, retry: {attempts: 1}},
  {%[1]s, matches: [{path: {value: /short}}, {path: {value: /weight-%[2]d}}], sessionPersistence: {absoluteTimeout: 100ms}}]}}`,
 			fmt.Sprintf("backendRefs: [{name: old, port: 80, weight: %d}, {name: new, port: 80}]", old), old))
 		s.await(httpclient.Request{URL: fmt.Sprint("http://a.test/weight-", old)}, "new")
 	}
+	// sessionHeader returns the request header that continues the session which a response starts, or "" if it starts none.
 	token := func(got httpclient.Response) string {
 		if cookie, err := http.ParseSetCookie(got.Header.Get("Set-Cookie")); err == nil {
 			return "Cookie: other=1; " + cookie.Name + "=" + cookie.Value
@@ -51,6 +58,7 @@ func TestSessionPersistence(t *testing.T) {
 		return ""
 	}
 	weigh(2)
+	// Start a cookie session and a header session on each pod.
 	sessions := map[string][]httpclient.Request{}
 	for _, pod := range []string{"old", "second", "new"} {
 		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
@@ -64,7 +72,7 @@ func TestSessionPersistence(t *testing.T) {
 		t.Errorf("cookies: %q and %q", permanent, short.Header.Get("Set-Cookie"))
 	}
 
-	weigh(0) // sessions stay
+	weigh(0) // existing sessions must stay on their pods
 	for pod, requests := range sessions {
 		for i := range 20 {
 			if got := token(s.expect(requests[i%2], pod)); got != "" {
@@ -72,7 +80,9 @@ func TestSessionPersistence(t *testing.T) {
 			}
 		}
 	}
+	// After its 100 ms, the short session expires and moves to "new".
 	s.await(httpclient.Request{URL: "http://a.test/short", Header: []string{token(short)}}, "new")
+	// A token with a tampered timestamp is ignored.
 	prolonged := strings.Replace(sessions["old"][0].Header[0], ".1", ".2", 1)
 	s.expect(httpclient.Request{URL: "http://a.test/cookie", Header: []string{prolonged}}, "new")
 
@@ -82,6 +92,7 @@ func TestSessionPersistence(t *testing.T) {
 			t.Errorf("the session of a dead pod has not moved: %s, %v", got, got.Header)
 		}
 	}
+	// Renaming the port leaves the Service "old" without endpoints, so its sessions move to the other Service.
 	s.apply("service-old", "{apiVersion: v1, kind: Service, metadata: {name: old}, spec: {ports: [{name: other, port: 80}]}}")
 	s.await(sessions["old"][0], "new")
 }

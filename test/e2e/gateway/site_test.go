@@ -21,7 +21,8 @@ import (
 
 var sites atomic.Int32
 
-// site is the namespace and the address of one test.
+// site is the fixture of one test. It has its own Kubernetes namespace and Gateway IP address, so that tests can share a daemon. Its
+// methods write manifests into the folder that the daemon watches, start backends and send requests.
 type site struct {
 	*daemon
 	t                  *testing.T
@@ -31,12 +32,13 @@ type site struct {
 func newSite(t *testing.T) *site {
 	t.Helper()
 	product.LookAt(t)
-	n := 100 + sites.Add(1) // of one length: names sort by age, and none begins with another
+	// Starting above 100 gives all namespaces three digits. They then sort in order of creation, and none is a prefix of another.
+	n := 100 + sites.Add(1)
 	return &site{daemon: shared, t: t, namespace: fmt.Sprintf("test-%d", n), address: fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)}
 }
 
-// apply writes or replaces one file, until the test ends. Objects get the site's namespace and the apiVersion of Gateway API unless
-// they have their own. $NAMESPACE and $ADDRESS are replaced.
+// apply creates or replaces a manifest file, and removes it when the test ends. The namespace of each object defaults to the site's
+// namespace, and its apiVersion to Gateway API v1. $NAMESPACE and $ADDRESS are replaced with the site's values.
 func (s *site) apply(file, manifests string) {
 	s.t.Helper()
 	var all []byte
@@ -57,7 +59,7 @@ func (s *site) apply(file, manifests string) {
 	s.write(file, all)
 }
 
-// write is apply for a text that stays as it is.
+// applyVerbatim is like apply, but writes the text unchanged, so the text may be invalid YAML.
 func (s *site) write(file string, text []byte) {
 	s.t.Helper()
 	name := s.namespace + "-" + file + ".yaml"
@@ -66,20 +68,20 @@ func (s *site) write(file string, text []byte) {
 	s.t.Cleanup(func() { _ = os.Remove(s.Path("manifests/" + name)) })
 }
 
-// gateway applies the Gateway "edge" on the site's address. Without listeners, it has one for HTTP on port 80.
+// applyGateway applies the Gateway "edge" on the site's address. The default listener is HTTP on port 80.
 func (s *site) gateway(listeners ...string) {
 	s.t.Helper()
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: "$ADDRESS"}], listeners: [`+
 		cmp.Or(strings.Join(listeners, ", "), "{name: http, port: 80, protocol: HTTP}")+`]}}`)
 }
 
-// service applies a Service whose port 80 leads to a TCP address. fields are added to that port.
+// applyService applies a Service with port 80 and one endpoint. portFields holds extra YAML for the port, such as "appProtocol: https".
 func (s *site) service(name string, peer net.Addr, fields ...string) {
 	s.t.Helper()
 	s.apply("service-"+name, product.Service{Name: name, PortName: "main", PortFields: strings.Join(fields, ", ")}.At(peer.String()))
 }
 
-// backend serves a Service over HTTP/1.1 and HTTP/2 in the clear.
+// startBackend starts a server for cleartext HTTP/1.1 and HTTP/2, and applies a Service for it.
 func (s *site) backend(name string, handler http.Handler, fields ...string) {
 	s.t.Helper()
 	server := httptest.NewUnstartedServer(handler)
@@ -91,7 +93,7 @@ func (s *site) backend(name string, handler http.Handler, fields ...string) {
 	s.service(name, server.Listener.Addr(), fields...)
 }
 
-// echoes serves Services that answer with their name and the request.
+// startEchoBackends starts a backend for each name. Each responds with its name and a description of the request.
 func (s *site) echoes(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
@@ -111,13 +113,14 @@ func (s *site) transport(config *tls.Config) *http.Transport {
 	return client.Transport()
 }
 
-// send waits until the files that were written are served, and sends the request.
+// send waits until the proxy serves all applied manifests, and then sends the request.
 func (s *site) send(r httpclient.Request) httpclient.Response {
 	s.settle()
 	return s.httpClient().Do(s.t.Context(), r)
 }
 
-// await repeats a request until Response.String is as wanted.
+// awaitResponse repeats a request until its result is want: the name of an echo backend, a status code such as "404", or "closed" for
+// a failed connection.
 func (s *site) await(r httpclient.Request, want string) (got httpclient.Response) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -129,7 +132,7 @@ func (s *site) await(r httpclient.Request, want string) (got httpclient.Response
 	return got
 }
 
-// expect sends a request once.
+// expectResponse is like awaitResponse, but sends the request only once.
 func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
 	s.t.Helper()
 	got := s.send(r)
@@ -139,6 +142,7 @@ func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
 	return got
 }
 
+// eventually polls until check succeeds. On a timeout, it fails the test and prints `headgate status`.
 func (s *site) eventually(check func() error) {
 	s.t.Helper()
 	if err := product.Poll(product.WaitTimeout, check); err != nil {

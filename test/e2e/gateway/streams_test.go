@@ -15,7 +15,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// greeter serves a Service that says its name, over TLS if it has a certificate.
+// startGreeter starts a TCP backend that greets each client with its name, and applies a Service for it. The backend uses TLS unless
+// certificate is nil.
 func (s *site) greeter(name string, certificate *tls.Certificate) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(s.t, err)
@@ -35,7 +36,11 @@ func (s *site) greeter(name string, certificate *tls.Certificate) {
 	s.service(name, l.Addr())
 }
 
-// greeting returns who answers at "name:port" and with which certificate, "alert" or "closed". Without a name it speaks no TLS.
+// readGreeting connects to the Gateway and reports which backend responded. target is "<SNI name>:<port>", or ":<port>" for plain TCP.
+// The result is one of:
+//   - "db": the backend db responded over plain TCP.
+//   - "db as edge": the backend db responded, and the client saw a certificate with the common name edge.
+//   - "alert" or "closed": the connection ended with or without a TLS alert.
 func (s *site) greeting(to string) string {
 	s.settle()
 	name, port, _ := strings.Cut(to, ":")
@@ -51,7 +56,7 @@ func (s *site) greeting(to string) string {
 			shown = " as " + state.PeerCertificates[0].Subject.CommonName
 			return nil
 		}})
-		_, _ = io.WriteString(c, "? ? ?\n") // nginx would wait for a request
+		_, _ = io.WriteString(c, "? ? ?\n") // if the connection reaches nginx, this makes it respond instead of waiting for a request
 	}
 	line, err := bufio.NewReader(c).ReadString('\n')
 	switch {
@@ -63,6 +68,7 @@ func (s *site) greeting(to string) string {
 	return "closed"
 }
 
+// awaitGreetings waits until readGreeting returns the wanted result for every target.
 func (s *site) awaitGreetings(want map[string]string) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -75,7 +81,7 @@ func (s *site) awaitGreetings(want map[string]string) {
 	})
 }
 
-// awaitWords repeats a command until it prints all the texts.
+// awaitVerbatimOutput repeats a headgate command until its output contains all the texts, with exactly their spacing.
 func (s *site) awaitWords(command string, texts ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
@@ -89,11 +95,14 @@ func (s *site) awaitWords(command string, texts ...string) {
 	})
 }
 
+// applyTLSRoute attaches a TLSRoute to a listener of the Gateway "edge", or to all of its listeners if listener is "null".
 func (s *site) tlsRoute(name, listener, hosts, backends string) {
 	s.apply("route-"+name, fmt.Sprintf(`{kind: TLSRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge, sectionName: %s}], hostnames: [%s], rules: [{backendRefs: [%s]}]}}`,
 		name, listener, hosts, backends))
 }
 
+// TLS passthrough, TLS termination and HTTPS share port 443, and the SNI name selects the listener and the route. With passthrough,
+// the client sees the certificate "pod". With termination, it sees "edge".
 func TestTLSRoutes(t *testing.T) {
 	s := newSite(t)
 	s.echoes("web")
@@ -121,6 +130,7 @@ func TestTLSRoutes(t *testing.T) {
 		"x.y.sni.test:443": "one as pod", "x.y.b.sni.test:443": "two as pod", "db.sni.test:443": "plain as edge", "x.idle.sni.test:443": "closed",
 		"other.test:443": "closed", "n4095.many.test:8883": "two as pod", "x.sni.test:8883": "closed", "split.test:8883": "one as pod",
 	})
+	// The missing Service "gone" keeps its quarter of the connections, which the gateway closes.
 	s.eventually(func() error {
 		got := map[string]int{}
 		for range 8 {
@@ -143,6 +153,8 @@ func TestTLSRoutes(t *testing.T) {
 	s.awaitGreetings(map[string]string{"db.sni.test:443": "plain as renewed", "x.y.b.sni.test:443": "one as pod"})
 }
 
+// A BackendTLSPolicy applies to TCP listeners and to listeners that terminate TLS, but not to passthrough. The test breaks the policy
+// first with a wrong hostname, and then with a missing CA bundle.
 func TestBackendTLSOfStreams(t *testing.T) {
 	s := newSite(t)
 	ca := product.Issue(s.t, nil, "ca")

@@ -13,6 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Two namespaces share the host's address. The older routes of the first namespace must keep their hostnames, their certificate and
+// their client authentication, whatever Gateways and Ingresses the namespace rival creates later.
 func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 	t.Parallel()
 	s, rival := newSite(t).at(hostAddress), newSite(t).at(hostAddress)
@@ -27,9 +29,14 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}}},
   listeners: [{name: http, port: 8150, protocol: HTTP}, {name: https, port: 8151, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}},
     {name: tls, port: 8151, protocol: TLS, hostname: "*.db.example", tls: {mode: Passthrough}}]}}`)
-	for name, kind := range map[string][2]string{"named": {"HTTPRoute", "shop.old.example, blog.example"}, "any": {"HTTPRoute"}, "db": {"TLSRoute", "a.db.example, b.db.example"}} {
-		s.apply(name, fmt.Sprintf(`{kind: %s, metadata: {name: %s, creationTimestamp: "2020-01-01T00:00:00Z"}, spec: {parentRefs: [{name: edge}], hostnames: [%s],
-  rules: [{backendRefs: [{name: %s, port: 80}]}]}}`, kind[0], name, kind[1], map[string]string{"HTTPRoute": "route", "TLSRoute": "db"}[kind[0]]))
+	for _, route := range []struct{ kind, name, hostnames, service string }{
+		{"HTTPRoute", "named", "shop.old.example, blog.example", "route"},
+		{"HTTPRoute", "any", "", "route"},
+		{"TLSRoute", "db", "a.db.example, b.db.example", "db"},
+	} {
+		s.apply(route.name, fmt.Sprintf(`{kind: %s, metadata: {name: %s, creationTimestamp: "2020-01-01T00:00:00Z"},
+  spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [{backendRefs: [{name: %s, port: 80}]}]}}`,
+			route.kind, route.name, route.hostnames, route.service))
 	}
 	const shop = "https://shop.old.example:8151/"
 	employee := product.Issue(s.t, staff, "employee", "e")
@@ -41,6 +48,7 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
 			s.expect(httpclient.Request{URL: "http://" + host + ":8150/"}, "route")
 		}
+		// "db as pod" means that the backend db responded, with the certificate "pod".
 		s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod", "b.db.example:8151": "db as pod"})
 	}
 	s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod"})
@@ -56,6 +64,7 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 	unharmed()
 	s.says("status", "blog.example on port 8150 belongs to the older HTTPRoute "+s.namespace+"/named")
 
+	// Each row is the host of a rival Ingress, and the name by which `headgate status` reports that host.
 	for _, c := range [][2]string{{"", "(any host)"}, {"a.db.example", "a.db.example"}, {"shop.old.example", "shop.old.example"}} {
 		rival.ingress(c[0], "", "")
 		s.says("status", c[1]+" on port 8151 belongs to the older")
@@ -63,17 +72,19 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 	}
 	s.says("explain "+shop, "httproute "+s.namespace+"/named")
 
-	t.Log("both authors are told if a check is not in force")
+	t.Log("the status reports an IP allow-list that has no effect because its Ingress lost the hostname")
 	rival.ingress("a.db.example", "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24", "")
 	s.says("status", "ProtectionNotInForce", `restricts access to host "a.db.example", but TLSRoute `+s.namespace+"/db gets its connections on port 8151")
 	unharmed()
 
-	t.Log("nor do the authorities of an Ingress admit anybody")
+	t.Log("the client CA of a wildcard Ingress gives no access to the older route")
 	rival.ingress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", `tls: [{hosts: ["*.old.example"], secretName: rival}]`)
 	s.await(httpclient.Request{URL: "https://other.old.example:8151/"}, "400")
 	unharmed()
 }
 
+// A listener is not served while another program uses its port, unless that program listens only on loopback. The expected rows of
+// `headgate gateways` show the port, the hostname ("-"), the number of routes and the state.
 func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
 	s := newSite(t).at(hostAddress)
 	other := s.occupy("0.0.0.0:8152")
@@ -84,7 +95,7 @@ func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
 	product.Must(t, other.Close())
 	s.says("gateways "+s.namespace+"/edge", "8152/TCP - 0 serving")
 
-	t.Log("the stream process is no other program")
+	t.Log("the socket of headgate's own TCP proxy, the stream process, does not count as a conflict")
 	ca := product.Issue(s.t, nil, "ca")
 	s.bundle("ca", ca)
 	s.greeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
@@ -107,7 +118,8 @@ func TestAUDPListenerOnAPortOfTheHost(t *testing.T) {
 	other, list := occupy("udp4", "0.0.0.0:8155"), "gateways "+s.namespace+"/edge"
 	occupy("udp4", "127.0.0.1:8156")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
-  listeners: [{name: taken, port: 8155, protocol: UDP}, {name: local, port: 8156, protocol: UDP}, {name: tcp, port: 8155, protocol: TCP}]}}`)
+  listeners: [{name: taken, port: 8155, protocol: UDP}, {name: local, port: 8156, protocol: UDP},
+      {name: tcp, port: 8155, protocol: TCP}]}}`)
 	s.says(list, "8155/UDP - 0 not serving", "8156/UDP - 0 serving", "8155/TCP - 0 serving")
 	s.says(list+" -o json", "PortUnavailable")
 	s.says("status", "UDP port 0.0.0.0:8155 is taken by")
@@ -117,16 +129,17 @@ func TestAUDPListenerOnAPortOfTheHost(t *testing.T) {
 	product.Must(t, other.Close())
 	s.says(list, "8155/UDP - 0 serving")
 
-	t.Log("a program that comes later, and has only one address")
+	t.Log("a program that later binds the port on a single address degrades the listener")
 	other = occupy("udp4", "10.244.143.254:8155")
 	s.says(list, "8155/UDP - 0 degraded", "UDP port 10.244.143.254:8155 is taken by")
 	product.Must(t, other.Close())
 
-	t.Log("a socket of IPv6 that takes IPv4, too")
+	t.Log("a dual-stack IPv6 socket also conflicts")
 	occupy("udp", ":8155")
 	s.says(list, "8155/UDP - 0 not serving")
 }
 
+// A ListenerSet in another namespace can add ports to a Gateway, but cannot take over the Gateway's own port 80.
 func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
 	s, team := newSite(t), newSite(t)
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
@@ -138,9 +151,10 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
 	team.apply("tls", "{kind: TLSRoute, metadata: {name: db}, spec: {hostnames: [db.example], "+spec+"}}")
 	team.apply("tcp", backendPolicy("db", trustCA+"hostname: db.internal")+"{kind: TCPRoute, metadata: {name: db}, spec: {"+spec+"}}")
 	team.apply("set", `{kind: ListenerSet, metadata: {name: db}, spec: {parentRef: {name: edge, namespace: `+s.namespace+`}, listeners: [
-  {name: tcp, port: 8154, protocol: TCP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: loser, port: 80, protocol: TCP}]}}`)
+  {name: tcp, port: 8154, protocol: TCP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}},
+      {name: loser, port: 80, protocol: TCP}]}}`)
 	s.awaitGreetings(map[string]string{":8154": "db", "db.example:443": "db as pod"})
 	s.await(httpclient.Request{URL: "http://a.example/"}, "404")
-	s.gateway()
+	s.gateway() // without allowedListeners, so the ListenerSet is detached
 	s.awaitGreetings(map[string]string{":8154": "closed"})
 }

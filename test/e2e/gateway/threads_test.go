@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The thread costs each request something. The Ingress asks for the settings that routes have, so only its passwords can tell them apart.
+// nginx verifies bcrypt passwords in a thread pool. The pool adds overhead to every request, so nginx.conf must not have it while only
+// an HTTPRoute exists. Adding an Ingress with basic authentication must enable the pool.
 func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).at(hostAddress)
@@ -18,14 +19,17 @@ func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 8190, protocol: HTTP}]}}`)
 	s.echoes("route")
 	s.apply("route", `{kind: HTTPRoute, metadata: {name: route}, spec: {parentRefs: [{name: edge}], hostnames: [route.example], rules: [{
-  filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}], backendRefs: [{name: route, port: 80}]}]}}`)
+  filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}],
+      backendRefs: [{name: route, port: 80}]}]}}`)
 	s.await(httpclient.Request{URL: "http://route.example:8190/"}, "route")
 	conf, err := os.ReadFile(s.Path("run/nginx.conf"))
-	if product.Must(t, err); strings.Contains(string(conf), "thread_pool") {
+	product.Must(t, err)
+	if strings.Contains(string(conf), "thread_pool") {
 		t.Error("nginx.conf has a thread pool")
 	}
 
 	s.apply("users", `{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: "ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"}}`)
+	// The last two annotations give the Ingress the same nginx settings as the HTTPRoute, so that the password is the only difference.
 	const prefix = "nginx.ingress.kubernetes.io/"
 	s.ingress("closed.example", prefix+"auth-type: basic, "+prefix+"auth-secret: users, "+prefix+`proxy-body-size: "0", `+
 		prefix+`configuration-snippet: "proxy_set_header X-Forwarded-Proto https;"`, "")

@@ -17,11 +17,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// scripted answers the n-th try of a URL as the n-th word of its parameter "do" says, and then with 200. "103-" before a word
-// sends early hints first.
+// scriptedBackend responds as the query parameter "do" tells it to. For example, with do=409,reset the first attempt for that URL gets
+// 409, the second loses its connection, and all later attempts get 200. The prefix "103-" sends 103 Early Hints before an action.
+// Attempts are counted per URL, so tests append a unique parameter to start again.
+//
+// The response header Try holds the number of the attempt, the Host and the values of the request header Added.
 type scripted struct {
 	mu    sync.Mutex
-	tries map[string][]time.Time
+	tries map[string][]time.Time // arrival times by request URI
 }
 
 func (b *scripted) seen(target string) []time.Time {
@@ -47,7 +50,7 @@ func (b *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "reset":
 		panic(http.ErrAbortHandler)
 	case "trickle":
-		for ; r.Context().Err() == nil; time.Sleep(10 * time.Millisecond) { // never silent for long, and never done
+		for ; r.Context().Err() == nil; time.Sleep(10 * time.Millisecond) { // an endless body that never triggers a read timeout
 			_, _ = io.WriteString(w, ".")
 			_ = http.NewResponseController(w).Flush()
 		}
@@ -64,7 +67,8 @@ func (b *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// scriptedRules serves each rule under /http/NAME and /h2c/NAME, from one pod.
+// serveScriptedRules routes two paths per rule to one scriptedBackend: /http/<name> over HTTP/1.1, and /h2c/<name> over HTTP/2. rules
+// maps each name to extra YAML fields of the rule.
 func (s *site) scriptedRules(rules map[string]string) *scripted {
 	s.t.Helper()
 	b := &scripted{tries: map[string][]time.Time{}}
@@ -91,7 +95,8 @@ func TestRetries(t *testing.T) {
 		"two":   "retry: {codes: [409, 502, 599], attempts: 2, backoff: 0s}",
 		"most":  "retry: {codes: [500], attempts: 50, backoff: 1ms}",
 		"pause": "retry: {codes: [503], attempts: 1, backoff: 100ms}",
-		"filters": `retry: {codes: [503]}, filters: [{type: URLRewrite, urlRewrite: {hostname: b.test, path: {type: ReplaceFullPath, replaceFullPath: /new}}},
+		"filters": `retry: {codes: [503]}, filters: [
+		    {type: URLRewrite, urlRewrite: {hostname: b.test, path: {type: ReplaceFullPath, replaceFullPath: /new}}},
 			{type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: Added, value: once}]}}]`,
 	})
 	for _, service := range []string{"/http/", "/h2c/"} {
@@ -106,9 +111,9 @@ func TestRetries(t *testing.T) {
 			{"GET", "two?do=reset,409,reset", "502", 3, 0},
 			{"POST", "two?do=409", "200", 2, 10},
 			{"PUT", "two?do=599,reset", "200", 3, 40_000},
-			{"POST", "two?do=reset", "502", 1, 10},
+			{"POST", "two?do=reset", "502", 1, 10}, // a POST is not retried after a lost connection
 			{"GET", "most?do=" + strings.Repeat("500,", 8), "200", 9, 0},
-			{"GET", "most?do=" + strings.Repeat("reset,", 8) + "reset", "502", 9, 0},
+			{"GET", "most?do=" + strings.Repeat("reset,", 8) + "reset", "502", 9, 0}, // retries are capped at eight
 			{"GET", "pause?do=503", "200", 2, 0},
 		} {
 			body := strings.Repeat("0123456789", c.bodyBytes/10)
@@ -116,9 +121,10 @@ func TestRetries(t *testing.T) {
 			if n := len(b.seen(service + c.target)); n != c.tries {
 				t.Errorf("%s%s: %d tries, want %d", service, c.target, n, c.tries)
 			}
+			// Unless the last attempt lost its connection, the client must get the response to that attempt.
 			if !strings.HasSuffix(c.target, "reset") || c.want == "200" {
 				if try := strings.Join(got.Header["Try"], ","); got.Body != body || try != fmt.Sprint(c.tries, " a.test []") {
-					t.Errorf("%s%s: try %q with %d bytes is not the last answer", service, c.target, try, len(got.Body))
+					t.Errorf("%s%s: try %q with %d bytes is not the last response", service, c.target, try, len(got.Body))
 				}
 			}
 		}
@@ -129,7 +135,7 @@ func TestRetries(t *testing.T) {
 				t.Errorf("%s%s: %d tries, want 3", service, hinted, n)
 			}
 		}
-		// Load can only lengthen a pause.
+		// Check only the lower bound of the backoff, because a busy machine can make it longer.
 		if at := b.seen(service + "pause?do=503"); len(at) == 2 && at[1].Sub(at[0]) < 80*time.Millisecond {
 			t.Errorf("the retry came after %v", at[1].Sub(at[0]))
 		}
@@ -138,10 +144,10 @@ func TestRetries(t *testing.T) {
 			t.Errorf("the retry differs from the first try: %v", got.Header)
 		}
 	}
-	for i := range 50 { // far beyond the retry budget
+	for i := range 50 { // the retry budget must not limit retries that a rule asks for
 		s.expect(httpclient.Request{URL: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
 	}
-	// A body that is passed on as it comes cannot be sent again.
+	// A large body is streamed to an h2c backend, so the request cannot be retried.
 	s.expect(httpclient.Request{Method: "PUT", URL: "http://a.test/h2c/two?do=409&large", Body: strings.Repeat("x", 100_000)}, "409")
 }
 
@@ -162,19 +168,21 @@ func TestDeadlines(t *testing.T) {
 			all.Go(func() { s.expect(httpclient.Request{URL: url + target}, "504") })
 		}
 		all.Wait()
-		// On a busy machine, a try may time out that was not meant to.
+		// The request timeout cuts off an endless body, and an attempt that times out is retried. Poll, because on a busy machine even a
+		// healthy attempt can exceed 300 ms.
 		n := 0
 		s.eventually(func() error {
 			n++
 			cut := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", n)})
 			retried := s.send(httpclient.Request{URL: fmt.Sprint(url, "again?do=hang&", n)})
 			if cut.Status != 200 || fmt.Sprint(cut.Err) != io.ErrUnexpectedEOF.Error() || retried.String() != "200" {
-				return fmt.Errorf("a trickling answer: %d, %s; a second try: %s", cut.Status, fmt.Sprint(cut.Err), retried)
+				return fmt.Errorf("a trickling response: %d, %s; a second try: %s", cut.Status, fmt.Sprint(cut.Err), retried)
 			}
 			return nil
 		})
 	}
 
+	// The request timeout does not apply to a WebSocket once it is established.
 	var conn net.Conn
 	n := 0
 	s.eventually(func() (err error) {
@@ -183,14 +191,15 @@ func TestDeadlines(t *testing.T) {
 		product.Must(t, err)
 		_, _ = fmt.Fprintf(conn, "GET /http/request?do=upgrade&%d HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", n)
 		res, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if product.Must(t, err); res.StatusCode != http.StatusSwitchingProtocols {
+		product.Must(t, err)
+		if res.StatusCode != http.StatusSwitchingProtocols {
 			_ = conn.Close()
 			return fmt.Errorf("the upgrade got %s", res.Status)
 		}
 		return nil
 	})
 	defer func() { _ = conn.Close() }()
-	s.expect(httpclient.Request{URL: "http://a.test/http/request?do=hang&later"}, "504")
+	s.expect(httpclient.Request{URL: "http://a.test/http/request?do=hang&later"}, "504") // proves that the timeout has passed
 	_, _ = io.WriteString(conn, "still open\n")
 	if line, err := bufio.NewReader(conn).ReadString('\n'); line != "still open\n" {
 		t.Errorf("the deadline has ended an upgraded connection: %v", err)
@@ -212,8 +221,8 @@ func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 		}
 		return nil
 	})
-	s.expect(httpclient.Request{URL: "http://a.test/http/pause"}, "200") // meanwhile the pause begins
-	// nginx does not see an end that follows unread bytes, such as the last alert of TLS.
+	s.expect(httpclient.Request{URL: "http://a.test/http/pause"}, "200") // gives the first request time to enter its backoff
+	// Send extra bytes before closing, as a TLS client does with its final alert. nginx alone misses an EOF that follows unread bytes.
 	_, _ = io.WriteString(conn, "\r\n")
 	product.Must(t, conn.CloseWrite())
 	product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
