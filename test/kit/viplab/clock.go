@@ -19,12 +19,13 @@ import (
 	"headgate/test/kit/labhost"
 )
 
-// A process reads the clock through code that the kernel maps into it (vdso(7)). The lab writes its own code there, which asks
-// the kernel and adds an offset to what it says of the wall clock. So one host's clock jumps, and that of the machine
-// does not; the monotonic clock goes on, as it does when a clock is set.
+// This file simulates a jump of the wall clock on one test host, without changing the machine's clock. Processes read the time through
+// the vDSO, a small library that the kernel maps into each process (see vdso(7)). The lab patches the vDSO of the host's processes
+// with functions that make the real system call and add an offset to the wall clock. As in a real clock step, the monotonic clock is
+// not affected.
 
-// SetClock makes the VIP process and the proxy of a host see the wall clock that much later than it is, or earlier, from
-// now on. Processes that start later see it as it is.
+// SetClock shifts the wall clock of the host's running VIP process and nginx by offset, which may be negative. It waits until both
+// report the shifted time. Processes that start later see the real time.
 func (h *Host) SetClock(t testing.TB, later time.Duration) {
 	t.Helper()
 	if runtime.GOARCH != "amd64" {
@@ -55,15 +56,15 @@ func (h *Host) SetClock(t testing.TB, later time.Duration) {
 	near("proxy", h.proxyTime)
 }
 
-// proxyTime is what the proxy takes for the time: the Date of an answer.
+// proxyTime returns nginx's current time, taken from the Date header of a response.
 func (h *Host) proxyTime() (time.Time, error) {
 	var at time.Time
 	err := h.Namespace.Do(func() error {
-		conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(h.lab.address(h.Number), 80).String(), time.Second) //nolint:noctx // has a limit
+		conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(h.lab.address(h.Number), 80).String(), time.Second) //nolint:noctx // has a timeout
 		if err != nil {
 			return err
 		}
-		defer func() { _ = conn.Close() }() // nothing more is wanted of it
+		defer func() { _ = conn.Close() }()
 		if err := conn.SetDeadline(time.Now().Add(time.Second)); err != nil {
 			return err
 		}
@@ -82,7 +83,8 @@ func (h *Host) proxyTime() (time.Time, error) {
 	return at, err
 }
 
-// setClock does not stop the process: its members would miss it. What is written where a thread may be is eight bytes in one place.
+// setClock patches the vDSO of a process, if necessary, and stores the offset in it. It does not pause the process, because the other
+// hosts would take that for a failure. The only memory in use that it changes is changed by single writes of eight bytes.
 func setClock(pid int, later time.Duration) (err error) {
 	base, image, err := vdso(pid)
 	if err != nil {
@@ -107,7 +109,7 @@ func setClock(pid int, later time.Duration) (err error) {
 	return write(room+len(clockMark), seconds)
 }
 
-// vdso finds the code of the kernel in a process, and reads it.
+// readVDSO returns the address and the contents of the vDSO in a process.
 func vdso(pid int) (int64, []byte, error) {
 	maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
 	if err != nil {
@@ -132,13 +134,15 @@ func vdso(pid int) (int64, []byte, error) {
 	return 0, nil, errors.New("it has no vDSO")
 }
 
-// What stands at the end of the vDSO, where it is empty: a mark, the offset in seconds, and the functions.
+// The patch occupies the unused end of the vDSO. It consists of a marker, the clock offset in seconds (8 bytes), and the replacement
+// functions.
 const (
 	clockBytes = 256
-	clockMark  = "headgate" // 8 bytes: the offset is aligned
+	clockMark  = "headgate" // 8 bytes long, so that the offset after it is aligned
 )
 
-// install writes the functions, and jumps to them where those of the kernel begin.
+// installClockPatch writes the replacement functions, and overwrites the start of each original function with a jump to its
+// replacement. All positions are relative to the start of the vDSO.
 func install(image []byte, room int, write func(at int, text []byte) error) error {
 	if strings.Trim(string(image[room:]), "\x00") != "" {
 		return errors.New("its vDSO has no room")
@@ -166,7 +170,7 @@ func install(image []byte, room int, write func(at int, text []byte) error) erro
 		if entry == 0 {
 			return fmt.Errorf("its vDSO has no %s", name)
 		}
-		// Between the two parts stands the offset's distance from the end of the instruction.
+		// Join the two parts of the function with the relative address of the clock offset.
 		code := append(relative(parts[0], at, offset), parts[1]...)
 		jump := relative([]byte{0xe9}, entry, at) // jmp
 		if err := errors.Join(write(at, code), write(entry, append(jump, image[entry+len(jump):entry+8]...))); err != nil {
@@ -177,15 +181,16 @@ func install(image []byte, room int, write func(at int, text []byte) error) erro
 	return nil
 }
 
-// relative appends how far the target is from the end of the instruction that begins the code at a place.
+// appendRel32 completes the last instruction of code with a 32-bit relative address of target. position is where code will be placed.
+// On amd64, such an address counts from the end of the instruction.
 func relative(code []byte, at, target int) []byte {
 	const distance = 4 // bytes
 	end := at + len(code) + distance
 	return binary.LittleEndian.AppendUint32(bytes.Clone(code), uint32(int32(target-end))) //nolint:gosec // two's complement is meant
 }
 
-// clockFunctions are the three through which a process reads the wall clock, for amd64: the system call, and the offset added
-// to the seconds.
+// clockFunctions returns amd64 machine code for the three vDSO functions that read the wall clock. Each makes the system call and adds
+// the offset to the seconds. The code is split in two at the point where the offset's address must be inserted.
 func clockFunctions() map[string][2][]byte {
 	return map[string][2][]byte{
 		"__vdso_clock_gettime": {{

@@ -13,23 +13,23 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Firewall drops frames that come to the interface of one machine.
+// Firewall is a set of nftables rules that drop packets in one network namespace, to simulate a network fault in a test.
 type Firewall struct {
 	namespace *netns.Namespace
 	table     *nftables.Table
 	chain     *nftables.Chain
 }
 
-// Talk is what hosts say to each other about VIPs.
+// ControlTraffic is a kind of traffic by which hosts agree on the owner of a virtual IP address (VIP).
 type Talk int
 
-// What Block drops.
+// These are the kinds of traffic that Block can drop.
 const (
-	Heartbeats Talk = iota // headgate's heartbeats and sessions, on the link too, and gossip
+	Heartbeats Talk = iota // all of headgate's heartbeat and gossip traffic, over IP and raw Ethernet
 	VRRP                   // RFC 5798
 )
 
-// Block drops what a machine hears of the others' talk; everything else passes, ARP and the client first of all.
+// Block drops one kind of control traffic as it arrives in a namespace. All other traffic still passes, including ARP and client requests.
 func Block(t testing.TB, n *netns.Namespace, what Talk) *Firewall {
 	t.Helper()
 	f := &Firewall{namespace: n}
@@ -50,7 +50,7 @@ func Block(t testing.TB, n *netns.Namespace, what Talk) *Firewall {
 	return f
 }
 
-// OpenOnly drops all that a machine sends over TCP but the packets that open connections: those then stay half open.
+// AllowOnlySYN drops all outgoing TCP packets that lack the SYN flag, so that connections from the namespace stay half open.
 func OpenOnly(t testing.TB, n *netns.Namespace) *Firewall {
 	t.Helper()
 	f := &Firewall{namespace: n}
@@ -76,12 +76,13 @@ func OpenOnly(t testing.TB, n *netns.Namespace) *Firewall {
 	return f
 }
 
-// Both blocks a pair of machines.
+// BlockBoth calls Block for two hosts, so that neither receives the other's control traffic.
 func Both(t testing.TB, a, b *Host, what Talk) []*Firewall {
 	t.Helper()
 	return []*Firewall{Block(t, a.Namespace, what), Block(t, b.Namespace, what)}
 }
 
+// matchExpressions returns the nftables expressions that match a kind of traffic, with one list for each rule.
 func matches(what Talk) [][]expr.Any {
 	equal := func(load expr.Any, data ...byte) []expr.Any {
 		return []expr.Any{load, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data}}
@@ -90,15 +91,16 @@ func matches(what Talk) [][]expr.Any {
 		return equal(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, number)
 	}
 	if what == VRRP {
-		const vrrp = 112
+		const vrrp = 112 // IP protocol number
 		return [][]expr.Any{protocol(vrrp)}
 	}
+	// Heartbeats that are sent as raw Ethernet frames have the EtherType 0x88b5.
 	const typeOffset, typeBytes = 12, 2
 	link := equal(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: typeOffset, Len: typeBytes}, 0x88, 0xb5)
 	all := [][]expr.Any{link}
 	for _, number := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		for _, port := range []uint16{gossipPort, heartbeatPort} {
-			for _, offset := range []uint32{0, 2} { // source and destination
+			for _, offset := range []uint32{0, 2} { // offsets of the source port and the destination port
 				all = append(all, append(protocol(number), equal(
 					&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2}, byte(port>>8), byte(port))...))
 			}
@@ -107,7 +109,7 @@ func matches(what Talk) [][]expr.Any {
 	return all
 }
 
-// Dropped waits until the firewall has dropped something: the fault took effect.
+// AwaitDrop waits until the firewall has dropped a packet, which proves that the fault has taken effect.
 func (f *Firewall) Dropped(t testing.TB) {
 	t.Helper()
 	for deadline := time.Now().Add(WaitTimeout); ; rest() {
@@ -123,7 +125,7 @@ func (f *Firewall) Dropped(t testing.TB) {
 			}
 			return err
 		}); err != nil {
-			t.Fatalf("count what was dropped: %v", err)
+			t.Fatalf("count the dropped packets: %v", err)
 		}
 		if packets > 0 {
 			return
@@ -134,14 +136,14 @@ func (f *Firewall) Dropped(t testing.TB) {
 	}
 }
 
-// Open lets everything pass again.
+// Remove deletes the firewall's rules, so that all traffic passes again.
 func (f *Firewall) Open(t testing.TB) {
 	t.Helper()
 	if err := f.do(func(c *nftables.Conn) error {
 		c.DelTable(f.table)
 		return c.Flush()
 	}); err != nil {
-		t.Fatalf("open: %v", err)
+		t.Fatalf("remove the firewall: %v", err)
 	}
 }
 

@@ -18,24 +18,25 @@ import (
 	"headgate/test/kit/labhost"
 )
 
-// Host is an edge host. Its fields may be changed before its VIP process starts (again).
+// Host is a simulated gateway machine in its own network namespace. It runs nginx and the VIP process (`headgate vip run`), which
+// manages the virtual IP addresses. Changes to the exported fields take effect at the next start of the VIP process.
 type Host struct {
 	*labhost.Host
-	Number     int      // the last part of its addresses
-	GossipName string   // Name, unless two are to have the same
-	Key        string   // file with the secret of gossip
-	Settings   []string // more keys of vip, as "priority: 150"
-	// Upgradable starts nginx from a process that ends at once: it starts no successor while its parent lives. Such a proxy is killed
-	// when the test ends, and not before.
+	Number     int      // the last part of the host's IP addresses
+	GossipName string   // defaults to Name; a test may give two hosts the same name
+	Key        string   // path of the gossip key file
+	Settings   []string // extra keys for the section vip, such as "priority: 150"
+	// Upgradable starts nginx from a shell that exits immediately, because nginx refuses a binary upgrade while its parent process is
+	// alive. An nginx that is started in this way is killed only when the test ends.
 	Upgradable bool
-	// StopDaemon is set by Daemon.
+	// StopDaemon stops the simulated daemon. It is set by the method Daemon.
 	StopDaemon func()
 
 	lab     *Lab
 	dir     string
 	control *luapush.Client
 	proxy   *labhost.Process
-	master  int // of nginx, with Upgradable
+	master  int // nginx's master process; set only if Upgradable is true
 	vip     *labhost.Process
 	starts  int
 	daemon  *forwarding.Client
@@ -46,7 +47,7 @@ func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, Key: l.key, lab: l, dir: filepath.Join(l.dir, name)}
 	h.LogDir = h.dir
 	l.join(t, h.Namespace, number)
-	if err := os.MkdirAll(h.dir, 0o755); err != nil { //nolint:gosec // nginx's workers are of another user
+	if err := os.MkdirAll(h.dir, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user
 		t.Fatal(err)
 	}
 	if l.config.Proxy != nil {
@@ -69,20 +70,20 @@ func (h *Host) SpawnVIP(t testing.TB) {
 
 func (h *Host) file() string { return filepath.Join(h.dir, "vip.yaml") }
 
-// StartVIP starts the VIP process and waits until it answers.
+// StartVIP starts the VIP process and waits until it responds.
 func (h *Host) StartVIP(t testing.TB) {
 	t.Helper()
 	h.SpawnVIP(t)
 	h.AwaitVIP(t)
 }
 
-// AwaitVIP waits until the VIP process answers and lists its VIPs.
+// AwaitVIP waits until the VIP process responds to a status request and lists its VIPs.
 func (h *Host) AwaitVIP(t testing.TB) {
 	t.Helper()
 	for deadline := time.Now().Add(WaitTimeout); ; rest() {
 		s, err := h.ask()
 		if err == nil && len(s.VIPs) == 0 && len(h.lab.config.VIPs) > 0 {
-			err = errors.New("its speaker has not begun")
+			err = errors.New("its status lists no VIPs yet")
 		}
 		if err == nil {
 			return
@@ -93,10 +94,10 @@ func (h *Host) AwaitVIP(t testing.TB) {
 	}
 }
 
-// Running reports whether the VIP process lives.
+// Running reports whether the VIP process is running.
 func (h *Host) Running() bool { return h.vip != nil && h.vip.Running() }
 
-// StopVIP ends the VIP process as systemd does and waits for its end; cleanup follows, as in ExecStopPost.
+// StopVIP stops the VIP process as systemd does: it sends SIGTERM, waits for the exit, and runs Cleanup.
 func (h *Host) StopVIP(t testing.TB) {
 	t.Helper()
 	h.vip.Signal(t, syscall.SIGTERM)
@@ -107,14 +108,14 @@ func (h *Host) StopVIP(t testing.TB) {
 	h.Cleanup(t)
 }
 
-// KillVIP kills the VIP process with -9. No cleanup follows: the addresses stay as they would without systemd.
+// KillVIP kills the VIP process with SIGKILL. It does not run Cleanup, so the VIPs stay on the interface, as they would without systemd.
 func (h *Host) KillVIP(t testing.TB) {
 	t.Helper()
 	h.vip.Signal(t, syscall.SIGKILL)
 	h.vip.Wait(t)
 }
 
-// KillBoth kills the VIP process and nginx in one moment.
+// KillBoth kills the VIP process and nginx at the same time.
 func (h *Host) KillBoth(t testing.TB) {
 	t.Helper()
 	h.vip.Signal(t, syscall.SIGKILL)
@@ -123,19 +124,19 @@ func (h *Host) KillBoth(t testing.TB) {
 	h.proxy.Wait(t)
 }
 
-// FreezeVIP stops the VIP process where it stands, and waits until it has stopped.
+// FreezeVIP suspends the VIP process, and waits until it is suspended.
 func (h *Host) FreezeVIP(t testing.TB) { t.Helper(); h.vip.Freeze(t) }
 
-// ThawVIP lets it go on.
+// ThawVIP resumes the VIP process after FreezeVIP.
 func (h *Host) ThawVIP(t testing.TB) { t.Helper(); h.vip.Signal(t, syscall.SIGCONT) }
 
-// PID is that of the VIP process.
+// PID returns the process ID of the VIP process.
 func (h *Host) PID() int { return h.vip.PID() }
 
-// ProxyPID is that of nginx's master, which leads a process group.
+// ProxyPID returns the process ID of nginx's master, which is also the ID of its process group.
 func (h *Host) ProxyPID() int { return h.proxy.PID() }
 
-// Cleanup does what ExecStopPost does.
+// Cleanup runs `headgate vip cleanup`, as the systemd unit does in ExecStopPost.
 func (h *Host) Cleanup(t testing.TB) {
 	t.Helper()
 	if out, err := h.Command(t, "vip", "cleanup"); err != nil {
@@ -143,12 +144,12 @@ func (h *Host) Cleanup(t testing.TB) {
 	}
 }
 
-// Command runs the binary on the host, with its configuration.
+// Command runs headgate in the host's namespace with the host's configuration, and returns the combined output.
 func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), WaitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, h.lab.config.Binary, append(arguments, "--config", h.file())...) //nolint:gosec // the product
+	cmd := exec.CommandContext(ctx, h.lab.config.Binary, append(arguments, "--config", h.file())...) //nolint:gosec // the binary under test
 	var out []byte
 	err := h.Namespace.Do(func() (err error) {
 		out, err = cmd.CombinedOutput()
@@ -163,16 +164,16 @@ func (h *Host) paths() vipclient.Paths {
 	return vipclient.PathsOf(c)
 }
 
-// ask is for callers that try again.
+// pollStatus fetches the status of the VIP process with a short timeout. It is meant for callers that retry.
 func (h *Host) ask() (vipclient.Status, error) { return h.askWithin(time.Second) }
 
 func (h *Host) askWithin(limit time.Duration) (vipclient.Status, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit) // also at the end of a test
+	ctx, cancel := context.WithTimeout(context.Background(), limit) // must also work after the test's context is canceled
 	defer cancel()
 	return vipclient.Ask(ctx, h.paths())
 }
 
-// Status asks the VIP process.
+// Status returns the status of the VIP process, or fails the test.
 func (h *Host) Status(t testing.TB) vipclient.Status {
 	t.Helper()
 	s, err := h.askWithin(WaitTimeout)
@@ -182,7 +183,8 @@ func (h *Host) Status(t testing.TB) vipclient.Status {
 	return s
 }
 
-// Owner is the host that this one takes for the owner of its first VIP; "" also while it does not answer.
+// Owner returns the name of the host that owns the first VIP, as this host sees it. It returns "" if there is no owner or if the VIP
+// process does not respond.
 func (h *Host) Owner() string {
 	s, err := h.ask()
 	if err != nil || len(s.VIPs) == 0 {
@@ -191,7 +193,7 @@ func (h *Host) Owner() string {
 	return string(s.VIPs[0].Owner)
 }
 
-// Order tells the VIP process to do something: "move", "release", "drain", "undrain".
+// Order sends a command to the VIP process. name is "move", "release", "drain" or "undrain".
 func (h *Host) Order(t testing.TB, name string, o vipclient.Order) {
 	t.Helper()
 	if _, err := vipclient.Command(t.Context(), h.paths(), name, o); err != nil {
@@ -199,20 +201,20 @@ func (h *Host) Order(t testing.TB, name string, o vipclient.Order) {
 	}
 }
 
-// move asks for a VIP to come to this host.
+// moveVIPHere requests that a VIP moves to this host.
 func (h *Host) move(ctx context.Context, vip string) error {
 	_, err := vipclient.Command(ctx, h.paths(), "move", vipclient.Order{VIP: vip, Host: h.GossipName})
 	return err
 }
 
-// Socket is the path at which the VIP process answers.
+// Socket returns the path of the VIP process's control socket.
 func (h *Host) Socket() string { return h.paths().Socket }
 
 // Dir is the folder of the host's files.
 func (h *Host) Dir() string { return h.dir }
 
-// Log is what the VIP process has said so far, over all its runs.
+// Log returns the log of the VIP process, including its earlier runs.
 func (h *Host) Log() string { return h.LogOf("vip") }
 
-// Tail is the end of Log.
+// Tail returns the last lines of Log.
 func (h *Host) Tail() string { return labhost.Tail(h.Log()) }

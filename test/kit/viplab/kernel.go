@@ -17,23 +17,23 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Kernel is notified of each address that comes to a host and goes, and keeps who had what when. The news of all hosts come through
-// one socket, in the order in which they happened: however short a moment is, and however busy the machine, none is missed
-// or swapped with another.
+// AddressWatcher records when IP addresses are added to and removed from the lab's hosts. Tests use it to check that a virtual IP
+// address (VIP) was never on two hosts, or on none. The kernel's notifications for all hosts arrive on one netlink socket in the order
+// of the changes, so no change is missed or reordered, even on a busy machine.
 type Kernel struct {
-	watcher *netns.Namespace
+	watcher *netns.Namespace // the watcher's own namespace, which holds the socket
 	fd      int
-	hosts   map[int32]string // by the id of their namespace
+	hosts   map[int32]string // host names by namespace ID
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	events  []Event
 	failure error
-	holds   map[netip.Addr]map[string]bool
-	marks   map[netip.Addr]time.Time // when they were read
+	holds   map[netip.Addr]map[string]bool // by address and host name: whether the host has the address now
+	marks   map[netip.Addr]time.Time       // when the notification for each marker address was read; see Mark
 	marked  uint32
 }
 
-// Event is an address that came to a host's interface, or went.
+// Event records that an address was added to a host's interface or removed from it.
 type Event struct {
 	At   time.Time
 	Host string
@@ -41,7 +41,7 @@ type Event struct {
 	On   bool
 }
 
-// Watch begins to listen to all hosts of a lab; it ends with the test.
+// Watch starts recording the address changes on all hosts of the lab. The recording stops when the test ends.
 func (l *Lab) Watch(t testing.TB) *Kernel {
 	t.Helper()
 	k := &Kernel{watcher: netns.New(t), hosts: map[int32]string{}, holds: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{}}
@@ -69,7 +69,8 @@ func (l *Lab) Watch(t testing.TB) *Kernel {
 	return k
 }
 
-// name gives the namespace of a host an id in that of the watcher: without one its news do not come there.
+// registerHost assigns an ID to a host's namespace within the watcher's namespace. The kernel delivers notifications only from
+// namespaces that have such an ID.
 func (k *Kernel) name(h *Host, id int) error {
 	var handle *os.File
 	if err := h.Namespace.Do(func() (err error) {
@@ -84,9 +85,9 @@ func (k *Kernel) name(h *Host, id int) error {
 }
 
 const (
-	// socketBytes holds the news of a thousand addresses that come at once, from several hosts.
+	// socketBytes is the size of the receive buffer. It is enough for a burst of a thousand address changes from several hosts.
 	socketBytes = 16 << 20
-	// readerLook is how often the reader looks whether it is to stop.
+	// readTimeout limits each read from the socket, so that the reader notices when it must stop.
 	readerLook = 50 * time.Millisecond
 )
 
@@ -136,7 +137,7 @@ func (k *Kernel) read(stop <-chan struct{}) {
 	}
 }
 
-// sender is the id of the namespace that news are from, 0 for the watcher's own.
+// senderNamespaceID returns the ID of the namespace that a notification comes from, or 0 for the watcher's own namespace.
 func sender(control []byte) int32 {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil {
@@ -144,16 +145,17 @@ func sender(control []byte) int32 {
 	}
 	for _, m := range messages {
 		if m.Header.Level == unix.SOL_NETLINK && m.Header.Type == unix.NETLINK_LISTEN_ALL_NSID && len(m.Data) >= 4 {
-			return int32(binary.NativeEndian.Uint32(m.Data)) //nolint:gosec // it is signed there
+			return int32(binary.NativeEndian.Uint32(m.Data)) //nolint:gosec // the kernel's value is signed
 		}
 	}
 	return 0
 }
 
-// loopback is the index of lo in every namespace: a VIP there serves the connections of before a move and is announced
-// to nobody.
+// loopback is the interface index of lo in every namespace. Addresses on lo are ignored: after a VIP has moved, its old host keeps it
+// there only to serve the existing connections, and does not announce it.
 const loopback = 1
 
+// handleNotification records one netlink message. An empty host means the watcher's own namespace, where Mark adds its marker addresses.
 func (k *Kernel) hear(host string, m syscall.NetlinkMessage) {
 	if m.Header.Type != unix.RTM_NEWADDR && m.Header.Type != unix.RTM_DELADDR || len(m.Data) < unix.SizeofIfAddrmsg {
 		return
@@ -182,7 +184,8 @@ func (k *Kernel) hear(host string, m syscall.NetlinkMessage) {
 	}
 }
 
-// Mark gives a moment that is after all that has happened so far: the news of before are read.
+// Mark waits until all pending notifications have been read, and returns a time that is later than all their events. To do so, it adds
+// a marker address in the watcher's own namespace, and waits for the notification about that address.
 func (k *Kernel) Mark(t testing.TB) time.Time {
 	t.Helper()
 	k.mu.Lock()
@@ -198,13 +201,13 @@ func (k *Kernel) Mark(t testing.TB) time.Time {
 		delete(k.marks, ip)
 		k.mu.Unlock()
 		if failure != nil {
-			t.Fatalf("the kernel's news are not complete: %v", failure)
+			t.Fatalf("some address notifications were lost: %v", failure)
 		}
 		if !at.IsZero() {
 			return at
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("the kernel's news do not come")
+			t.Fatal("the notification for the marker address did not arrive")
 		}
 	}
 }
@@ -215,7 +218,7 @@ func (k *Kernel) fail(err error) {
 	k.failure = err
 }
 
-// note leaves out what is not news: a refresh of an address.
+// recordEvent stores an event unless it changes nothing, as when a host refreshes an address that it already has.
 func (k *Kernel) note(e Event) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -229,7 +232,7 @@ func (k *Kernel) note(e Event) {
 	k.events = append(k.events, e)
 }
 
-// Events gives what happened to an address from a moment on.
+// Events returns the events of an address since the given time.
 func (k *Kernel) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
 	t.Helper()
 	k.Mark(t)
@@ -244,7 +247,7 @@ func (k *Kernel) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
 	return list
 }
 
-// Holders are the hosts that have the address now.
+// Holders returns the names of the hosts that have the address now.
 func (k *Kernel) Holders(ip netip.Addr) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -257,14 +260,14 @@ func (k *Kernel) Holders(ip netip.Addr) []string {
 	return list
 }
 
-// Shares says how often an address was with nobody, and with more than one host, from a moment on, and the longest such time.
+// OwnershipStats counts the gaps, during which no host had an address, and the overlaps, during which several hosts had it.
 type Shares struct {
 	Gaps, Overlaps  int
 	Nobody, Several time.Duration
-	Changes         int // an address that came to a host
+	Changes         int // how often the address was added to a host
 }
 
-// Shares looks at one address from a moment until now.
+// Ownership returns the gaps and overlaps of an address from the given time until now.
 func (k *Kernel) Shares(t testing.TB, ip netip.Addr, since time.Time) Shares {
 	t.Helper()
 	end := k.Mark(t)
@@ -309,4 +312,5 @@ func (k *Kernel) Shares(t testing.TB, ip netip.Addr, since time.Time) Shares {
 	return s
 }
 
+// ownershipState maps a number of holders to 0 (a gap), 1 (a single owner) or 2 (an overlap).
 func class(holders int) int { return min(holders, 2) }

@@ -1,6 +1,9 @@
-// Package viplab is a small edge to break: hosts in network namespaces on one Ethernet, each with a real nginx and the VIP
-// process of the real binary, and a client that asks for the VIPs without a pause. It judges nothing: the tests of
-// test/system/vip and the benchmark bench/vip do. It needs root and touches no network but those it made.
+// Package viplab builds a small network for failover tests of virtual IP addresses (VIPs). Each host is a network namespace with a
+// real nginx and headgate's real VIP process. The hosts share an Ethernet segment, and a client sends requests to the VIPs
+// continuously.
+//
+// The package only injects faults and takes measurements. The tests in test/system/vip and the benchmark bench/vip evaluate them. It
+// needs root, and touches only the networks that it has created.
 package viplab
 
 import (
@@ -20,56 +23,56 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Interface is the one interface of each host and of the client.
+// Interface is the name of the only network interface of each host and of the client.
 const Interface = "eth0"
 
-// Config says what the lab is made of.
+// Config describes the hosts and the network of a lab.
 type Config struct {
-	Binary string   // headgate
-	Proxy  *Proxy   // what the hosts serve; it may be shared by labs
-	Hosts  []string // names of the hosts, ≤ 16
+	Binary string   // path of the headgate executable
+	Proxy  *Proxy   // the nginx files that each host copies; several labs may share them
+	Hosts  []string // names of the hosts, at most 16
 	VIPs   []VIP
-	// Pool configures an address pool, so that the hosts take service addresses.
+	// Pool configures an address pool, so that the hosts accept addresses for LoadBalancer Services.
 	Pool bool
-	// Switch joins all by TAP interfaces, which can lose and delay, instead of a bridge.
+	// Switch connects the machines through TAP interfaces, which can drop and delay frames, instead of through a bridge.
 	Switch bool
 	// NoIPv4 leaves out the IPv4 addresses, NoIPv6 the IPv6 ones.
 	NoIPv4, NoIPv6 bool
-	// Router puts a router between the client and the hosts, and makes it their BGP peer. Start starts it.
+	// Router selects a routing daemon that runs between the client and the hosts as their BGP peer. Lab.Start starts the daemon.
 	Router Software
 	// Subnets gives each host a link and a subnet of its own to the router, instead of one Ethernet.
 	Subnets bool
 	// Advertisements is the value of bgp.advertisements; without it all hosts announce everything.
 	Advertisements string
-	// PeerSettings are more keys of the router's entry in bgp.peers. With "bfd: true" the router runs BFD, too.
+	// PeerSettings holds extra keys for the router's entry in bgp.peers. With "bfd: true", the router runs BFD too.
 	PeerSettings string
 }
 
-// VIP is addresses that move together; without Addresses it is both of IPv4 and IPv6.
+// VIP is a named group of virtual IP addresses that move between hosts together.
 type VIP struct {
 	Name      string
 	Addresses []string
-	Settings  string // more keys, as "nopreempt: true, preemptDelay: 0s"
+	Settings  string // extra YAML keys, such as "nopreempt: true, preemptDelay: 0s"
 }
 
-// The addresses of the only VIP where a test says nothing else.
+// webAddresses returns the IPv4 and the IPv6 address of the default VIP, "web".
 func web() []string { return []string{"192.0.2.100", "2001:db8::100"} }
 
-// Web is the VIP of IPv4 and IPv6 that most tests share between their hosts.
+// Web returns a value for Config.VIPs with the dual-stack VIP "web", which most tests use.
 func Web(settings string) []VIP { return []VIP{{Name: "web", Addresses: web(), Settings: settings}} }
 
-// Web4 and Web6 are its addresses.
+// Web4 returns the IPv4 address of the VIP "web".
 func Web4() netip.Addr { return netip.MustParseAddr(web()[0]) }
 
-// Web6 is the address of IPv6.
+// Web6 returns the IPv6 address of the VIP "web".
 func Web6() netip.Addr { return netip.MustParseAddr(web()[1]) }
 
-// Lab is the edge.
+// Lab is a test network with its hosts and its client.
 type Lab struct {
 	Hosts  []*Host
 	Client *netns.Namespace
 	LAN    *netns.LAN    // nil with Config.Switch
-	Switch *netns.Switch // nil without
+	Switch *netns.Switch // nil without Config.Switch
 	Router *Router       // nil without Config.Router
 
 	config Config
@@ -77,7 +80,7 @@ type Lab struct {
 	key    string
 }
 
-// New makes the namespaces and starts nothing. All is gone when the test ends.
+// New creates the network namespaces, but starts no process. Everything is removed when the test ends.
 func New(t testing.TB, c Config) *Lab {
 	t.Helper()
 	netns.Require(t)
@@ -101,11 +104,11 @@ func New(t testing.TB, c Config) *Lab {
 	return l
 }
 
-// folder makes one that nginx's workers, which are of another user, can reach, with a short path: those of sockets are
-// limited. It is removed when the test ends.
+// shortTempDir creates a temporary directory that is removed when the test ends. Unlike t.TempDir, its path is short enough for Unix
+// sockets, and nginx's workers, which run as another user, can enter it.
 func folder(t testing.TB) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "lab-") //nolint:usetesting // its paths are too long
+	dir, err := os.MkdirTemp("", "lab-") //nolint:usetesting // the paths of t.TempDir are too long
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,12 +122,13 @@ func folder(t testing.TB) string {
 // clientNumber is the last part of the client's addresses.
 const clientNumber = 200
 
-// Address4 and Address6 are those of host number n, from 1 on.
+// Address4 returns the IPv4 address of host number n. Hosts are numbered from 1.
 func Address4(n int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}) }
 
-// Address6 is the one of IPv6.
+// Address6 returns the IPv6 address of host number n.
 func Address6(n int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", n)) }
 
+// connect attaches a namespace to the lab's network, and gives it the addresses for the given host number.
 func (l *Lab) join(t testing.TB, n *netns.Namespace, number int) {
 	t.Helper()
 	if l.Router != nil {
@@ -156,7 +160,7 @@ func (l *Lab) Join(t testing.TB, number int) *netns.Namespace {
 	return n
 }
 
-// WriteKey writes a new secret of gossip into a file.
+// WriteKey writes a new random gossip key to a file.
 func (l *Lab) WriteKey(t testing.TB, path string) {
 	t.Helper()
 	var secret [32]byte
@@ -166,7 +170,7 @@ func (l *Lab) WriteKey(t testing.TB, path string) {
 	}
 }
 
-// address is where gossip listens.
+// address returns the IP address on which the host with the given number listens for gossip.
 func (l *Lab) address(number int) netip.Addr {
 	if l.config.Subnets {
 		return SubnetOf(number).Host4
@@ -183,7 +187,7 @@ const (
 	heartbeatPort = 7947
 )
 
-// text is the configuration of a host.
+// configYAML returns the configuration file of the host's VIP process.
 func (h *Host) text() []byte {
 	var peers []string
 	for _, o := range h.lab.Hosts {
@@ -226,14 +230,15 @@ func quoted(list []string) string {
 	return b.String()
 }
 
-// Start starts everything on every host, at once, and waits until the first VIP has one owner that all agree on.
+// Start starts the router, if there is one, and nginx and the VIP process on every host. It then waits until the hosts agree on the
+// owners of the VIPs.
 func (l *Lab) Start(t testing.TB) {
 	t.Helper()
 	if l.Router != nil && !l.Router.Running() {
 		l.Router.Start(t)
-		// A real router has a CPU of its own, and a host that stops gives it only 300 ms.
+		// Give the router the highest CPU priority. A real router has its own CPU, and a stopping host waits only 300 ms for it to react.
 		for _, p := range l.Router.processes {
-			_ = syscall.Setpriority(syscall.PRIO_PGRP, p.PID(), -20) // it needs CAP_SYS_NICE
+			_ = syscall.Setpriority(syscall.PRIO_PGRP, p.PID(), -20) // best effort: needs CAP_SYS_NICE
 		}
 	}
 	for _, h := range l.Hosts {
@@ -245,11 +250,11 @@ func (l *Lab) Start(t testing.TB) {
 	l.Settled(t)
 }
 
-// WaitTimeout is how long a test waits for what takes a moment on an idle machine.
+// WaitTimeout limits every wait in the lab. It is generous, so that tests also pass on a busy machine.
 const WaitTimeout = time.Minute
 
-// Settled waits until all hosts whose VIP process runs hear each other, are ready, and name the same owner for each VIP;
-// it gives the owner of the first one.
+// AwaitSettled waits until all hosts with a running VIP process see each other, are ready, and agree on the owner of each VIP. It
+// returns the owner of the first VIP.
 func (l *Lab) Settled(t testing.TB) *Host {
 	t.Helper()
 	var owner *Host
@@ -269,13 +274,14 @@ func (l *Lab) Settled(t testing.TB) *Host {
 	}
 }
 
-// look is how often the processes are asked.
+// pollInterval is the pause between two checks of a condition that a test waits for.
 const look = 10 * time.Millisecond
 
 func rest() {
-	time.Sleep(look) // processes and kernels are asked; neither gives a sign when the answer changes
+	time.Sleep(look) // the observed processes and the kernel do not signal changes
 }
 
+// checkSettled returns the owner of the first VIP, or the reason why the hosts have not settled yet.
 func (l *Lab) settled() (*Host, string) {
 	owner := map[string][]string{}
 	running := 0
@@ -292,7 +298,7 @@ func (l *Lab) settled() (*Host, string) {
 		if err != nil {
 			return nil, err.Error()
 		}
-		alive := 1
+		alive := 1 // the host itself
 		for _, p := range s.Members {
 			if p.Alive {
 				alive++
@@ -317,7 +323,7 @@ func (l *Lab) settled() (*Host, string) {
 	return nil, "nobody owns the first VIP"
 }
 
-// Other is a host that is not the given one.
+// Other returns the first host that is not h.
 func (l *Lab) Other(h *Host) *Host {
 	for _, o := range l.Hosts {
 		if o != h {

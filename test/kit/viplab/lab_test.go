@@ -7,6 +7,11 @@ import (
 
 func at(ms int) time.Time { return time.Unix(0, 0).Add(time.Duration(ms) * time.Millisecond) }
 
+// Assess summarizes a client's requests during a failover. Each attempt is {start, end, error}, where "" means success. noAnswer and
+// noConnection are timeouts, and any other error counts as Refused.
+//
+// The outage runs from the start of the first failed attempt to the first success after the last failure. First is the error of that
+// first attempt, and Lasting means that the service never recovered.
 func TestAssess(t *testing.T) {
 	for _, c := range []struct {
 		name     string

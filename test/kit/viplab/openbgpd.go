@@ -11,6 +11,8 @@ import (
 
 const openBGPDSocket = "openbgpd.sock"
 
+// openBGPDConfig is the configuration template for OpenBGPD, one of the routing daemons against which headgate's BGP announcements are
+// tested. The template's data is a Router.
 const openBGPDConfig = `AS {{.ASN}}
 router-id 203.0.113.254
 {{range .Neighbors}}neighbor {{.Address}} {
@@ -23,7 +25,7 @@ router-id 203.0.113.254
 {{end}}allow from any
 `
 
-// runOpenBGPD gives the daemon a /run of its own, with the empty folder that it changes its root to.
+// runOpenBGPD starts OpenBGPD in a mount namespace with a private /run. The daemon needs the empty directory /run/openbgpd for its chroot.
 func (r *Router) runOpenBGPD(t testing.TB) {
 	t.Helper()
 	config := r.configure(t, "openbgpd", fmt.Sprintf("socket %q\n%s", r.path(openBGPDSocket), openBGPDConfig))
@@ -31,6 +33,7 @@ func (r *Router) runOpenBGPD(t testing.TB) {
 		"/usr/sbin/bgpd", "-d", "-v", "-f", config)
 }
 
+// openBGPDRoutes returns the sorted next hops of each prefix in OpenBGPD's routing table (RIB).
 func (r *Router) routesOfOpenBGPD(t testing.TB) map[netip.Prefix][]netip.Addr {
 	t.Helper()
 	var table struct {

@@ -19,17 +19,17 @@ import (
 	"headgate/test/kit/labhost"
 )
 
-// Proxy is what a daemon made of no routes at all: nginx.conf, Lua and state log. Its listeners answer 404 to
-// everybody. Each host gets a copy, so that no host needs a daemon.
+// Proxy holds the nginx files that the headgate daemon generates when it has no routes: nginx.conf, the Lua code and the state log.
+// With these files, nginx responds to every request with 404. Each test host gets a copy, so that it can run nginx without a daemon.
 type Proxy struct {
-	dir    string // with run/ and state/
-	binary string // nginx
+	dir    string // contains run/ and state/
+	binary string // path of the nginx executable
 }
 
-// listeners are those of each host.
+// listeners is the listener configuration of every host.
 const listeners = `listeners: {http: ["0.0.0.0:80", "[::]:80"], https: []}`
 
-// Assemble runs the daemon once, until the proxy has applied a complete revision.
+// GenerateProxy runs the headgate daemon once to generate the files, and stops it when nginx has applied a complete configuration.
 func Assemble(t testing.TB, binary string) *Proxy {
 	t.Helper()
 	dir := folder(t)
@@ -54,7 +54,8 @@ runtimeDir: %q
 	return p
 }
 
-// run runs the daemon in a namespace of its own, where port 80 is free.
+// runDaemonUntilReady runs the daemon in its own network namespace, where port 80 is free. It also records which nginx executable the
+// daemon has started.
 func (p *Proxy) run(t testing.TB, binary, file string) {
 	t.Helper()
 	var log bytes.Buffer
@@ -64,14 +65,15 @@ func (p *Proxy) run(t testing.TB, binary, file string) {
 	if err := daemon.Start(); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error, 1) // the goroutine must end
+	ended := make(chan error, 1) // buffered, so that the goroutine never blocks
 	go func() { ended <- daemon.Wait() }()
 	defer func() {
 		_ = daemon.Process.Signal(syscall.SIGTERM)
 		<-ended
 	}()
 	for deadline := time.Now().Add(WaitTimeout); ; rest() {
-		out, _ := exec.CommandContext(t.Context(), binary, "status", "--config", file, "-o", "json").Output() // degraded for a while
+		// Ignore the exit code, because the status is degraded while the daemon starts.
+		out, _ := exec.CommandContext(t.Context(), binary, "status", "--config", file, "-o", "json").Output()
 		var status struct {
 			Ready    bool
 			Revision struct{ Applied uint64 }
@@ -91,7 +93,7 @@ func (p *Proxy) run(t testing.TB, binary, file string) {
 	}
 }
 
-// copyTo gives a host its proxy; paths in the files become those of the host.
+// copyTo copies the files into a host's directory, and rewrites the paths in nginx.conf to point there.
 func (p *Proxy) copyTo(t testing.TB, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(p.dir, func(path string, entry fs.DirEntry, err error) error {
@@ -116,7 +118,7 @@ func (p *Proxy) copyTo(t testing.TB, dir string) {
 		if !entry.Type().IsRegular() || strings.HasSuffix(path, ".pid") {
 			return nil
 		}
-		text, err := os.ReadFile(path) //nolint:gosec // the lab's own
+		text, err := os.ReadFile(path) //nolint:gosec // a file that the lab has created
 		if err != nil {
 			return err
 		}
@@ -137,15 +139,14 @@ func (h *Host) StartProxy(t testing.TB) {
 	h.AwaitProxy(t)
 }
 
-// SpawnProxy starts nginx as a unit of its own does and returns at once. Its workers get the rights of nginx's
-// user on what they need.
+// SpawnProxy starts nginx without the daemon, as its systemd unit does. It does not wait until a worker serves requests.
 func (h *Host) SpawnProxy(t testing.TB) {
 	t.Helper()
 	sockets, err := filepath.Glob(filepath.Join(h.dir, "run", "proxy", "*.sock"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range sockets { // of a master that was killed
+	for _, s := range sockets { // left behind by a killed nginx
 		if err := os.Remove(s); err != nil {
 			t.Fatal(err)
 		}
@@ -156,11 +157,12 @@ func (h *Host) SpawnProxy(t testing.TB) {
 		h.proxy = h.Run(t, "proxy", start...)
 		return
 	}
+	// nginx refuses a binary upgrade while its parent is alive. So start it from a shell that exits once the control socket exists.
 	file := filepath.Join(h.dir, "master.pid")
 	const script = `cd "$0"; "$@" & echo $! > master.pid; until [ -S run/proxy/control.sock ]; do sleep 0.01; done`
 	h.proxy = h.Run(t, "proxy", append([]string{"/bin/sh", "-c", script, h.dir}, start...)...)
 	h.proxy.Wait(t)
-	text, err := os.ReadFile(file) //nolint:gosec // the lab's own
+	text, err := os.ReadFile(file) //nolint:gosec // a file that the lab has created
 	if err == nil {
 		h.master, err = strconv.Atoi(strings.TrimSpace(string(text)))
 	}
@@ -169,7 +171,7 @@ func (h *Host) SpawnProxy(t testing.TB) {
 	}
 }
 
-// AwaitProxy waits until the proxy's control socket reports on a worker with a complete revision.
+// AwaitProxy waits until nginx's control socket reports a worker and an applied configuration (a revision above 0).
 func (h *Host) AwaitProxy(t testing.TB) {
 	t.Helper()
 	why := error(nil)
@@ -193,11 +195,13 @@ func (h *Host) proxyServes(ctx context.Context) error {
 	return err
 }
 
-// UpgradeProxy has nginx start its successor on the same listeners, and ends the old one once that serves.
+// UpgradeProxy performs nginx's binary upgrade: SIGUSR2 starts a new master on the same sockets, and SIGQUIT stops the old master once
+// the new one serves. The host must be Upgradable.
 func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
 	old, before := h.master, labhost.Children(h.master)
 	h.signalMaster(t, syscall.SIGUSR2)
+	// The new master is the new child of the old master that has children of its own.
 	for deadline := time.Now().Add(WaitTimeout); h.master == old; rest() {
 		for _, pid := range labhost.Children(old) {
 			if !slices.Contains(before, pid) && len(labhost.Children(pid)) > 0 {
@@ -213,7 +217,8 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	h.master = old
 	h.signalMaster(t, syscall.SIGQUIT)
 	h.master = next
-	for deadline := time.Now().Add(WaitTimeout); !labhost.Ended(old); rest() { // until then the new one takes no upgrade
+	// Wait for the old master to exit, because the new master refuses another upgrade until then.
+	for deadline := time.Now().Add(WaitTimeout); !labhost.Ended(old); rest() {
 		if time.Now().After(deadline) {
 			t.Fatalf("the old nginx of %s does not end:\n%s", h.Name, h.proxy.Tail())
 		}
@@ -227,15 +232,15 @@ func (h *Host) signalMaster(t testing.TB, s syscall.Signal) {
 	}
 }
 
-// KillProxy kills nginx, all processes at once.
+// KillProxy kills all nginx processes at once.
 func (h *Host) KillProxy(t testing.TB) {
 	t.Helper()
 	h.proxy.Signal(t, syscall.SIGKILL)
 	h.proxy.Wait(t)
 }
 
-// FreezeProxy stops nginx where it stands: it accepts and answers nobody.
+// FreezeProxy suspends nginx, so that it neither accepts connections nor responds.
 func (h *Host) FreezeProxy(t testing.TB) { t.Helper(); h.proxy.Freeze(t) }
 
-// ThawProxy lets it go on.
+// ThawProxy resumes nginx after FreezeProxy.
 func (h *Host) ThawProxy(t testing.TB) { t.Helper(); h.proxy.Signal(t, syscall.SIGCONT) }

@@ -10,16 +10,17 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// The ASNs of a lab with a router.
+// In a lab with a router, the hosts announce their virtual IP addresses to the router over BGP, and the client reaches them through
+// that router. These are the autonomous system numbers of the two sides.
 const (
 	HostASN   = 64512
 	RouterASN = 64500
 )
 
-// routerNumber is the last part of the router's addresses on the hosts' Ethernet.
+// routerNumber is the last part of the router's IP addresses on the Ethernet segment that it shares with the hosts.
 const routerNumber = 254
 
-// addRouter puts the client behind a router that expects all hosts.
+// addRouter creates the router, connects the client to it, and configures every host as a BGP neighbor.
 func (l *Lab) addRouter(t testing.TB) {
 	t.Helper()
 	r := NewRouter(t, l.config.Router)
@@ -33,7 +34,7 @@ func (l *Lab) addRouter(t testing.TB) {
 	}
 }
 
-// gateways are the router's addresses for a host.
+// gateways returns the router addresses that the host with the given number uses as its default gateways.
 func (l *Lab) gateways(number int) Subnet {
 	if l.config.Subnets {
 		return SubnetOf(number)
@@ -53,7 +54,7 @@ func (l *Lab) routeThroughRouter(t testing.TB, n *netns.Namespace, number int) {
 	l.gateways(number).RouteThrough(t, n)
 }
 
-// bgp is that key of a host's configuration.
+// bgpYAML returns the section bgp of the host's configuration, or "" if the lab has no router.
 func (h *Host) bgp() string {
 	c := h.lab.config
 	if c.Router == "" {
@@ -64,13 +65,14 @@ func (h *Host) bgp() string {
 		HostASN, cmp.Or(s.Router4, s.Router6), RouterASN, c.PeerSettings, cmp.Or(c.Advertisements, "[{from: all}]"))
 }
 
-// Address is the host's own: the one of gossip and of its BGP session.
+// Address returns the host's own IP address, which it uses for gossip and for its BGP session.
 func (h *Host) Address() netip.Addr { return h.lab.address(h.Number) }
 
 // Subnet holds the addresses of a link between the router and one machine.
 type Subnet struct{ Router4, Host4, Router6, Host6 netip.Addr }
 
-// SubnetOf returns 10.0.N.0/24 and 2001:db8:N::/64, where the router is 1 and the machine 2.
+// SubnetOf returns the addresses of the link to machine number N, which uses 10.0.N.0/24 and 2001:db8:N::/64. The router's addresses
+// end in 1, and the machine's addresses end in 2.
 func SubnetOf(number int) Subnet {
 	v4, v6 := netip.AddrFrom4([4]byte{10, 0, byte(number), 1}), netip.MustParseAddr(fmt.Sprintf("2001:db8:%d::1", number))
 	return Subnet{v4, v4.Next(), v6, v6.Next()}
@@ -86,7 +88,8 @@ func (s Subnet) RouteThrough(t testing.TB, n *netns.Namespace) {
 	}
 }
 
-// Connect gives a machine the interface eth0, which leads to the router's interface portN.
+// Connect links a machine to the router with a veth pair, and assigns the addresses of SubnetOf(number). The interface is named eth0
+// on the machine, and port<number> on the router.
 func (r *Router) Connect(t testing.TB, n *netns.Namespace, number int) Subnet {
 	t.Helper()
 	s, port := SubnetOf(number), fmt.Sprint("port", number)

@@ -20,10 +20,10 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Software is a routing daemon from Debian.
+// Software names a routing daemon. The tests use the builds from Debian's packages.
 type Software string
 
-// The daemons.
+// These are the supported routing daemons.
 const (
 	FRR  Software = "frr"
 	BIRD Software = "bird"
@@ -31,7 +31,9 @@ const (
 	OpenBGPD Software = "openbgpd"
 )
 
-// Router forwards by ECMP over what its neighbors announce. It waits for them to connect. Its fields may be changed before it starts (again).
+// Router is a real BGP router in a network namespace, against which tests announce virtual IP addresses. It waits for its neighbors to
+// connect, and spreads traffic over all neighbors that announce a prefix (ECMP). Changes to the exported fields take effect at the
+// next Start.
 type Router struct {
 	Namespace *netns.Namespace
 	ASN       uint32
@@ -42,25 +44,26 @@ type Router struct {
 	processes []*labhost.Process
 }
 
-// Neighbor is a host as the router expects it.
+// Neighbor is the router's configuration for one BGP peer.
 type Neighbor struct {
 	Address  netip.Addr
 	ASN      uint32
 	Password string
-	// Multihop is the address of the router that a distant neighbor connects to.
+	// Multihop is set if the neighbor is several hops away. It is the router address to which that neighbor connects.
 	Multihop netip.Addr
-	// BFD runs at 50 ms. The router's multiplier is high, so that a host does not give up on a router that gets no CPU.
+	// BFD enables failure detection with an interval of 50 ms. The router's multiplier is high, so that a host does not declare the
+	// router dead when a busy test machine starves it of CPU time.
 	BFD bool
-	// Port makes the neighbor an unnumbered one on that interface of the router, instead of Address. Only FRR has it.
+	// Port names a router interface for BGP unnumbered, and then replaces Address. It is supported only with FRR.
 	Port string
-	// Settings are further lines for this neighbor in the daemon's own syntax, such as "maximum-prefix 2". BIRD has none.
+	// Settings holds extra lines for this neighbor in the daemon's own syntax, such as "maximum-prefix 2". They are ignored with BIRD.
 	Settings []string
 }
 
 // Name is how the router's configuration refers to the neighbor.
 func (n Neighbor) Name() string { return cmp.Or(n.Port, n.Address.String()) }
 
-// NewRouter makes a namespace that forwards, and starts nothing.
+// NewRouter creates a router in a new namespace with IP forwarding enabled. It does not start the daemon.
 func NewRouter(t testing.TB, software Software) *Router {
 	t.Helper()
 	n := netns.New(t)
@@ -70,7 +73,7 @@ func NewRouter(t testing.TB, software Software) *Router {
 	return RouterIn(t, software, n)
 }
 
-// RouterIn is a routing daemon in a namespace that exists.
+// NewRouterIn creates a router in an existing namespace. It does not start the daemon.
 func RouterIn(t testing.TB, software Software, n *netns.Namespace) *Router {
 	t.Helper()
 	dir := folder(t)
@@ -96,6 +99,7 @@ protocol bfd { interface "*" { interval 50 ms; multiplier 100; }; multihop { int
 }
 {{end}}`
 
+// bgpdConfig and bfddConfig are the configuration templates of FRR's daemons.
 const bgpdConfig = `router bgp {{.ASN}}
  bgp router-id 203.0.113.254
  no bgp ebgp-requires-policy
@@ -119,6 +123,7 @@ const bfddConfig = `bfd
 
 func (r *Router) path(name string) string { return filepath.Join(r.machine.LogDir, name) }
 
+// writeConfig renders a daemon's configuration template with the Router as data, and returns the path of the written file.
 func (r *Router) configure(t testing.TB, daemon, text string) string {
 	t.Helper()
 	var filled strings.Builder
@@ -140,14 +145,15 @@ func (r *Router) Start(t testing.TB) {
 		r.runOpenBGPD(t)
 		return
 	}
-	r.runFRR(t, "zebra", "", "-s", "16777216", "--v6-rr-semantics") // without it, zebra deletes an IPv6 route before it adds the changed one
+	// Without --v6-rr-semantics, zebra changes an IPv6 route by deleting it first. -s sets the size of its netlink buffer.
+	r.runFRR(t, "zebra", "", "-s", "16777216", "--v6-rr-semantics")
 	if slices.ContainsFunc(r.Neighbors, func(n Neighbor) bool { return n.BFD }) {
 		r.runFRR(t, "bfdd", bfddConfig, "--bfdctl", r.path("bfdd.sock"))
 	}
 	r.runFRR(t, "bgpd", bgpdConfig)
 }
 
-// runFRR hides the folder in which FRR leaves log buffers when it is killed.
+// runFRR starts one of FRR's daemons. The daemon gets a private /var/tmp/frr, because it leaves log buffers there when it is killed.
 func (r *Router) runFRR(t testing.TB, daemon, config string, more ...string) {
 	t.Helper()
 	r.run(t, daemon+".vty", append([]string{
@@ -157,9 +163,10 @@ func (r *Router) runFRR(t testing.TB, daemon, config string, more ...string) {
 	}, more...)...)
 }
 
+// startDaemon runs argv, and waits until the daemon has created its control socket.
 func (r *Router) run(t testing.TB, socket string, argv ...string) {
 	t.Helper()
-	_ = os.Remove(r.path(socket)) // that of an earlier run, if there was one
+	_ = os.Remove(r.path(socket)) // an earlier run may have left its socket behind
 	p := r.machine.Run(t, "router", argv...)
 	r.processes = append(r.processes, p)
 	for deadline := time.Now().Add(WaitTimeout); ; rest() {
@@ -175,7 +182,7 @@ func (r *Router) run(t testing.TB, socket string, argv ...string) {
 // Running reports whether the router has been started and not stopped.
 func (r *Router) Running() bool { return len(r.processes) > 0 }
 
-// Stop ends the daemons in order, which removes their routes.
+// Stop shuts the daemons down gracefully, in reverse order of their start. This removes their routes.
 func (r *Router) Stop(t testing.TB) {
 	t.Helper()
 	for _, p := range slices.Backward(r.processes) {
@@ -202,7 +209,8 @@ func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
 	if r.software == OpenBGPD {
 		argv = []string{"/usr/sbin/bgpctl", "-s", r.path(openBGPDSocket), "show", "rib", "detail", prefix.String()}
 	}
-	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput() //nolint:gosec // an unknown prefix is an error, too
+	// Ignore the exit code, because the command also fails if the prefix is simply unknown.
+	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput() //nolint:gosec // a command of the test
 	return string(out)
 }
 
@@ -226,6 +234,8 @@ func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 			continue
 		}
 		prefix := netip.MustParsePrefix(route.Dst.String())
+		// A route has its next hops either in MultiPath or, if there is only one, in its own fields. Via holds a next hop of another address
+		// family.
 		for _, hop := range append(route.MultiPath, &netlink.NexthopInfo{Gw: route.Gw, Via: route.Via}) {
 			if via, is := hop.Via.(*netlink.Via); is {
 				hop.Gw = via.Addr
@@ -239,7 +249,7 @@ func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 	return routes
 }
 
-// NextHops returns those of the route to one address.
+// NextHops returns the next hops of the host route (/32 or /128) to an address.
 func (r *Router) NextHops(t testing.TB, a netip.Addr) []netip.Addr {
 	t.Helper()
 	return r.Routes(t)[netip.PrefixFrom(a, a.BitLen())]

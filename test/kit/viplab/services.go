@@ -23,7 +23,8 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// Daemon talks to the VIP process as the host's daemon would, until the test or StopDaemon ends that.
+// Daemon returns a client that plays the role of the host's headgate daemon: it tells the VIP process which TCP and UDP services the
+// kernel should forward. The client runs until StopDaemon is called or the test ends.
 func (h *Host) Daemon(t testing.TB) *forwarding.Client {
 	if h.daemon == nil {
 		client := forwarding.NewClient(h.Socket(), slog.New(slog.DiscardHandler))
@@ -36,25 +37,27 @@ func (h *Host) Daemon(t testing.TB) *forwarding.Client {
 	return h.daemon
 }
 
-// Desire asks for the services, and for their addresses unless they are wildcards.
+// DesiredState builds the forwarding configuration for some services. It also requests the address of each service as a virtual IP
+// (VIP), unless that address is a wildcard such as 0.0.0.0.
 func Desire(services ...forward.Service) forward.Desired {
 	d := forward.Desired{Services: map[forward.Key]*forward.Service{}, Addresses: map[netip.Addr]string{}}
 	for _, s := range services {
-		if d.Services[s.Key] = &s; !s.Address.Addr().IsUnspecified() {
+		d.Services[s.Key] = &s
+		if !s.Address.Addr().IsUnspecified() {
 			d.Addresses[s.Address.Addr()] = ""
 		}
 	}
 	return d
 }
 
-// Serve gives all hosts the services.
+// Serve configures all hosts to forward the given services.
 func (l *Lab) Serve(t testing.TB, services ...forward.Service) {
 	for _, h := range l.Hosts {
 		h.Daemon(t).Set(t.Context(), Desire(services...))
 	}
 }
 
-// Gather moves all VIPs to one host, and waits until it copies connections to the others.
+// MoveAllVIPs moves all VIPs to one host, and waits until that host replicates its connection tracking entries to all other hosts.
 func (l *Lab) Gather(t testing.TB, to *Host) {
 	t.Helper()
 	netns.Eventually(t, WaitTimeout, "all VIPs are at "+to.Name, func() bool {
@@ -64,7 +67,7 @@ func (l *Lab) Gather(t testing.TB, to *Host) {
 		for _, v := range s.VIPs {
 			if v.Owner != s.Host {
 				done = false
-				_ = to.move(t.Context(), v.Name) // it is tried again
+				_ = to.move(t.Context(), v.Name) // a failed move is retried in the next round
 			}
 		}
 		for i := 0; done && i < len(s.Services.Copies.Hosts); i++ {
@@ -72,12 +75,13 @@ func (l *Lab) Gather(t testing.TB, to *Host) {
 		}
 		return done
 	})
-	l.Settled(t) // the last move may have begun after the look above
+	l.Settled(t) // the last move may have started after the previous check
 }
 
-// Tracks reports how many of the flows the host's kernel knows.
+// CountTracked returns how many of the flows are in the host's connection tracking table.
 func (h *Host) Tracks(t testing.TB, flows []*Flow) (n int) {
 	t.Helper()
+	// The key is "<is UDP> <client> <service>". An entry without a TCP state belongs to a UDP flow.
 	known := map[string]bool{}
 	err := h.Namespace.Do(func() error {
 		table, err := conntrack.Open(func() {})
@@ -106,16 +110,18 @@ func (h *Host) ForgetFlows(t testing.TB) {
 	}
 }
 
-// Pods answer each line or datagram with their own address and that of its sender.
+// Pods is a set of fake backends in one namespace. A pod responds to each TCP line or UDP datagram with its own address and the source
+// address that it sees.
 type Pods struct {
 	Namespace *netns.Namespace
-	clients   sync.Map // how to write to each
+	clients   sync.Map // maps "<is UDP> <pod> <source>" to a function that writes to that client
 }
 
 // PodPort is where pods listen.
 const PodPort = 8080
 
-// NewPods puts a machine on the Ethernet that has a pod at the addresses with these last parts.
+// NewPods adds a machine to the lab's network, and starts one pod on it for each number. The number is the last part of the pod's IPv4
+// and IPv6 addresses.
 func (l *Lab) NewPods(t testing.TB, numbers ...int) *Pods {
 	p := &Pods{Namespace: l.Join(t, numbers[0])}
 	for i, n := range numbers {
@@ -128,15 +134,16 @@ func (l *Lab) NewPods(t testing.TB, numbers ...int) *Pods {
 	return p
 }
 
-// AddAddresses gives a machine two more addresses.
+// AddAddresses gives a machine the IPv4 and the IPv6 address that end in number.
 func AddAddresses(t testing.TB, n *netns.Namespace, number int) {
 	n.AddAddress(t, Interface, netip.PrefixFrom(Address4(number), 24))
 	n.AddAddress(t, Interface, netip.PrefixFrom(Address6(number), 64))
 }
 
-// Service leads from an address to pods of NewPods.
+// Service returns a service that forwards ip:port to pods. The pods are given by the numbers that were passed to NewPods.
 func Service(transport model.Transport, ip netip.Addr, port uint16, pods ...int) forward.Service {
-	s, address := forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(ip, port), Transport: transport}}, Address6
+	s := forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(ip, port), Transport: transport}}
+	address := Address6
 	if ip.Is4() {
 		address = Address4
 	}
@@ -146,7 +153,7 @@ func Service(transport model.Transport, ip netip.Addr, port uint16, pods ...int)
 	return s
 }
 
-// WithDirectReturn takes the machines of a service's pods for its nodes.
+// WithDirectReturn enables direct server return (DSR) for a service. The address of each pod also serves as the address of its node.
 func WithDirectReturn(s forward.Service) forward.Service {
 	s.Direct = &forward.Direct{On: true, Controls: map[netip.Addr]netip.AddrPort{}}
 	for _, p := range s.Peers {
@@ -184,7 +191,7 @@ func (p *Pods) Listen(t testing.TB, at netip.AddrPort) {
 				return
 			}
 			p.clients.Store(fmt.Sprint(true, at, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
-			_, _ = packets.WriteTo(fmt.Appendln(nil, at, from), from) // the client asks again
+			_, _ = packets.WriteTo(fmt.Appendln(nil, at, from), from) // the client retries if this fails
 		}
 	}()
 }
@@ -196,38 +203,40 @@ func (p *Pods) answer(ctx context.Context, conn net.Conn) {
 	p.clients.Store(key, conn.Write)
 	defer p.clients.Delete(key)
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
-		_, _ = fmt.Fprintln(conn, conn.LocalAddr(), conn.RemoteAddr()) // the next read fails, too
+		_, _ = fmt.Fprintln(conn, conn.LocalAddr(), conn.RemoteAddr()) // after a write error, the next read fails too
 	}
 }
 
-// Push sends a word to all clients, unasked.
+// Push sends a word to all clients without waiting for a request.
 func (p *Pods) Push(word string) {
 	for _, write := range p.clients.Range {
-		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // the client misses it
+		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // a failure shows as a timeout in the client
 	}
 }
 
 // PushTo sends a word to one client.
 func (p *Pods) PushTo(f *Flow, word string) {
 	if write, known := p.clients.Load(fmt.Sprint(f.udp, f.Pod, f.Source)); known {
-		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // the client misses it
+		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // a failure shows as a timeout in the client
 	}
 }
 
 // Flow is a client's connection to a pod.
 type Flow struct {
 	net.Conn
-	// Pod has answered last, and saw the client as Source.
+	// Pod is the pod that sent the last response, and Source is the client address that this pod saw.
 	Pod, Source netip.AddrPort
 	udp         bool
 	lines       *bufio.Reader
 }
 
-// Dial connects and asks once. from may be zero. The caller closes the Flow.
+// Dial connects to a service and performs one round trip. from is the source address, or the zero value for any address. The caller
+// must close the Flow.
 func Dial(ctx context.Context, n *netns.Namespace, from netip.AddrPort, to forward.Key) (*Flow, error) {
 	f, dialer := &Flow{udp: to.Transport == model.UDP}, net.Dialer{Timeout: WaitTimeout, KeepAlive: -1}
 	if from.IsValid() {
-		if dialer.LocalAddr = net.TCPAddrFromAddrPort(from); f.udp {
+		dialer.LocalAddr = net.TCPAddrFromAddrPort(from)
+		if f.udp {
 			dialer.LocalAddr = net.UDPAddrFromAddrPort(from)
 		}
 	}
@@ -245,9 +254,9 @@ func Dial(ctx context.Context, n *netns.Namespace, from netip.AddrPort, to forwa
 	return f, nil
 }
 
-// Ask sets Pod and Source.
+// RoundTrip sends a request, and sets Pod and Source from the response.
 func (f *Flow) Ask(ctx context.Context) error {
-	ask := func() { _, _ = f.Write([]byte("?\n")) } // the read fails, too
+	ask := func() { _, _ = f.Write([]byte("?\n")) } // after a write error, the read fails too
 	ask()
 	return f.Await(ctx, ask, func(line string) bool {
 		pod, source, is := strings.Cut(line, " ")
@@ -258,7 +267,9 @@ func (f *Flow) Ask(ctx context.Context) error {
 	})
 }
 
-// Survives waits for a word that the pods have pushed. Only then it asks, and wants pod and source to be the same as before.
+// CheckSurvived checks that the flow still works in both directions, for example after a failover. Before the client sends anything,
+// it waits for a word that the caller has sent with Push. It then performs a round trip, and returns an error if the pod or the source
+// address has changed.
 func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
 	before := *f
 	err := f.Await(ctx, func() { p.Push(word) }, func(line string) bool { return line == word })
@@ -271,11 +282,12 @@ func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
 	return err
 }
 
-// Await reads until a line is the wanted one, and calls repeat whenever a datagram seems lost.
+// Await reads lines until isWanted accepts one. On a UDP flow, it calls resend after each 200 ms of silence, because a datagram may be
+// lost.
 func (f *Flow) Await(ctx context.Context, repeat func(), is func(string) bool) error {
 	for line, deadline := "", time.Now().Add(WaitTimeout); ; {
-		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // the read fails, too
-		part, err := f.lines.ReadString('\n')                         // a time-out can divide a line
+		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // if this fails, the read fails too
+		part, err := f.lines.ReadString('\n')                         // may return a partial line on a timeout
 		switch line += part; {
 		case err == nil && is(strings.TrimSpace(line)):
 			return nil

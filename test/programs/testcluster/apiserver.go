@@ -18,13 +18,13 @@ import (
 
 const serviceAccountIssuer = "https://kubernetes.default.svc"
 
-// apiServer is the upstream server, configured by its own flags.
+// apiServer is the real kube-apiserver, running inside this process for tests. It is configured with its usual command-line flags.
 type apiServer struct{ run func(context.Context) error }
 
 func (s apiServer) Run(ctx context.Context) error { return s.run(ctx) }
 
 func newAPIServer(ctx context.Context, listener net.Listener, args []string) (apiServer, error) {
-	// The server's own loopback clients would warn about the server's own deprecated objects.
+	// Silence the warnings that the server's internal clients would log when they read deprecated objects.
 	rest.SetDefaultWarningHandler(rest.NoWarnings{})
 	opts := options.NewServerRunOptions()
 	flags := pflag.NewFlagSet("kube-apiserver", pflag.ContinueOnError)
@@ -91,7 +91,7 @@ func build(opts options.CompletedOptions) (apiServer, error) {
 	return apiServer{run: prepared.Run}, nil
 }
 
-// waitReady polls /readyz, which also covers the RBAC bootstrap roles.
+// waitReady polls /readyz until it succeeds. The default RBAC roles then exist too.
 func waitReady(ctx context.Context, client kubernetes.Interface) error {
 	var last error
 	err := wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, startTimeout, true, func(ctx context.Context) (bool, error) {

@@ -22,7 +22,7 @@ import (
 
 const (
 	startTimeout = 2 * time.Minute // a loaded two-core machine has needed 9 s
-	stopTimeout  = 3 * time.Second // open watches would hold a graceful stop for a minute
+	stopTimeout  = 3 * time.Second // open watches would delay a graceful shutdown by a minute
 )
 
 type clusterFlags struct {
@@ -62,6 +62,8 @@ func (f clusterFlags) serviceRanges() string {
 	return "10.96.0.0/16"
 }
 
+// runCluster runs a Kubernetes control plane for tests inside this process: etcd, the API server and some controllers. It returns when
+// ctx is canceled.
 func runCluster(ctx context.Context, args []string) (err error) {
 	flags, err := parseClusterFlags(args)
 	if err != nil {
@@ -99,7 +101,7 @@ func runCluster(ctx context.Context, args []string) (err error) {
 
 type serveConfig struct{ dir, url, kubeconfig, etcd string }
 
-// serve runs API server, controllers and, if wanted, pods until ctx ends. Pods end first, the API server last.
+// serve runs the API server, the controllers and optionally the pods until ctx is canceled. The pods stop first, and the API server last.
 func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys pki, cfg serveConfig) error {
 	apiCtx, stopAPI := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAPI()
@@ -107,7 +109,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 	if err != nil {
 		return err
 	}
-	apiDone := make(chan error, 1) // one result; its reader may have given up waiting
+	apiDone := make(chan error, 1) // buffered, because the reader may have stopped waiting
 	go func() { apiDone <- server.Run(apiCtx) }()
 	defer func() {
 		stopAPI()
@@ -118,7 +120,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 	group.Go(func() error {
 		select {
 		case err := <-apiDone:
-			apiDone <- err
+			apiDone <- err // put the result back for the deferred wait above
 			return fmt.Errorf("API server ended: %w", err)
 		case <-groupCtx.Done():
 			return nil
@@ -131,7 +133,8 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 	return nil
 }
 
-// startLoops adds controllers and pods to group once the API server is ready, and tells the parent when all is usable.
+// startControllersAndPods waits for the API server, and then starts the controllers and pods in group. When the cluster is usable, it
+// prints the READY line that the parent process waits for.
 func startLoops(ctx context.Context, group *errgroup.Group, flags clusterFlags, keys pki, cfg serveConfig) error {
 	client, restConfig, err := adminClient(cfg.kubeconfig)
 	if err != nil {
@@ -155,6 +158,7 @@ func startLoops(ctx context.Context, group *errgroup.Group, flags clusterFlags, 
 	return nil
 }
 
+// runPods implements `testcluster pods`, which runs the pods of an existing cluster as local processes.
 func runPods(ctx context.Context, args []string) error {
 	flags := pflag.NewFlagSet("testcluster pods", pflag.ContinueOnError)
 	kubeconfig := flags.String("kubeconfig", "", "`FILE` with the cluster's admin credentials")
@@ -182,7 +186,8 @@ func podConfig(client kubernetes.Interface, dir string, list images) pods.Config
 	return pods.Config{Client: client, Images: list, LogDir: filepath.Join(dir, "pods")}
 }
 
-// adminClient has no client-side rate limit: the tests measure the cluster, not client-go's default of 5 requests/s.
+// adminClient returns a client without a client-side rate limit. Otherwise the tests would measure client-go's default limit of 5
+// requests per second instead of the cluster.
 func adminClient(kubeconfig string) (kubernetes.Interface, *rest.Config, error) {
 	cfg, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 	if err != nil {
@@ -193,7 +198,7 @@ func adminClient(kubeconfig string) (kubernetes.Interface, *rest.Config, error) 
 	return client, cfg, err
 }
 
-// dataDir returns the folder to work in and what to do with it at the end.
+// dataDir returns the cluster's data directory, and a function for shutdown that removes the directory if it is temporary.
 func dataDir(flags clusterFlags) (dir string, cleanup func(context.Context) error, err error) {
 	if flags.dir == "" {
 		dir, err = os.MkdirTemp("", "testcluster-")
@@ -211,8 +216,8 @@ func dataDir(flags clusterFlags) (dir string, cleanup func(context.Context) erro
 	return dir, cleanup, os.MkdirAll(dir, 0o755)
 }
 
-// listen opens the API server's socket before anything else, so that a free port cannot be lost between choosing and
-// using it, and notes the port for the next start in the same folder.
+// listen opens the API server's socket. It is called early, so that no other process can take a free port between its choice and its
+// use. It saves the port in dir, so that the next start reuses it.
 func listen(dir string, port int) (net.Listener, error) {
 	note := filepath.Join(dir, "port")
 	if port == 0 {
@@ -230,7 +235,7 @@ func listen(dir string, port int) (net.Listener, error) {
 	return l, os.WriteFile(note, []byte(strconv.Itoa(port)+"\n"), 0o644)
 }
 
-// within calls f and waits for it, but no longer than d.
+// runWithTimeout calls f and waits until it returns or the timeout expires. After a timeout, f keeps running in the background.
 func within(d time.Duration, f func()) {
 	done := make(chan struct{})
 	go func() { f(); close(done) }()
