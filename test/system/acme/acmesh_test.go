@@ -19,8 +19,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestAcmeShWithKnot orders through dns_nsupdate. The wildcard's challenge is below a wildcard CNAME that leads into a foreign zone.
-// dns.servers does not know the public zone, so the order depends on acme.dns.resolvers.
+// TestAcmeShWithKnot orders a wildcard certificate with a DNS-01 challenge. The provider dns_nsupdate of acme.sh writes the TXT record
+// to the test's name server, Knot. The setup has two difficulties:
+//   - The name of the TXT record matches a wildcard CNAME, *.home.example.com, that points into another zone.
+//   - No name server listens at the address in dns.servers, so the order succeeds only if headgate uses acme.dns.resolvers.
 func TestAcmeShWithKnot(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nsupdate"))
 	l := newLab(t, 0)
@@ -50,7 +52,8 @@ acme:
 
 var challengeRecord = dns01.Record{Zone: "example.com.", Name: "_acme-challenge.example.com.", Value: "first"}
 
-// newAcmeSh returns the adapter and its log.
+// newAcmeSh returns headgate's adapter for the DNS providers of acme.sh, and a buffer that receives the adapter's log.
+// credentials is the content of the credentials file, with one NAME=value per line.
 func newAcmeSh(t *testing.T, program, provider, credentials string) (*dns01.AcmeSh, *strings.Builder) {
 	t.Helper()
 	settings := config.AcmeSh{Program: program, Provider: provider, CredentialsFile: filepath.Join(t.TempDir(), "dns.env")}
@@ -59,7 +62,8 @@ func newAcmeSh(t *testing.T, program, provider, credentials string) (*dns01.Acme
 	return dns01.NewAcmeSh(settings, slog.New(slog.NewTextHandler(log, nil))), log
 }
 
-// withScripts returns the path of a copy of acme.sh whose folder dnsapi has only these providers.
+// copyAcmeShWithProviders copies acme.sh to a temporary folder and returns the path of the copy.
+// The copy has only the given DNS providers. scripts maps a provider's name to its shell script.
 func withScripts(t *testing.T, scripts map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -71,6 +75,7 @@ func withScripts(t *testing.T, scripts map[string]string) string {
 	return dir + "/acme.sh"
 }
 
+// The token contains shell metacharacters, and must reach the fake PowerDNS API unchanged.
 func TestAcmeShWithAnHTTPProvider(t *testing.T) {
 	t.Parallel()
 	const token = `it's $(not) "code" \ ; #`
@@ -86,7 +91,8 @@ func TestAcmeShWithAnHTTPProvider(t *testing.T) {
 	}
 }
 
-// The script saves, reads and prints its settings with acme.sh's own functions, as real providers do.
+// The fake provider saves, reads and prints its settings with acme.sh's own functions, as real providers do.
+// Its removal function prints the password in three encodings and then fails. The password must appear in no file, log or error.
 func TestAcmeShKeepsCredentialsOutOfFilesAndLogs(t *testing.T) {
 	t.Parallel()
 	program := withScripts(t, map[string]string{"dns_test": `
@@ -117,8 +123,8 @@ dns_test_rm() {
 	}
 }
 
-// TestAcmeShLoadsItsProviders loads each real script through the adapter, and looks for its two functions. It calls none of them, because
-// they would contact the providers.
+// TestAcmeShLoadsItsProviders loads each real provider script through the adapter, and checks that the script defines its _add and _rm
+// functions. The test does not call these functions, because they would contact the providers.
 func TestAcmeShLoadsItsProviders(t *testing.T) {
 	t.Parallel()
 	scripts, err := filepath.Glob(filepath.Join(filepath.Dir(acmesh.Program(t)), "dnsapi", "dns_*.sh"))

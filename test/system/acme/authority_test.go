@@ -19,7 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Paths of pebble.
+// URL paths of the ACME API of Pebble, the certificate authority (CA) that Let's Encrypt publishes for tests.
 const (
 	orderPath     = "/order-plz"
 	challengePath = "/chalZ/"
@@ -27,23 +27,24 @@ const (
 	advicePath    = "/draft-ietf-acme-ari-03/renewalInfo/"
 )
 
-// Keys that only these tests know.
+// Test-only secrets, for signed DNS updates (TSIG) and for ACME's external account binding (EAB).
 const (
 	tsigSecret = "dGhlIGtleSBvZiB0aGUgdGVzdHMgb2YgUkZDIDIxMzY="
 	eabSecret  = "dGhlIGtleSBvZiB0aGUgdGVzdHMgb2YgRUFCIGJpbmRpbmc"
 )
 
-// authority is pebble, behind a handler that counts and may interfere.
+// testCA wraps Pebble in an HTTP handler that counts the issued certificates and lets a test intercept requests.
 type authority struct {
 	*pebble.CA
 	directory string
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	issued int
-	before map[string]func(http.ResponseWriter) (answered bool) // by the beginning of a path
+	before map[string]func(http.ResponseWriter) (answered bool) // the key is a prefix of the URL path
 }
 
-// startAuthority takes a lifetime as pebble.New does.
+// startCA starts the CA on the lab's network, and writes the root certificate of its HTTPS API to ca.pem.
+// If lifetime is not 0, the CA requires external account binding and offers the certificate profile "short" with that lifetime.
 func startAuthority(l *lab, lifetime time.Duration) *authority {
 	a := &authority{CA: pebble.New(l.Address(ours).String()+":53", lifetime), before: map[string]func(http.ResponseWriter) bool{}}
 	product.Must(l.t, cmp.Or(a.Store.AddExternalAccountKeyByID("kid-1", eabSecret), a.Store.AddBlockedDomain("refused.example.com")))
@@ -55,6 +56,7 @@ func startAuthority(l *lab, lifetime time.Duration) *authority {
 	return a
 }
 
+// serve offers the request to a matching interceptor. If the interceptor does not handle it, Pebble does.
 func (a *authority) serve(inner http.Handler, w http.ResponseWriter, r *http.Request) {
 	a.mu.Lock()
 	var interfere func(http.ResponseWriter) bool
@@ -79,7 +81,8 @@ func (a *authority) serve(inner http.Handler, w http.ResponseWriter, r *http.Req
 	_, _ = w.Write(answer.Body.Bytes())
 }
 
-// on has f called before pebble for the paths that begin so, until the result is called.
+// intercept calls interceptor for every request whose path starts with pathPrefix, until undo is called.
+// If interceptor returns true, Pebble does not see the request.
 func (a *authority) on(path string, f func(http.ResponseWriter) (answered bool)) (undo func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -104,8 +107,8 @@ func (l *lab) hasIssued(want int) {
 	}
 }
 
-// holdCheck keeps the CA from hearing that the next challenge is ready. reached is closed when a host tells it. release lets that
-// request go on, or drops it.
+// pauseNextChallenge blocks the next request in which a host asks the CA to validate a challenge.
+// The channel reached is closed when that request arrives. release(false) passes the request on to Pebble, and release(true) drops it.
 func (a *authority) holdCheck() (reached chan struct{}, release func(drop bool)) {
 	reached, released := make(chan struct{}), make(chan bool, 1)
 	var first atomic.Bool
@@ -122,7 +125,11 @@ func (a *authority) holdCheck() (reached chan struct{}, release func(drop bool))
 	}
 }
 
-// startKnot serves example.com, where nearly all names lead to the VIP, and one delegates its challenges. It takes signed updates.
+// startKnot starts the name server Knot for the zone example.com. The server accepts dynamic updates that are signed with tsigSecret.
+// Names resolve to the gateway's virtual IP address (VIP), with these special cases:
+//   - away.example.com resolves to an address without a gateway, so that the CA cannot validate it over HTTP or TLS.
+//   - wiki.internal.example.com delegates its DNS-01 challenges to another name, with a CNAME.
+//   - *.home.example.com is a CNAME into another zone.
 func (l *lab) startKnot() {
 	dir, server := l.t.TempDir(), l.Address(ours)
 	const head = "$TTL 1\n@ SOA ns.example.com. ops 1 60 60 60 1\n@ NS ns.example.com.\n"
@@ -169,6 +176,7 @@ zone:
 	})
 }
 
+// lookUp queries Knot. It returns nil if the query fails.
 func (l *lab) lookUp(name string, kind uint16) []dns.RR {
 	answer, err := dns.Exchange(new(dns.Msg).SetQuestion(name, kind), l.Address(ours).String()+":53")
 	if err != nil {

@@ -20,7 +20,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestAClockThatJumps runs the manager inside the test, because the wall clock belongs to the whole machine.
+// TestClockJumpsCauseNoExtraOrders moves the clock ten years forward, ten years back, and then to the right time. The ACME manager
+// must report a fault while the clock is wrong. Each step adds one hostname, and the CA must issue exactly one certificate for it.
+//
+// The manager runs inside the test process with a fake clock, because the real clock is shared by the whole machine.
 func TestAClockThatJumps(t *testing.T) {
 	l := newLab(t, 0)
 	server := netip.AddrPortFrom(l.Address(ours), 53)
@@ -42,7 +45,7 @@ func TestAClockThatJumps(t *testing.T) {
 	const decade = 10 * 365 * 24 * time.Hour
 	for i, jump := range []time.Duration{0, decade, -decade, 0} {
 		offset.Store(int64(jump))
-		product.Until(t, "the clock is judged", func() bool { return strings.Contains(strings.Join(m.Faults(), ""), "clock") == (jump != 0) })
+		product.Until(t, "a clock fault is reported only while the clock is wrong", func() bool { return strings.Contains(strings.Join(m.Faults(), ""), "clock") == (jump != 0) })
 		wanted = append(wanted, claim.Order{Name: model.HostName(fmt.Sprintf("n%d.example.com", i))})
 		m.Want(slices.Clone(wanted))
 		product.Until(t, "all names are valid", func() bool {

@@ -23,29 +23,33 @@ import (
 	"headgate/test/kit/product"
 )
 
+// awaitPausedChallenge waits until a host asks the CA to validate a challenge. The channel comes from pauseNextChallenge.
 func (l *lab) await(reached chan struct{}) {
 	l.t.Helper()
 	select {
 	case <-reached:
 	case <-time.After(product.WaitTimeout):
-		l.t.Fatal("no host has told the CA")
+		l.t.Fatal("no host has asked the CA to validate a challenge")
 	}
 }
 
-// record reads a host's file.
+// readRecord reads the ACME state that the host has stored for a hostname, or for "account <directory URL>".
+// The hosts of a group replicate these records to each other.
 func (h *host) record(name string) *replica.Record {
 	r, err := replica.Parse([]byte(product.Read(h.t, filepath.Join(h.StateDir, "acme", replica.FileName(name)+".json"))))
 	product.Must(h.t, err)
 	return r
 }
 
-// loseState restarts a host without its records.
+// restartWithoutACMEState stops the daemon, deletes its certificates and its ACME account, and starts it again.
 func (h *host) loseState() {
 	h.Stop()
 	product.Must(h.t, os.RemoveAll(filepath.Join(h.StateDir, "acme")))
 	h.StartDaemon()
 }
 
+// Three edge hosts share a virtual IP address (VIP) and read their Ingresses from files. In each of the logged scenarios, the CA must
+// issue the certificate only once, and all hosts must end up serving it.
 func TestThreeHostsWithoutACluster(t *testing.T) {
 	l := newLab(t, 0)
 	hosts := l.startHosts(3, "acme:\n  email: ops@example.com\n  ordersPerNamespace: 1000")
@@ -53,11 +57,12 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	l.AwaitGroup()
 	l.MoveVIP(b.Host)
 
-	t.Log("the VIP moves between token and check")
+	t.Log("the VIP moves after the challenge token is published, and before the CA validates it")
 	reached, release := l.ca.holdCheck()
 	l.apply(ingress("shop", asks, "one.example.com"))
 	l.await(reached)
 	challenge := c.record("one.example.com").State.Challenge
+	// Every host must serve the token, but only for the hostname that is being validated.
 	for _, h := range hosts {
 		for host, want := range map[string]bool{"one.example.com": true, "other.example.com": false} {
 			if got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token); (got == "200 "+challenge.KeyAuthorization) != want {
@@ -74,6 +79,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	reached, release = l.ca.holdCheck()
 	l.apply(ingress("shop", asks, "one.example.com", "two.example.com"))
 	l.await(reached)
+	// Ordering is the name of the host that runs the order. The hosts are named a, b and c.
 	killed := hosts[c.record("two.example.com").State.Ordering[0]-'a']
 	killed.Kill()
 	release(true)
@@ -101,6 +107,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 
 var manyNamesCount = flag.Int("names", 50, "how many names are ordered at once; make test-matrix has 500")
 
+// checkManyOrdersAtOnce requests certificates for many hostnames with one Ingress. The CA must issue each certificate only once.
 func manyNames(l *lab) {
 	l.t.Logf("%d names at once", *manyNamesCount)
 	before := l.ca.count()
@@ -122,7 +129,8 @@ func manyNames(l *lab) {
 	l.hasIssued(before + len(names))
 }
 
-// kubeconfig leads to the API server over the lab's Ethernet, with the roles that headgate prints.
+// writeKubeconfig returns the path of a kubeconfig with which the edge hosts reach the API server over the lab's network.
+// Its service account has the permissions that `headgate rbac` prints for the given settings.
 func (l *lab) kubeconfig(cluster *apiserver.Cluster, settings string) string {
 	roles, err := product.NewGateway(l.t, settings).Command("rbac").Output()
 	product.Must(l.t, err)
@@ -138,7 +146,9 @@ func (l *lab) kubeconfig(cluster *apiserver.Cluster, settings string) string {
 	return path
 }
 
-// TestAPairWithACluster has a CA that demands an external account, and checks on port 443.
+// TestTwoHostsWithACluster runs two edge hosts against a real API server. The CA requires external account binding, validates on port
+// 443 (TLS-ALPN-01), and issues certificates that last 12 s, so that renewals happen during the test.
+// The Ingress also references a Secret of cert-manager, which headgate must not change.
 func TestAPairWithACluster(t *testing.T) {
 	l, cluster := newLab(t, 12*time.Second), apiserver.Start(t)
 	product.Must(t, os.WriteFile(l.Path("eab.key"), []byte(eabSecret+"\n"), 0o600))
@@ -150,7 +160,7 @@ func TestAPairWithACluster(t *testing.T) {
 	cluster.Apply(t, l.backend+product.TLSSecret("of-cert-manager", foreign)+"---\n"+ingress("away", asks, "away.example.com")+"---\n"+
 		strings.Replace(ingress("shop", asks, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
 	served := l.served("shop.example.com", nil)
-	product.Until(t, "the failure is an Event", func() bool {
+	product.Until(t, "an Event reports that the CA cannot reach away.example.com", func() bool {
 		events, err := cluster.Client.EventsV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=CertificateNotIssued"})
 		return err == nil && len(events.Items) > 0 && strings.Contains(events.Items[0].Note, "port 443")
 	})
@@ -160,14 +170,15 @@ func TestAPairWithACluster(t *testing.T) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer stop()
-	// A certificate of 12 s can reach its end before the renewal. The hosts then serve the Secret, so these clients trust that, too.
+	// A 12-second certificate can expire before it is renewed. The hosts then fall back to the Secret's certificate, so the clients must
+	// trust that certificate too.
 	roots := l.ca.Roots.Clone()
 	roots.AppendCertsFromPEM(product.CertificatePEM(foreign))
 	client := &lab{ca: &authority{CA: &pebble.CA{Roots: roots}}}
 	for _, h := range hosts {
 		l.answers(h.Address, "https://shop.example.com/", "200 app")
 		clients.Go(func() {
-			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) { // the pace of a client
+			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) { // each client sends a request every 20 ms
 				if got, _, err := client.get(h.Address, "https://shop.example.com/"); got != "200 app" {
 					t.Errorf("%s: %.80q, %v", h.Name, got, err)
 					return
@@ -180,7 +191,7 @@ func TestAPairWithACluster(t *testing.T) {
 	served = l.served("shop.example.com", served)
 	cluster.Resume(t)
 
-	t.Log("both hosts lose their files")
+	t.Log("both hosts lose their state files, and must recover the same ACME account")
 	account := "account " + l.ca.directory
 	key := hosts[0].record(account).Issued.Key
 	hosts[0].Stop()

@@ -20,6 +20,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// gatewayManifests has a Gateway that requests ACME certificates, and a route for each of its three listeners.
+// The listener "any" has no hostname, so the names of its certificates come from its route.
 const gateway = `apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: {name: edge}
@@ -48,12 +50,17 @@ spec: {parentRefs: [{name: edge, sectionName: https}], rules: [{backendRefs: [{n
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: named}
-spec: {parentRefs: [{name: edge, sectionName: any}], hostnames: [a.gateway.example.com, b.gateway.example.com], rules: [{backendRefs: [{name: app, port: 80}]}]}
+spec:
+  parentRefs: [{name: edge, sectionName: any}]
+  hostnames: [a.gateway.example.com, b.gateway.example.com]
+  rules: [{backendRefs: [{name: app, port: 80}]}]
 `
 
-// TestOneHost orders certificates with the smallest configuration, and then goes through what may happen to a certificate.
+// TestCertificateLifecycleOnOneHost orders certificates from the test CA with the smallest possible configuration. It then covers a
+// restart, a revocation, hostnames that cannot get a certificate, and failures of the CA.
 func TestOneHost(t *testing.T) {
 	l := newLab(t, 0)
+	// The CA's renewal information (ARI) suggests a renewal in ten days.
 	advised := time.Now().Add(240 * time.Hour).UTC().Truncate(time.Second)
 	l.ca.on(advicePath, func(w http.ResponseWriter) bool {
 		w.Header().Set("Content-Type", "application/json")
@@ -62,6 +69,7 @@ func TestOneHost(t *testing.T) {
 	})
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
 	const annotation = `headgate.io/acme: "true"`
+	// Neither redirects nor an IP allow-list may keep the CA from fetching the challenge token.
 	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true", nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
 		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
 	objects := []string{ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gateway}
@@ -77,8 +85,9 @@ func TestOneHost(t *testing.T) {
 	}
 	l.answers(h.Address, "https://guarded.example.com/", "403")
 	l.answers(h.Address, "https://www.guarded.example.com/", "308")
+	// A request for a token that headgate does not know, such as one of cert-manager, goes to the backend.
 	l.answers(h.Address, "http://shop.example.com/.well-known/acme-challenge/of-cert-manager", "200 app")
-	product.Until(t, "the CA's advice counts", func() bool {
+	product.Until(t, "the renewal is scheduled for the time that the CA suggests", func() bool {
 		m := h.managed()["shop.example.com"]
 		return m.State == acme.Valid && m.NextOrder.Sub(advised).Abs() <= time.Hour
 	})
@@ -92,7 +101,7 @@ func TestOneHost(t *testing.T) {
 	if l.ca.Store.GetRevokedCertificateByDER(first.Raw) == nil || string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
 		t.Error("the first certificate is not revoked, or its key is used again")
 	}
-	l.hasIssued(7)
+	l.hasIssued(7) // six hostnames, and the replacement of the revoked certificate
 
 	t.Log("names that get no certificate")
 	began := time.Now()
@@ -102,6 +111,7 @@ func TestOneHost(t *testing.T) {
 	h.tells("*.all.example.com", "acme.wildcards")
 	l.answers(h.Address, "http://away.example.com/", "200 app")
 	otherCommands(l)
+	// A newer Ingress in another namespace cannot turn on ACME for the hostname of an older Ingress.
 	l.apply(append(objects, ingress("plain", "", "plain.example.com"), ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", asks, "plain.example.com"))...)
 	h.tells("other/late", "is up to the older Ingress default/plain")
 	l.hasIssued(7)
@@ -112,13 +122,15 @@ func TestOneHost(t *testing.T) {
 	}
 }
 
-// otherCommands know of the certificates and of the orders that fail, and show no key.
+// checkOtherCommands checks that diff, apply, render and lint cope with ACME certificates and failing orders, and that the support
+// bundle contains no private key.
 func otherCommands(l *lab) {
 	t, h := l.t, l.hosts[0]
 	h.Settle(t)
 	if out, err := h.Command("diff").CombinedOutput(); err != nil || !strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
 		t.Errorf("diff of what is served: %v\n%s", err, out)
 	}
+	// Copy the Gateway and its routes under new names, without the GatewayClass. The copy has no certificates yet.
 	waiting := h.Path("waiting.yaml")
 	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}", "name: named", "name: new-named", "9443", "9444").Replace(gateway), "---\n")
 	product.Must(t, os.WriteFile(waiting, []byte(text), 0o644))
@@ -143,6 +155,8 @@ func otherCommands(l *lab) {
 	}
 }
 
+// checkCAFailures forces a renewal while the CA is down, and another while the CA rate-limits orders.
+// The host must keep serving its current certificate. It must retry soon after the outage, but obey the Retry-After of the rate limit.
 func failingAuthority(l *lab, served *x509.Certificate) {
 	t, h := l.t, l.hosts[0]
 	t.Log("the CA is down")
@@ -156,7 +170,7 @@ func failingAuthority(l *lab, served *x509.Certificate) {
 		t.Error("the last good certificate is not served")
 	}
 	if m := h.managed()["shop.example.com"]; time.Until(m.NextOrder) > 50*time.Second {
-		t.Errorf("it waits as after a failed check: %+v", m)
+		t.Errorf("the retry delay is as long as after a failed validation: %+v", m)
 	}
 	up()
 	served = l.served("shop.example.com", served)
@@ -181,7 +195,9 @@ func failingAuthority(l *lab, served *x509.Certificate) {
 	l.answers(h.Address, "https://shop.example.com/", "200 app")
 }
 
-// TestDNS uses DNS-01 challenges, for hosts from the administrator's lists.
+// TestDNS01ForConfiguredDomains orders certificates for Ingresses without the ACME annotation, because the configuration lists their
+// domains. The wildcard and the names below internal.example.com use DNS-01 challenges.
+// No certificate is ordered for an Ingress that has its own Secret, opts out, is in another domain, or exceeds its namespace's quota.
 func TestDNS(t *testing.T) {
 	l := newLab(t, 0)
 	settings := fmt.Sprintf(`acme:

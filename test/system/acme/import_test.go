@@ -24,7 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// traefikFile returns an acme.json with the certificates.
+// traefikACMEJSON returns the content of an acme.json, the file in which Traefik stores its certificates and keys.
 func traefikFile(t *testing.T, certificates ...*tls.Certificate) string {
 	var entries []map[string]any
 	for _, c := range certificates {
@@ -62,7 +62,8 @@ func (h *host) presents(target string, isWanted func(*x509.Certificate) bool) {
 	})
 }
 
-// TestMovingIn starts with a pair of hosts whose orders cannot succeed, as before DNS has moved, and imports Traefik's certificates.
+// TestImportFromTraefik imports Traefik's certificates on one of two hosts, and checks that both hosts serve them.
+// At first all ACME orders fail, as they do in a migration while DNS still points to the old gateway.
 func TestMovingIn(t *testing.T) {
 	l := newLab(t, 0)
 	caIsBack := l.ca.on(orderPath, func(w http.ResponseWriter) bool {
@@ -70,7 +71,8 @@ func TestMovingIn(t *testing.T) {
 		return true
 	})
 	hosts := l.startHosts(2, "acme:\n  email: ops@example.com\n")
-	// Without the TLS listener and its route, because they would start a stream process, which outlives the daemons of a pair.
+	// Remove the TLS listener and its TLSRoute. They would start headgate's stream process (its TCP proxy), and on hosts in a group that
+	// process keeps running after the daemon has stopped.
 	onlyHTTPS := regexp.MustCompile(`.*protocol: TLS.*\n`).ReplaceAllString(gateway, "")
 	documents := slices.DeleteFunc(strings.Split(onlyHTTPS, "---\n"), func(d string) bool { return strings.Contains(d, "kind: TLSRoute") })
 	l.apply(append(documents, ingress("shop", asks, "shop.example.com", "due.example.com"))...)
@@ -87,6 +89,7 @@ func TestMovingIn(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
 	issuer := product.Issue(t, nil, "the previous CA")
+	// issuedDaysAgo returns a certificate that is valid for 90 days from its date of issue.
 	aged := func(days int, names ...string) *tls.Certificate {
 		from := time.Now().AddDate(0, 0, -days)
 		return product.Sign(t, issuer, key, &x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.AddDate(0, 0, 90)})
@@ -116,14 +119,15 @@ func TestMovingIn(t *testing.T) {
 
 	t.Log("ACME replaces the certificate that is due, and leaves the other one")
 	caIsBack()
-	hosts[0].Run("certificates", "renew", "due.example.com") // the pause after the failures may be minutes on a slow machine
+	hosts[0].Run("certificates", "renew", "due.example.com") // skips the retry delay, which can reach minutes
 	l.served("due.example.com", due.Leaf)
 	if m := hosts[0].managed()["shop.example.com"]; m.State != acme.Valid || !m.Imported {
 		t.Errorf("the fresh certificate is listed as %+v", m)
 	}
 }
 
-// TestBehindACDN has a CDN answer the CA on port 80. The CDN reaches the gateway only over HTTPS, and accepts any certificate there.
+// TestBehindACDN orders a certificate for a hostname that resolves to a CDN. The CDN receives the CA's HTTP-01 request on port 80 and
+// forwards it to the gateway over HTTPS, without verifying the gateway's certificate.
 func TestBehindACDN(t *testing.T) {
 	l := newLab(t, 0)
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]

@@ -1,5 +1,5 @@
-// Package acme_test has edge hosts order certificates from pebble, with Knot as the name server. Each test has an Ethernet of its own,
-// on which the test process is the CA, the name server, the backend and the clients.
+// Package acme_test checks that real headgate hosts obtain certificates over ACME. The certificate authority (CA) is Pebble, and the
+// name server is Knot. Each test has its own virtual network, on which it also runs a backend and the clients.
 package acme_test
 
 import (
@@ -36,17 +36,24 @@ func TestMain(m *testing.M) {
 	apiserver.Main(m, product.Headgate)
 }
 
-// The last bytes of addresses. Only the backend listens at nowhere.
-const ours, nowhere, vip = hosts.Ours, hosts.Second, hosts.VIP
+// The last bytes of IP addresses on the lab's network, for use with Address and Listen.
+const (
+	ours    = hosts.Ours   // the CA and the name server
+	nowhere = hosts.Second // only the backend listens here, so connections to ports 53, 80 and 443 are refused
+	vip     = hosts.VIP    // the virtual IP address that the edge hosts share
+)
 
+// lab is the environment of one test: a network with a CA, a name server, a backend and the edge hosts.
 type lab struct {
 	*hosts.Lab
 	t       *testing.T
 	ca      *authority
-	backend string // the manifests of the Service app
+	backend string // the IngressClass "edge" and the Service "app"
 	hosts   []*host
 }
 
+// newLab marks the test as parallel, and starts everything except the edge hosts.
+// If certLifetime is not 0, the CA requires external account binding and offers the certificate profile "short" with that lifetime.
 func newLab(t *testing.T, lifetime time.Duration) *lab {
 	t.Helper()
 	t.Parallel()
@@ -66,7 +73,8 @@ type host struct {
 	t *testing.T
 }
 
-// startHosts takes settings that end with the block acme.
+// startHosts starts count edge hosts that use the lab's name server and CA. settings is YAML for headgate.yaml.
+// It must end with the acme block, because the CA's URL and certificate file are appended to that block.
 func (l *lab) startHosts(count int, settings string) []*host {
 	settings = fmt.Sprintf("dns: {servers: [\"%s:53\"]}\n%s\n  ca: %s\n  caFile: %s", l.Address(ours), strings.TrimSpace(settings), l.ca.directory, l.Path("ca.pem"))
 	for _, h := range l.Start(count, settings) {
@@ -75,6 +83,7 @@ func (l *lab) startHosts(count int, settings string) []*host {
 	return l.hosts
 }
 
+// apply replaces the manifests of all hosts by the given ones and the backend's.
 func (l *lab) apply(manifests ...string) {
 	for _, h := range l.hosts {
 		h.Write("case.yaml", append(manifests, l.backend)...)
@@ -83,7 +92,7 @@ func (l *lab) apply(manifests ...string) {
 
 const asks = `headgate.io/acme: "true"`
 
-// ingress takes more metadata after the name, as in "shop, namespace: team".
+// ingress returns an Ingress that routes the hosts to the backend. name may be followed by more metadata, as in "shop, namespace: team".
 func ingress(name, annotations string, hosts ...string) string {
 	var rules []string
 	for _, host := range hosts {
@@ -93,8 +102,9 @@ func ingress(name, annotations string, hosts ...string) string {
 		name, annotations, strings.Join(rules, ", "))
 }
 
-// get sends a request to an address over a new connection, and returns "STATUS BODY". A certificate must be the CA's and valid for the
-// name. Its end is not judged: a busy machine may outlast it.
+// get requests url from an address over a new connection, and returns "STATUS BODY" and the server's certificate.
+// The certificate must come from the lab's CA and match the hostname. Its expiry is not checked, because a short-lived certificate can
+// expire while the machine is busy.
 func (l *lab) get(at netip.Addr, url string) (answer string, served *x509.Certificate, err error) {
 	got := httpclient.To(at.String()).Get(context.Background(), url)
 	if got.Err != nil {
@@ -115,6 +125,7 @@ func (l *lab) get(at netip.Addr, url string) (answer string, served *x509.Certif
 	return fmt.Sprint(got.Status, " ", got.Body), served, nil
 }
 
+// awaitResponse waits until the response, in the form "STATUS BODY", starts with want.
 func (l *lab) answers(at netip.Addr, url, want string) {
 	l.t.Helper()
 	product.Eventually(l.t, func() error {
@@ -126,7 +137,8 @@ func (l *lab) answers(at netip.Addr, url, want string) {
 	})
 }
 
-// served waits until the hosts, or else all, serve a name with one certificate that is not old.
+// awaitCertificate waits until the hosts all serve the same certificate for the hostname, and returns it.
+// If old is not nil, the certificate must differ from old. If no hosts are given, all hosts of the lab are checked.
 func (l *lab) served(name string, old *x509.Certificate, hosts ...*host) (same *x509.Certificate) {
 	l.t.Helper()
 	if len(hosts) == 0 {
@@ -149,7 +161,7 @@ func (l *lab) served(name string, old *x509.Certificate, hosts ...*host) (same *
 	return same
 }
 
-// managed is what headgate certificates says about the names of ACME.
+// managedCertificates returns the ACME status that `headgate certificates` reports for each hostname.
 func (h *host) managed() map[string]acme.Managed {
 	var page api.Page[certificates.Certificate]
 	out, err := h.Command("certificates", "-o", "json").Output()
@@ -163,7 +175,7 @@ func (h *host) managed() map[string]acme.Managed {
 	return byName
 }
 
-// tells waits for a problem that has all the texts.
+// awaitProblem waits until the host's status lists a problem that contains all the texts.
 func (h *host) tells(texts ...string) {
 	h.t.Helper()
 	h.Await(h.t, fmt.Sprintf("a problem with %q", texts), func(s admin.Status) bool {

@@ -10,8 +10,9 @@ import (
 	"github.com/miekg/dns"
 )
 
-// TestRSAKeysAndANewAccount orders a domain and its wildcard, which share a TXT record, and then replaces the account and
-// both certificates.
+// TestRSAKeysAndANewAccount orders RSA certificates for a domain and for its wildcard. Both DNS-01 challenges use the same TXT record,
+// so the orders must run one after the other. The test then revokes one certificate, replaces the ACME account, and renews both
+// certificates.
 func TestRSAKeysAndANewAccount(t *testing.T) {
 	l := newLab(t, 0)
 	l.ca.on(challengePath, func(http.ResponseWriter) bool {
@@ -39,6 +40,7 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
 	}
 
 	h.Run("certificates", "revoke", "apps.example.com", "--reason", "superseded")
+	// 4 is the reason code for "superseded" in RFC 5280.
 	if revoked := l.ca.Store.GetRevokedCertificateByDER(domain.Raw); revoked == nil || revoked.Reason == nil || *revoked.Reason != 4 {
 		t.Errorf("the certificate is not revoked as superseded: %+v", revoked)
 	}
@@ -53,5 +55,5 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
 	h.Run("certificates", "renew", "--all", "--force")
 	l.served("apps.example.com", domain)
 	l.served("shop.apps.example.com", wildcard)
-	l.hasIssued(5)
+	l.hasIssued(5) // two first orders, one after the revocation, and two renewals
 }

@@ -1,6 +1,6 @@
-// Package ansible tests the collection in ansible/: the linter's strictest profile, what the role writes against the real
-// binary, and drain and undrain against VIP processes in network namespaces. Systemd is a stand-in that notes what was
-// restarted; nothing is installed on this machine.
+// Package ansible tests the Ansible collection in ansible/. It runs ansible-lint, checks the role's configuration files with the real
+// headgate binary, and runs the drain playbook against hosts in network namespaces.
+// The tests install nothing: a fake systemctl only records which units the role restarts.
 package ansible
 
 import (
@@ -20,13 +20,14 @@ import (
 	"headgate/test/system/ansible/newest"
 )
 
-var binary string // of headgate
+var binary string // the path of the headgate binary
 
 var withNewest = flag.Bool("newest", false, "use the newest ansible-core that the collection supports, not the distribution's, which is the oldest")
 
 func TestMain(m *testing.M) { product.Main(m, &binary) }
 
-// collections makes a folder of collections that holds ours, and gives its path.
+// copyCollection copies headgate's collection into a temporary folder, and returns the value for ANSIBLE_COLLECTIONS_PATH.
+// It skips the test if one of the required programs is missing.
 func collections(t *testing.T, tools ...string) string {
 	t.Helper()
 	product.LookAt(t, "ansible")
@@ -47,7 +48,7 @@ func write(t *testing.T, path, text string) {
 
 func TestTheLinterFindsNothing(t *testing.T) {
 	dir := collections(t, "ansible-lint")
-	// Newer linters want the collection to refuse the Ansible of Debian 12.
+	// One rule is skipped, because newer linters complain that the collection still supports the Ansible version of Debian 12.
 	lint := exec.CommandContext(t.Context(), "ansible-lint", "--offline", "--nocolor", "--strict", "--profile", "production",
 		"--skip-list", "meta-runtime[unsupported-version]")
 	lint.Dir = filepath.Join(dir, "ansible_collections", "headgate", "edge")
@@ -58,22 +59,22 @@ func TestTheLinterFindsNothing(t *testing.T) {
 	}
 }
 
-// frugal saves CPU time: by default Ansible polls its workers each millisecond, and compresses each module that it sends.
+// ansibleConfig saves CPU time. By default, Ansible polls its workers every millisecond and compresses every module that it sends.
 const frugal = "[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n"
 
-// site is a control node: an inventory, and what each run of a playbook needs.
+// controlNode is a temporary folder from which a test runs playbooks. All hosts of its inventory use the local connection.
 type site struct {
 	t     *testing.T
 	dir   string
 	hosts []string
-	vars  map[string]any // extra variables
-	// programs is the folder of ansible-playbook; "" is one on PATH, the distribution's.
+	vars  map[string]any // passed to ansible-playbook as --extra-vars
+	// binDir is the folder that contains ansible-playbook. If it is empty, the distribution's version is looked up in PATH.
 	programs string
 }
 
 func newSite(t *testing.T, hosts ...string) *site {
 	t.Helper()
-	needs.OrSkip(t, needs.Root()) // the role gives its files to root
+	needs.OrSkip(t, needs.Root()) // the role makes root the owner of its files
 	s := &site{t: t, dir: collections(t, "ansible-playbook"), hosts: hosts, vars: map[string]any{
 		"ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3", "edge_binary": binary, "edge_group": "root",
 	}}
@@ -91,8 +92,8 @@ func newSite(t *testing.T, hosts ...string) *site {
 	return s
 }
 
-// standInForSystemd says of each unit that it is enabled, and that it runs once the file running exists; it notes each
-// restart as a line of restarts.
+// installFakeSystemctl writes a script that replaces systemctl for the playbooks. The script reports every unit as enabled, and
+// is-active reports "active" once the file "running" exists. The name of each restarted unit is appended to the file "restarts".
 func (s *site) standInForSystemd() {
 	s.t.Helper()
 	bin := filepath.Join(s.dir, "bin")
@@ -103,7 +104,9 @@ func (s *site) standInForSystemd() {
 case "$1" in
   restart) echo "$2" >>"` + filepath.Join(s.dir, "restarts") + `" ;;
   is-enabled) echo enabled ;;
-  is-active) shift; for unit in "$@"; do if [ -e "` + filepath.Join(s.dir, "running") + `" ]; then echo active; else echo inactive; fi; done ;;
+  is-active)
+    shift
+    for unit in "$@"; do if [ -e "` + filepath.Join(s.dir, "running") + `" ]; then echo active; else echo inactive; fi; done ;;
   show) printf 'LoadState=loaded\nActiveState=active\nSubState=running\n' ;;
 esac
 `
@@ -112,7 +115,7 @@ esac
 	}
 }
 
-// restarts gives the units that were restarted since it was asked last.
+// takeRestartedUnits returns the units that were restarted since the previous call, separated by spaces.
 func (s *site) restarts() string {
 	s.t.Helper()
 	path := filepath.Join(s.dir, "restarts")
@@ -124,20 +127,20 @@ func (s *site) restarts() string {
 	return strings.Join(strings.Fields(string(text)), " ")
 }
 
-// run is one run of a playbook.
+// playbookResult is the outcome of one run of ansible-playbook.
 type run struct {
 	err  error
 	text string
 }
 
-// play runs a playbook: a name of the collection's, or a file of s.dir.
+// runPlaybook runs a playbook of the collection, such as "headgate.edge.drain", or a file in the control node's folder.
 func (s *site) play(playbook string, arguments ...string) run {
 	s.t.Helper()
 	vars, err := json.Marshal(s.vars)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.programs, "ansible-playbook"), append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...) //nolint:gosec // a test's own
+	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.programs, "ansible-playbook"), append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...) //nolint:gosec // the test chooses the arguments
 	cmd.Dir = s.dir
 	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+s.dir, "ANSIBLE_HOME="+filepath.Join(s.dir, "home"), "HOME="+s.dir,
 		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "ANSIBLE_LOCALHOST_WARNING=0", "PATH="+filepath.Join(s.dir, "bin")+":"+s.programs+":"+os.Getenv("PATH"))
@@ -152,7 +155,7 @@ func (s *site) play(playbook string, arguments ...string) run {
 
 var recap = regexp.MustCompile(`(?m)^(\S+)\s+: ok=(\d+)\s+changed=(\d+)\s+unreachable=(\d+)\s+failed=(\d+)`)
 
-// count gives a host's changed and failed tasks; what is missing in the recap fails the test.
+// taskCounts returns a host's numbers of changed and failed tasks from the PLAY RECAP. The test fails if the recap lacks the host.
 func (s *site) count(r run, host string) (changed, failed string) {
 	s.t.Helper()
 	for _, m := range recap.FindAllStringSubmatch(r.text, -1) {
@@ -171,7 +174,7 @@ func (s *site) succeeds(r run) {
 	}
 }
 
-// saysWhy fails the test unless the run failed with those words.
+// assertFailsWith checks that the playbook failed and that its output contains message.
 func (s *site) saysWhy(r run, words string) {
 	s.t.Helper()
 	if r.err == nil || !strings.Contains(strings.ReplaceAll(r.text, "\\n", "\n"), words) {

@@ -16,6 +16,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// configurePlaybook runs only the tasks of headgate's Ansible role that write the configuration.
+// Tests replace the word "configure" to run another task file of the role.
 const onlyConfigure = `- hosts: edge
   gather_facts: false
   tasks:
@@ -29,7 +31,8 @@ const (
 	metricsToken = "with-which-prometheus-scrapes-in-the-test"
 )
 
-// edge is a site with one host that has everything a production host has.
+// newProductionInventory returns a control node for the hosts edge1 and edge2, with the variables of a typical installation.
+// The role writes each host's files into a folder that is named after the host.
 func edge(t *testing.T) *site {
 	t.Helper()
 	s := newSite(t, "edge1", "edge2")
@@ -44,14 +47,14 @@ func edge(t *testing.T) *site {
 		s.vars[key] = value
 	}
 	for _, h := range s.hosts {
-		if err := os.Mkdir(filepath.Join(s.dir, h), 0o755); err != nil { //nolint:gosec // as /etc/headgate
+		if err := os.Mkdir(filepath.Join(s.dir, h), 0o755); err != nil { //nolint:gosec // the same mode as /etc/headgate
 			t.Fatal(err)
 		}
 	}
 	return s
 }
 
-// addBGP has the VIPs announced to a router.
+// addBGP sets the variables that make the hosts announce their virtual IP addresses (VIPs) to a BGP router.
 func (s *site) addBGP() {
 	file := filepath.Join(s.dir, "edge1", "bgp.password")
 	s.vars["edge_bgp_passwords"] = map[string]string{file: bgpPassword}
@@ -60,6 +63,7 @@ func (s *site) addBGP() {
 	}
 }
 
+// The role runs three times: as a dry run, for real, and again to check that it is idempotent. Its output must contain no secret.
 func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	s := edge(t)
 	s.vars["edge_metrics_listen"], s.vars["edge_metrics_allow"] = "0.0.0.0:9789", []string{"10.0.0.0/24"}
@@ -103,6 +107,7 @@ func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	}
 }
 
+// A host can load-balance the API servers of a cluster that is not installed yet, so the role must work without cluster credentials.
 func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 	s := edge(t)
 	delete(s.vars, "edge_api_server")
@@ -118,16 +123,17 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 	}
 }
 
-// accepted asks the binary: rbac for the configuration alone, check for what it says of it.
+// assertConfigValid checks a host's headgate.yaml with the real binary. `headgate rbac` must succeed, which shows that the file loads.
+// `headgate check` must report no failure in the area "config". Its other areas are ignored.
 func (s *site) accepted(host string) {
 	s.t.Helper()
 	file := filepath.Join(s.dir, host, "headgate.yaml")
-	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil { //nolint:gosec // the product
+	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil { //nolint:gosec // runs the binary under test
 		s.t.Errorf("%v\n%s", err, out)
 	}
 	// The command contacts the configured API server and name servers, so it gets an empty network namespace.
 	isolated := []string{"--user", "--map-current-user", "--net", binary, "check", "--config", file, "-o", "json"}
-	out, err := exec.CommandContext(s.t.Context(), "unshare", isolated...).Output() //nolint:gosec // the product
+	out, err := exec.CommandContext(s.t.Context(), "unshare", isolated...).Output() //nolint:gosec // runs the binary under test
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		s.t.Fatal(err)
@@ -164,8 +170,8 @@ func (s *site) modes(want map[string]os.FileMode) {
 	}
 }
 
-// What changed is taken by the running daemon where it can be; the VIP process, whose restart moves addresses, is restarted
-// for its own keys alone; and what headgate refuses never replaces what it accepted.
+// The role must restart as little as possible. The daemon reloads a changed setting if it can. The unit headgate-vip restarts only for
+// its own settings, because its restart moves the VIPs to another host. An invalid configuration must never replace a valid one.
 func TestAChangeRestartsWhatReadsIt(t *testing.T) {
 	s := edge(t)
 	file := filepath.Join(s.dir, "edge1", "headgate.yaml")
@@ -176,6 +182,7 @@ func TestAChangeRestartsWhatReadsIt(t *testing.T) {
 	}
 	s.runDaemon(file)
 
+	// applyChange sets one key, runs the role, and checks which units were restarted.
 	change := func(what, key string, value any, restarted string) {
 		t.Helper()
 		set(key, value)
@@ -184,17 +191,17 @@ func TestAChangeRestartsWhatReadsIt(t *testing.T) {
 			t.Errorf("%s restarts %q, want %q", what, got, restarted)
 		}
 	}
-	change("a key that the daemon takes", "maxBodySize", "9MiB", "")
-	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil || string(out) != "nothing changed\n" { //nolint:gosec // the product
-		t.Errorf("the daemon was not told: %v\n%s", err, out)
+	change("a key that the daemon can reload", "maxBodySize", "9MiB", "")
+	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil || string(out) != "nothing changed\n" { //nolint:gosec // runs the binary under test
+		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
 	}
-	change("a key of the daemon's start", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
+	change("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
 	set("metrics", map[string]any{"listen": ""})
 	s.addBGP()
 	change("a change from ARP to BGP", "maxBodySize", "9MiB", "headgate-vip")
 	change("a key of the VIP process", "vip", map[string]any{"priority": 90}, "headgate-vip")
 	s.vars["edge_gossip_key"] = "YW5vdGhlci1zZWNyZXQta2V5LW9mLXRoZS10ZXN0LTAxMjM0NTY="
-	change("the key of gossip", "maxBodySize", "9MiB", "headgate-vip")
+	change("a new gossip key", "maxBodySize", "9MiB", "headgate-vip")
 
 	good, err := os.ReadFile(file)
 	if err != nil {
@@ -203,7 +210,7 @@ func TestAChangeRestartsWhatReadsIt(t *testing.T) {
 	if !strings.Contains(string(good), "- edge2") {
 		t.Errorf("with --limit the other host is no peer any more:\n%s", good)
 	}
-	set("maxBodysize", "9MiB")
+	set("maxBodysize", "9MiB") // misspelled on purpose
 	s.saysWhy(s.play("configure.yml", "--limit", "edge1"), "maxBodysize")
 	if now, _ := os.ReadFile(file); string(now) != string(good) {
 		t.Errorf("a refused configuration was written:\n%s", now)
@@ -213,7 +220,8 @@ func TestAChangeRestartsWhatReadsIt(t *testing.T) {
 	}
 }
 
-// asForADaemonHere lets the role configure a daemon that can run on this machine, and gives what sets one more key.
+// configureLocalDaemon sets the role's variables so that the daemon can run inside the test, without a cluster or systemd.
+// The returned function sets a top-level key of headgate.yaml.
 func (s *site) asForADaemonHere() (set func(key string, value any)) {
 	s.t.Helper()
 	manifests := filepath.Join(s.dir, "manifests")
@@ -225,7 +233,7 @@ func (s *site) asForADaemonHere() (set func(key string, value any)) {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(func() { _ = os.RemoveAll(short) })
-	if err := os.Chmod(short, 0o711); err != nil { //nolint:gosec // nginx's workers, another user, pass through
+	if err := os.Chmod(short, 0o711); err != nil { //nolint:gosec // nginx's workers run as another user and must traverse it
 		s.t.Fatal(err)
 	}
 	s.vars["edge_api_server"] = ""
@@ -239,11 +247,11 @@ func (s *site) asForADaemonHere() (set func(key string, value any)) {
 	return func(key string, value any) { settings[key] = value }
 }
 
-// runDaemon runs the daemon on the file, and says so to the stand-in for systemd, until the test ends.
+// runDaemon runs the daemon with the configuration file until the test ends, and makes the fake systemctl report the units as active.
 func (s *site) runDaemon(file string) {
 	s.t.Helper()
 	var log bytes.Buffer
-	daemon := exec.Command(binary, "run", "--config", file) //nolint:gosec // ended below, so that it ends its proxy
+	daemon := exec.Command(binary, "run", "--config", file) //nolint:gosec // stopped by SIGTERM below, so that it stops nginx too
 	daemon.Stdout, daemon.Stderr = &log, &log
 	if err := daemon.Start(); err != nil {
 		s.t.Fatal(err)
@@ -259,7 +267,7 @@ func (s *site) runDaemon(file string) {
 	write(s.t, filepath.Join(s.dir, "running"), "")
 }
 
-// Each host of the inventory is a mistake; all are made in one run.
+// Each case is one host of the inventory, so that a single playbook run checks all cases. Only the host "good" has valid variables.
 func TestMistakesAreNamed(t *testing.T) {
 	cases := map[string]struct {
 		vars map[string]any

@@ -9,8 +9,11 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// edgeOfTwo is two hosts that share an address, and a site that knows them. A host's processes live in a network
-// namespace of its own; its commands ask over unix sockets, so that Ansible runs them from here.
+// startTwoHosts starts two edge hosts that share a virtual IP address (VIP), and returns an Ansible control node for them.
+// The tests use them for the drain playbook, which moves a host's VIPs to another host before maintenance.
+//
+// Each host runs in its own network namespace. Ansible can still use a local connection, because headgate's commands reach the host's
+// processes through Unix sockets.
 func edgeOfTwo(t *testing.T) (*site, *viplab.Lab) {
 	t.Helper()
 	s := newSite(t, "edge1", "edge2")
@@ -21,14 +24,15 @@ func edgeOfTwo(t *testing.T) (*site, *viplab.Lab) {
 		files[h.Name] = configOf(t, h)
 	}
 	s.vars["test_files"] = files
-	s.vars["edge_config_file"] = "{{ test_files[item | default(inventory_hostname)] }}" // item: the host that a task is delegated to
+	// In a delegated task, item is the host to which the task is delegated.
+	s.vars["edge_config_file"] = "{{ test_files[item | default(inventory_hostname)] }}"
 	s.vars["edge_vips"] = []string{"192.0.2.100"}
 	s.vars["edge_kubeconfig"] = "not read here"
 	s.vars["edge_wait_seconds"] = 20
 	return s, l
 }
 
-// configOf reads the file from the command line of the host's process.
+// configFilePath returns the path of the host's headgate.yaml, which is the last argument of the host's running process.
 func configOf(t *testing.T, h *viplab.Host) string {
 	t.Helper()
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.PID()))
@@ -41,7 +45,7 @@ func configOf(t *testing.T, h *viplab.Host) string {
 
 func TestDrainMovesTheAddressAndUndrainLetsItBack(t *testing.T) {
 	s, l := edgeOfTwo(t)
-	owner := l.Settled(t)
+	owner := l.Settled(t) // the host that holds the VIP
 	r := s.play("headgate.edge.drain", "--limit", owner.Name)
 	s.succeeds(r)
 	if changed, _ := s.count(r, owner.Name); changed != "1" {
@@ -72,6 +76,6 @@ func TestDrainIsRefusedWhereNobodyElseServes(t *testing.T) {
 	l.Settled(t)
 	s.saysWhy(s.play("headgate.edge.drain", "--limit", owner.Name), "No other host is alive and ready")
 	if text, _ := owner.Command(t, "vip", "status", "-o", "json"); !strings.Contains(text, `"draining": false`) {
-		t.Errorf("%s is drained all the same:\n%s", owner.Name, text)
+		t.Errorf("%s was drained although the playbook failed:\n%s", owner.Name, text)
 	}
 }

@@ -10,17 +10,21 @@ import (
 	"headgate/test/kit/product"
 )
 
-// firewallCmd stands in for firewall-cmd. It keeps each opening as a line of a file.
+// fakeFirewallCmd is a script that replaces firewall-cmd. For --add-port and --add-rich-rule, it appends the rule to the file
+// firewall-cmd.open. For the matching --query options, it looks the rule up in that file.
 const firewallCmd = `#!/bin/sh
 opening=$(echo "$*" | sed 's/--add-//; s/--query-//')
 case "$*" in *--query-*) exec grep -qxFe "$opening" "$0.open" ;; esac
 if grep -qsxFe "$opening" "$0.open"; then echo "Warning: ALREADY_ENABLED" >&2; else echo "$opening" >>"$0.open"; fi
 `
 
+// The Ansible role must open the listeners' ports for everyone. It must open ports 7946 and 7947, over which the edge hosts of a group
+// talk to each other, only for the addresses of the group's members.
 func TestFirewalldOpensTheGroupsPortsOnlyForItsMembers(t *testing.T) {
 	s := newSite(t, "edge1")
 	program := filepath.Join(s.dir, "bin", "firewall-cmd")
 	product.Must(t, os.WriteFile(program, []byte(firewallCmd), 0o755))
+	// The fake getent resolves every name to itself.
 	product.Must(t, os.WriteFile(filepath.Join(s.dir, "bin", "getent"), []byte("#!/bin/sh\necho $2 STREAM; echo $2 DGRAM\n"), 0o755))
 	write(t, filepath.Join(s.dir, "firewalld.yml"), strings.Replace(onlyConfigure, "configure", "firewalld", 1))
 	s.vars["edge_firewalld_zone"] = "dmz"
@@ -42,15 +46,17 @@ func TestFirewalldOpensTheGroupsPortsOnlyForItsMembers(t *testing.T) {
 `, options, `rich-rule=rule family="ipv6" source address="2001:db8::1" port`)
 	}
 
+	// A second run needs only port 80, which is already open.
 	s.vars["edge_config"] = map[string]any{"listeners": map[string]any{"https": []string{}}}
 	if changed, failed := s.count(s.play("firewalld.yml"), "edge1"); changed != "0" || failed != "0" {
 		t.Errorf("with an open port, %s tasks have changed something, and %s have failed", changed, failed)
 	}
+	// A dry run reports a new port, but does not open it.
 	s.vars["edge_firewalld_ports"] = []string{"5432/tcp"}
 	if changed, failed := s.count(s.play("firewalld.yml", "--check"), "edge1"); changed != "1" || failed != "0" {
 		t.Errorf("in a dry run with a new port, %s tasks report a change, and %s have failed", changed, failed)
 	}
 	if got := product.Read(t, program+".open"); got != want.String() {
-		t.Errorf("got the openings\n%s\nwant\n%s", got, want.String())
+		t.Errorf("got the firewall rules\n%s\nwant\n%s", got, want.String())
 	}
 }

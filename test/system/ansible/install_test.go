@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The collection's playbooks do not lie beside the inventory, so Ansible does not find a file by a relative path.
+// The example inventory in ansible/README.md must also work with a playbook from another folder, such as the collection's playbooks.
+// A plain relative path to a kubeconfig would fail there, because Ansible does not resolve it against the inventory's folder.
 func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
 	s := newSite(t)
 	readme, err := os.ReadFile("../../../ansible/README.md")
@@ -26,7 +27,7 @@ func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
 	s.vars["edge_directory"] = filepath.Join(s.dir, "{{ inventory_hostname }}")
 	s.vars["edge_gossip_key"] = secretKey
 	product.Must(t, os.Mkdir(filepath.Join(s.dir, "elsewhere"), 0o755))
-	// Only if the inventory names root as the user does Ansible leave out sudo.
+	// The playbook also asserts that the inventory sets ansible_user to root. Otherwise Ansible would use sudo.
 	write(t, filepath.Join(s.dir, "elsewhere", "check.yml"), `- hosts: edge
   connection: local
   gather_facts: false
@@ -42,14 +43,17 @@ func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
 	}
 }
 
+// headgate needs nginx with Lua as its proxy. The role adds OpenResty's dnf repository only if dnf finds no such package.
+// The repository's URL and GPG settings must match the installation guide.
 func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 	s := newSite(t, "edge1")
 	s.vars["edge_dnf_repositories"] = s.dir
 	write(t, filepath.Join(s.dir, "repository.yml"), strings.Replace(onlyConfigure, "configure", "openresty-repository", 1))
+	// runWithFakeDNF runs the role with a shell script in place of dnf, and returns the repository file that the role wrote.
 	repositoryAfter := func(dnfScript string) string {
 		product.Must(t, os.WriteFile(filepath.Join(s.dir, "bin", "dnf"), []byte("#!/bin/sh\n"+dnfScript+"\n"), 0o755))
 		s.succeeds(s.play("repository.yml"))
-		text, _ := os.ReadFile(filepath.Join(s.dir, "headgate-openresty.repo")) // a missing file is an empty one
+		text, _ := os.ReadFile(filepath.Join(s.dir, "headgate-openresty.repo")) // a missing file yields ""
 		return strings.ReplaceAll(string(text), " = ", "=")
 	}
 	if got := repositoryAfter("echo openresty.x86_64"); got != "" {

@@ -9,6 +9,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The Ansible role applies the Kubernetes manifests in edge_manifests to a running gateway. The first run reports one change.
+// The second run reports none, and fails on an added manifest with invalid YAML. Neither run may print the content of the Secret.
 func TestTheRoleAppliesManifests(t *testing.T) {
 	g := product.NewGateway(t, "")
 	g.Start()
@@ -34,6 +36,8 @@ func TestTheRoleAppliesManifests(t *testing.T) {
 	}
 }
 
+// The host has a virtual IP address (VIP) configured, but the process that manages VIPs is not started. The role's readiness check
+// must fail.
 func TestTheRoleFailsOnAHostThatDoesNotServe(t *testing.T) {
 	g := product.NewGateway(t, "vip: {interface: lo, addresses: [192.0.2.10]}")
 	g.Start()
@@ -44,7 +48,8 @@ func TestTheRoleFailsOnAHostThatDoesNotServe(t *testing.T) {
 	s.saysWhy(s.play("ready.yml"), "the VIP process does not answer")
 }
 
-// awaitReady waits until the proxy serves. The status stays degraded where VIPs are configured and no VIP process runs.
+// awaitReady waits until the daemon reports that the proxy serves traffic. It does not wait for a healthy status, because a host with
+// VIPs stays degraded while its VIP process is not running.
 func awaitReady(t *testing.T, runtimeDir string) {
 	t.Helper()
 	product.Until(t, "the daemon is ready", func() bool {

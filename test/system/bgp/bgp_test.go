@@ -1,5 +1,6 @@
-// Package bgp tests groups whose addresses are announced by BGP: hosts with the real binary and a real nginx, behind a real router.
-// It asserts what the router's kernel holds and what clients notice, never how long it took: bench/vip prints that.
+// Package bgp tests edge hosts that announce their virtual IP addresses (VIPs) over BGP. It uses the real headgate binary, nginx and
+// router software. The tests check the routes in the router's kernel and the effect on clients. They do not check timings, which
+// bench/vip measures.
 package bgp
 
 import (
@@ -20,7 +21,7 @@ func TestMain(m *testing.M) {
 	product.Main(m, &headgate)
 }
 
-// TestBGP shares what the hosts serve between its tests.
+// TestBGP generates the proxy's configuration once, and runs all scenarios with it in parallel.
 func TestBGP(t *testing.T) {
 	netns.Require(t)
 	proxy := viplab.Assemble(t, headgate)
@@ -40,12 +41,13 @@ func TestBGP(t *testing.T) {
 	}
 }
 
-// All hosts announce shared, and its owner announces owned.
+// All hosts announce sharedVIP together (active-active). ownedVIP is announced only by the one host that currently owns it.
 var shared, owned = viplab.Routed("shared", 1, ""), viplab.Routed("owned", 2, "preemptDelay: 1ms")
 
 const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
 
-// patientLab takes no host, proxy or router for dead that a busy machine delays for up to 8 s. The first host is the preferred owner.
+// newLabWithLongTimeouts creates a test network in which failure detection takes at least 8 s, so that a busy machine does not make a
+// host, proxy or router look dead. The first host has the highest priority, and is therefore the preferred owner of the VIPs.
 func patientLab(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *viplab.Lab {
 	t.Helper()
 	c.Binary, c.Proxy, c.PeerSettings = headgate, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
@@ -60,10 +62,10 @@ func patientLab(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *viplab.Lab 
 	return l
 }
 
-// load opens new connections to each address all the time, and keeps some open.
+// backgroundLoad is client traffic that runs during a scenario. Both slices have one element per address.
 type load struct {
-	clients []*viplab.Client
-	flows   []*viplab.Flows
+	clients []*viplab.Client // keep opening new connections
+	flows   []*viplab.Flows  // long-lived connections
 }
 
 const openFlows = 10
@@ -78,12 +80,12 @@ func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *load {
 	return d
 }
 
-// unharmed fails the test if a request has failed or a connection was cut.
+// requireNoLoss fails the test if a request has failed or a connection has broken. event names the preceding step in the failure message.
 func (d *load) unharmed(t *testing.T, after string) {
 	t.Helper()
 	for i, f := range d.flows {
 		if alive, why := f.Survivors(t, time.Now()); alive != openFlows {
-			t.Fatalf("after %s, %d of %d connections to address %d live: %s", after, alive, openFlows, i, why)
+			t.Fatalf("after %s, %d of %d connections to address %d are still open: %s", after, alive, openFlows, i, why)
 		}
 	}
 	for i, c := range d.clients {
@@ -94,10 +96,10 @@ func (d *load) unharmed(t *testing.T, after string) {
 	}
 }
 
-// serves checks that new connections to the addresses are answered, and that each of the hosts gets some.
+// assertServedBy checks that new connections to the addresses get responses, and that each of the hosts accepts some of them.
 func serves(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts ...*viplab.Host) {
 	t.Helper()
-	const connections = 60 // one of three hosts gets none once in 10^10 times
+	const connections = 60 // with three hosts, the chance that a host gets no connection is about 1 in 10^10
 	for _, a := range addresses {
 		before := map[*viplab.Host]int{}
 		for _, h := range hosts {

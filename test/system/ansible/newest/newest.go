@@ -1,5 +1,6 @@
-// Package newest brings the newest ansible-core that the collection supports, for tests that run a playbook with it beside the
-// distribution's, the oldest one. It comes from conda-forge through micromamba, into the user's cache, once.
+// Package newest installs the newest ansible-core that headgate's Ansible collection supports. By default, the tests use the
+// distribution's version, which is the oldest supported one. micromamba installs the package from conda-forge into the user's cache,
+// once.
 package newest
 
 import (
@@ -16,23 +17,24 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// release is what is installed: another one is another folder in the cache.
+// packageSpec is the conda package to install. It also names the cache folder, so each version gets its own folder.
 const release = "ansible-core=2.20"
 
-// installLimit is how long the installation of some 20 small packages may take.
+// installTimeout limits the installation, which consists of about 20 small packages.
 const installLimit = 10 * time.Minute
 
-// Prepare installs it for tests that run without a way to the registry. Whether it was possible Folder says.
+// Prepare installs ansible-core in advance, for tests that later run without network access.
+// It ignores failures, because BinDir reports a missing installation to the test.
 func Prepare(ctx context.Context) {
 	dir := place()
 	if micromamba, err := exec.LookPath("micromamba"); err == nil && !complete(dir) {
 		ctx, cancel := context.WithTimeout(ctx, installLimit)
 		defer cancel()
-		_ = install(ctx, micromamba, dir) // see above
+		_ = install(ctx, micromamba, dir) // BinDir tries again and reports the error
 	}
 }
 
-// place is the folder in the cache.
+// installDir returns the installation's folder in the user's cache.
 func place() string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -41,8 +43,11 @@ func place() string {
 	return filepath.Join(cache, "headgate", release)
 }
 
-// Folder is where its ansible-playbook lies. A machine without micromamba, or one that does not reach the registry, skips the test,
-// in CI as well: neither is a fault of the collection. In CI an installation that fails although the registry answers is one.
+// BinDir returns the folder that contains ansible-playbook, and installs ansible-core first if necessary.
+//
+// If the installation is not possible, the test is skipped: a missing micromamba or an unreachable conda-forge is no bug in the
+// collection.
+// The test fails only in CI, and only if the installation fails although conda-forge is reachable.
 func Folder(t *testing.T) string {
 	t.Helper()
 	dir := place()
@@ -66,29 +71,30 @@ func Folder(t *testing.T) string {
 	return bin
 }
 
-// complete reports whether all of it is there.
+// isInstalled reports whether dir has the marker file that install writes as its last step.
 func complete(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "complete"))
 	return err == nil
 }
 
-// install is done by one process at a time. It cannot be done beside the place: the programs name the folder that they are in.
+// install installs ansible-core into dir. A file lock keeps concurrent test processes apart.
+// Installing into a temporary folder and renaming it would not work, because the installed scripts contain their folder's path.
 func install(ctx context.Context, micromamba, dir string) error {
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil { //nolint:gosec // programs
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil { //nolint:gosec // the folder holds only public programs
 		return err
 	}
 	lock, err := os.OpenFile(dir+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lock.Close() }()                                               // which unlocks it
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil || complete(dir) { //nolint:gosec // a descriptor
+	defer func() { _ = lock.Close() }()                                               // closing releases the lock
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil || complete(dir) { //nolint:gosec // a file descriptor fits into an int
 		return err
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge", release).CombinedOutput() //nolint:gosec // a test's own
+	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge", release).CombinedOutput() //nolint:gosec // no argument comes from user input
 	if err != nil {
 		return fmt.Errorf("install %s: %w\n%s", release, err, out)
 	}
