@@ -9,13 +9,18 @@ import (
 	"headgate/migrate/framework"
 )
 
-// lacks closes all routes because of configuration that is named, but cannot be read.
+// This file reads the Traefik configuration that a pod gets from ConfigMaps, as mounted files or as environment variables. Configuration
+// that cannot be read might restrict access, so the converted routes then fail closed: they reject all requests.
+
+// closeForUnreadableConfig makes all routes fail closed, because a field refers to configuration that cannot be read.
 func (t *translation) lacks(at framework.Field, remedy string) {
 	t.CloseAll(at, "this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
 }
 
-// readEnvFrom reads the variables of ConfigMaps. Of a Secret it needs to know that none of its variables is an option.
+// readEnvFrom reads Traefik options from the ConfigMaps in a container's envFrom. For a Secret, it only checks that none of the keys
+// is a Traefik option.
 func (t *translation) readEnvFrom(in *installation, list framework.Field) {
+	// Traefik ignores its environment if it has command-line flags, so a missing object does not matter then.
 	lacks := func(ref framework.Field, remedy string) {
 		if !in.flags {
 			t.lacks(ref, remedy)
@@ -46,7 +51,7 @@ func (t *translation) readEnvFrom(in *installation, list framework.Field) {
 	}
 }
 
-// unread is the mount of a Secret, or of a ConfigMap that the input lacks.
+// unreadableMount is a volume mount of a Secret, or of a ConfigMap that is missing from the input.
 type unread struct {
 	mount  framework.Field
 	remedy string
@@ -72,9 +77,10 @@ func (t *translation) readVolumes(in *installation, volumes framework.Field, mou
 
 const giveSecret = "give the files of this Secret as a mounted ConfigMap"
 
-// checkMounts runs once the options are known. What lies elsewhere than the configuration holds certificates, users or plugins.
+// checkMounts makes all routes fail closed if an unreadable mount may overlap a path from which Traefik loads configuration. Other
+// mounts are assumed to hold certificates, users or plugins. Call it after the options are read, because they name these paths.
 func (t *translation) checkMounts(in *installation, mounts []unread) {
-	places := []string{"/etc/traefik/traefik.yaml", "/etc/traefik/dynamic"} // the second is the chart's
+	places := []string{"/etc/traefik/traefik.yaml", "/etc/traefik/dynamic"} // The Helm chart uses the second path.
 	for _, key := range []string{"configfile", "providers.file.filename", "providers.file.directory"} {
 		if o := in.options[key]; o != nil && o.value != "" {
 			places = append(places, path.Join("/", o.value))
@@ -83,6 +89,7 @@ func (t *translation) checkMounts(in *installation, mounts []unread) {
 	for _, m := range mounts {
 		at := path.Join("/", m.mount.Get("mountPath").Text())
 		if defaultFile.MatchString(at) || slices.ContainsFunc(places, func(place string) bool {
+			// A path with "$" contains a variable, and so could point anywhere.
 			return at == "/" || strings.Contains(place+at, "$") || strings.HasPrefix(place+"/", at+"/") || strings.HasPrefix(at, place+"/")
 		}) {
 			t.lacks(m.mount, m.remedy)
@@ -90,11 +97,11 @@ func (t *translation) checkMounts(in *installation, mounts []unread) {
 	}
 }
 
-// defaultFile finds the mounts in which Traefik looks for its static configuration by itself.
+// defaultConfigPath matches the paths where Traefik looks for its static configuration by default.
 var defaultFile = regexp.MustCompile(`/(traefik\.(ya?ml|toml)|\.config)$`)
 
-// readFiles reads the static and the dynamic configuration in a mounted ConfigMap. One file may have both.
-// It says what to do if the input lacks it.
+// readConfigMapFiles reads Traefik's static and dynamic configuration from a mounted ConfigMap. If the ConfigMap is missing from the
+// input, it returns advice for the user.
 func (t *translation) readFiles(in *installation, configMap framework.Field) (remedy string) {
 	if !configMap.Exists() {
 		return ""
@@ -115,6 +122,7 @@ func (t *translation) readFiles(in *installation, configMap framework.Field) (re
 	return ""
 }
 
+// readFile records a YAML file as dynamic configuration. If the file defines entry points, it is read as static configuration too.
 func (t *translation) readFile(in *installation, text framework.Field) {
 	file := text.YAML()
 	if len(file.Keys()) == 0 {
@@ -131,17 +139,18 @@ func (t *translation) readFile(in *installation, text framework.Field) {
 	}
 }
 
-// restricting finds what may apply to a route that does not name it: middlewares of an entry point, and client certificates.
+// globalRestriction matches settings that can restrict a route which does not reference them: the middlewares of an entry point, and
+// client certificate checks.
 var restricting = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\s*\n\s*\w+:).*middlewares\s*[=:]`)
 
-// closeIfRestricting takes a file that cannot be read.
+// closeIfRestricting searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.
 func (t *translation) closeIfRestricting(file framework.Field) {
 	if text, _ := file.Peek().(string); restricting.MatchString(text) {
 		t.CloseAll(file, "it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
 	}
 }
 
-// inFiles returns the first definition of a name, as the file provider does.
+// findInFiles returns the first definition of a name in a section such as "http.middlewares", as Traefik's file provider does.
 func (in *installation) inFiles(section, name string) framework.Field {
 	for _, file := range in.files {
 		if spec := file.Get(section).Key(name); spec.Exists() {
@@ -151,7 +160,8 @@ func (in *installation) inFiles(section, name string) framework.Field {
 	return framework.Field{}
 }
 
-// closeUnread does for a part of a file or of Helm values what the frame does for objects.
+// closeUnread makes routes fail closed for each field below f that no converter has read. The migration framework does this
+// automatically for Kubernetes objects, but not for files or Helm values.
 func closeUnread(f framework.Field) {
 	for _, field := range f.Unread() {
 		field.Close("it is not converted, and may restrict access")

@@ -10,7 +10,10 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// ofGateways returns the installation that serves Gateway API.
+// This file adapts the Gateway API routes that Traefik serves. These routes are copied, but they also depend on Traefik's Middlewares
+// and on the settings of its entry points (listening ports). Calling Close on an input field makes the route reject all requests.
+
+// gatewayAPIInstallation returns the Traefik installation that has the Gateway API provider enabled, or else the first installation.
 func (t *translation) ofGateways() *installation {
 	if len(t.installations) == 0 {
 		t.assume("")
@@ -20,7 +23,8 @@ func (t *translation) ofGateways() *installation {
 	}))]
 }
 
-// entryPointAt finds it by the port of the container, which Traefik's listeners have, or by that of clients. It may return nil.
+// entryPointAt returns the exposed entry point with the given container port or external port, or nil. With Traefik, the listeners of
+// a Gateway name the container port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
 		if e.port != 0 && e.udp == udp && (e.inner == port || e.port == port) {
@@ -30,13 +34,13 @@ func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:
 	return nil
 }
 
-// hides reports whether a listener is on an entry point that clients cannot reach.
+// isUnreachable reports whether a listener is on an entry point that clients outside the cluster cannot reach.
 func (in *installation) hides(l gatewayv1.Listener) bool {
 	return !in.assumed && !in.from.Get("hostNetwork").Bool() && in.entryPointAt(int(l.Port), l.Protocol == gatewayv1.UDPProtocolType) == nil &&
 		slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.inner == int(l.Port) })
 }
 
-// outerPort returns the port that clients use.
+// externalPort maps a listener's port to the port that clients use, for example 8443 to 443.
 func (in *installation) outerPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
 	if e := in.entryPointAt(int(port), udp); e != nil {
 		return gatewayv1.PortNumber(e.port)
@@ -44,18 +48,19 @@ func (in *installation) outerPort(port gatewayv1.PortNumber, udp bool) gatewayv1
 	return port
 }
 
-// extension is the work on one route of Gateway API.
+// routeAdapter holds the state for adapting one Gateway API route.
 type extension struct {
 	*translation
 	in    *installation
 	route *framework.Route
-	// outer are the middlewares of its entry points.
+	// entryPointSteps are the converted middlewares of the route's entry points.
 	outer []*step
 	// redirects has a route for each entry point that redirects all requests.
 	redirects map[*entryPoint]*framework.Route
 }
 
-// enter gives the route what the entry point of a listener does. If that redirects, it returns the route that takes the listener over.
+// applyEntryPoint applies the middlewares and TLS options of a listener's entry point to the route. If the entry point redirects all
+// requests, it returns a redirect route, which the caller attaches to the listener instead. Otherwise it returns nil.
 func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route { //nolint:revive // flag-parameter: a fact about the route
 	e := x.in.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
 	if e == nil {
@@ -80,6 +85,7 @@ func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough
 	return x.redirects[e]
 }
 
+// closeForClientCertificates makes the route fail closed if the entry point's TLS options ask for client certificates.
 func (x *extension) closeForClientCertificates(e *entryPoint) {
 	if named := e.option("http.tls.options"); named.value != "" {
 		x.route.From = append(x.route.From, named.from)
@@ -93,7 +99,8 @@ func (x *extension) closeForClientCertificates(e *entryPoint) {
 	}
 }
 
-// enterParent adds a parent to the route, or only those of its listeners that do not redirect.
+// attachToParent attaches the route to a Gateway. If some listeners redirect or are unreachable, it replaces the parent reference with
+// one reference for each remaining listener.
 func (x *extension) enterParent(ref gatewayv1.ParentReference, g *framework.Gateway) {
 	if ref.Port != nil {
 		ref.Port = new(x.in.outerPort(*ref.Port, x.route.Kind == "UDPRoute"))
@@ -132,10 +139,11 @@ func (x *extension) enterParent(ref gatewayv1.ParentReference, g *framework.Gate
 	}
 }
 
-// extend converts the middlewares that a route of Gateway API names in filters, behind those of its entry points.
+// adaptGatewayRoute converts the Middlewares that a route references in ExtensionRef filters. They run after the middlewares of its
+// entry points.
 func (t *translation) extend(r *framework.Route) {
 	x := &extension{translation: t, in: t.ofGateways(), route: r, redirects: map[*entryPoint]*framework.Route{}}
-	// The label selector of this provider selects GatewayClasses, and no routes.
+	// Check only the namespace, because this provider's label selector applies to GatewayClasses, not to routes.
 	if !x.in.scopeOf("kubernetesgateway").IncludesNamespace(r.Source.Namespace) {
 		t.LeaveUnwatched(r.Source)
 		return
@@ -177,6 +185,8 @@ func (t *translation) extend(r *framework.Route) {
 	}
 }
 
+// applyStepsToExistingRule adds converted middlewares to a copied rule. The rule is never split, so a middleware that rewrites or
+// redirects must have the same effect on all its paths. Otherwise the rule fails closed.
 func extendRule(out *framework.Rule, steps []*step, scheme string) {
 	var only branch
 	if slices.ContainsFunc(steps, func(st *step) bool { return st.move != nil }) {

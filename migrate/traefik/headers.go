@@ -12,9 +12,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// framing are the headers that only the proxy writes.
+// framingHeader matches the connection and framing headers, which only the proxy itself may set.
 var framing = regexp.MustCompile(`(?i)^(connection|content-length|keep-alive|te|transfer-encoding|upgrade)$`)
 
+// convertHeadersMiddleware converts Traefik's "headers" middleware, and stores the outcome in result. That middleware sets custom and
+// security headers, and can also redirect to HTTPS, restrict hostnames and handle CORS.
 func readHeaders(st *step, f framework.Field) {
 	st.request, st.response = customHeaders(f.Get("customRequestHeaders")), customHeaders(f.Get("customResponseHeaders"))
 	when := func(key, value string) string {
@@ -55,7 +57,8 @@ func readHeaders(st *step, f framework.Field) {
 		st.only = hosts
 		st.guards = len(hosts) > 0
 	}
-	// headgate learns host and scheme from trustedProxies alone.
+	// Only mark these fields as converted. In headgate, the setting trustedProxies alone decides whether a proxy may name the host and
+	// scheme.
 	f.Get("hostsProxyHeaders").Use()
 	f.Get("sslProxyHeaders").Use()
 	st.cors = readCORS(f)
@@ -73,9 +76,10 @@ func customHeaders(f framework.Field) (all []header) {
 	return all
 }
 
+// corsList converts strings, each of which may be a comma-separated list, into a list without duplicates for a CORS filter.
 func typed[T ~string](texts []string) (all []T) {
 	for _, text := range commaList(strings.Join(texts, ",")) {
-		if text == "*" { // it must stand alone
+		if text == "*" { // Gateway API allows no other entry next to the wildcard.
 			return []T{"*"}
 		}
 		if !slices.Contains(all, T(text)) {
@@ -85,6 +89,7 @@ func typed[T ~string](texts []string) (all []T) {
 	return all
 }
 
+// readCORS returns the CORS filter for a "headers" middleware, or nil if the middleware lists no origin.
 func readCORS(f framework.Field) *gatewayv1.HTTPCORSFilter {
 	cors := &gatewayv1.HTTPCORSFilter{
 		AllowOrigins:  typed[gatewayv1.CORSOrigin](append(f.Get("accessControlAllowOriginList").Texts(), f.Get("accessControlAllowOrigin").Text())),
@@ -110,7 +115,8 @@ func readCORS(f framework.Field) *gatewayv1.HTTPCORSFilter {
 	return nil
 }
 
-// edit writes the headers into a filter that is made on demand. Of several edits of a header the last one counts.
+// applyHeaderEdits adds edits to a header filter; an empty value removes the header. The last edit of each header wins. getFilter
+// creates the filter on first use, so that a rule without edits gets no filter.
 func edit(filter func() *gatewayv1.HTTPHeaderFilter, headers []header) {
 	for i, h := range headers {
 		if slices.ContainsFunc(headers[i+1:], func(later header) bool { return strings.EqualFold(later.name, h.name) }) {
@@ -118,7 +124,8 @@ func edit(filter func() *gatewayv1.HTTPHeaderFilter, headers []header) {
 		}
 		f := filter()
 		f.Set = slices.DeleteFunc(f.Set, func(old gatewayv1.HTTPHeader) bool { return strings.EqualFold(string(old.Name), h.name) })
-		if value := strings.Join(strings.Fields(h.value), " "); value != "" { // a block of YAML has line breaks
+		// Collapse whitespace, because a YAML block scalar contains line breaks.
+		if value := strings.Join(strings.Fields(h.value), " "); value != "" {
 			f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(h.name), Value: value})
 		} else {
 			f.Remove = append(f.Remove, h.name)

@@ -7,11 +7,15 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// noteIdle keeps a reason why a router gets no requests on an entry point.
+// An Ingress or IngressRoute produces no converted route if its Traefik routers are idle, which means that they never receive a request.
+// This file collects the reasons, so that the migration report can explain the missing routes.
+
+// noteIdle records why a router receives no requests on an entry point.
 func (t *translation) noteIdle(r *router, format string, args ...any) {
 	t.idle[r.source] = append(t.idle[r.source], fmt.Sprintf(format, args...))
 }
 
+// noteWrongScheme records that a router uses TLS on a plain HTTP entry point, or the reverse.
 func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
 	const plain = "it does not ask for TLS, so Traefik gives it only plain HTTP on entry point %s, which is converted as HTTPS; %s"
 	switch {
@@ -24,7 +28,8 @@ func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
 	}
 }
 
-// noteHidden takes the routers with the highest priority first.
+// noteShadowed records the routers whose requests go to an earlier router of another object. routers must be sorted by descending
+// priority.
 func (t *translation) noteHidden(e *entryPoint, routers []*router) {
 	for i, r := range routers {
 		for _, m := range r.matches {
@@ -37,7 +42,8 @@ func (t *translation) noteHidden(e *entryPoint, routers []*router) {
 	}
 }
 
-// explainIdle gives the reasons to the sources of which no route was made.
+// reportIdle adds the recorded reasons to the migration report. It skips objects that did produce a route, or whose router was merged
+// into another.
 func (t *translation) explainIdle() {
 	for _, r := range t.Routes() {
 		delete(t.idle, r.Source)

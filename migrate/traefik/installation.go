@@ -11,44 +11,46 @@ import (
 	"headgate/migrate/framework"
 )
 
-// installation is one Traefik. A cluster may have several, such as an internal and a public one.
+// installation is one deployment of Traefik, read from its workload or its Helm values. A cluster may have several, such as an
+// internal and a public one.
 type installation struct {
 	options
 	name, namespace string
-	// model is what the frame knows of it. It is set once the options are read.
+	// model is the migration framework's view of the installation. It is set after the options are read.
 	model *framework.Installation
-	// from is missing if the installation is not in the input, so that the defaults of the chart are assumed.
+	// from is the pod spec or the Helm values. If the input has neither, assumed is true and the chart's defaults are used.
 	from    framework.Field
 	assumed bool
-	// flags is set if it has any. Traefik then takes no option from the environment.
+	// hasFlags is true if Traefik has command-line flags. It then ignores options in environment variables.
 	flags bool
-	// gateway is "" for the first one.
+	// gateway is the label of the Gateway that is generated for the installation. The first installation uses the main Gateway, "".
 	gateway     string
 	entryPoints []*entryPoint
-	// private has the Services of the chart that clients outside cannot reach. services take the place of the default one.
-	private  map[string]bool
+	// privateServices marks the chart's Services that cannot be reached from outside the cluster. The main Service has the key "default".
+	private map[string]bool
+	// services are the public Services that expose Traefik in place of a private main Service.
 	services []*framework.Object
 	// files are the documents of the file provider.
 	files []framework.Field
 }
 
-// entryPoint is a port of an installation.
+// entryPoint is a named port on which Traefik listens.
 type entryPoint struct {
 	*installation
 	name string
-	// port is the one that clients use, or 0 if they cannot reach it. inner is that of the container.
+	// port is the external port that clients use, or 0 if the entry point is not exposed.
 	port, inner int
 	udp         bool
-	// service is set if another Service than the main one leads to it.
+	// service names the Service that exposes the entry point, unless that is the main Service.
 	service string
 
-	routers []*router
-	streams []*router
+	routers []*router // for HTTP
+	streams []*router // for TCP and UDP
 }
 
 func (e *entryPoint) option(key string) *option { return e.get("entrypoints." + e.name + "." + key) }
 
-// terminates reports whether routers have TLS without asking for it.
+// terminatesTLS reports whether the entry point enables TLS for all its routers.
 func (e *entryPoint) terminates() bool {
 	tls := e.option("http.tls").value
 	return tls != "false" && (tls != "" || len(e.below("entrypoints."+e.name+".http.tls")) > 0)
@@ -56,10 +58,10 @@ func (e *entryPoint) terminates() bool {
 
 func (e *entryPoint) gatewayName() string { return cmp.Or(e.service, e.gateway) }
 
-// readInstallations prefers what runs to what Helm is told.
+// readInstallations finds the installations in the input. It uses Helm values only if the input has no Traefik workload.
 func (t *translation) readInstallations() {
 	named := func(o *framework.Object, from framework.Field, defaults options) *installation {
-		for _, in := range t.installations { // k3s has a HelmChart and a HelmChartConfig
+		for _, in := range t.installations { // In k3s, a HelmChart and a HelmChartConfig of the same name describe one installation.
 			if in.name == o.Name && in.namespace == o.Namespace {
 				return in
 			}
@@ -92,6 +94,7 @@ func (t *translation) readInstallations() {
 	}
 }
 
+// readChart reads an installation's options, Services and configuration files from Helm values.
 func (t *translation) readChart(in *installation, values framework.Field) {
 	in.flags = true
 	t.readEnvFrom(in, values.Get("envFrom"))
@@ -101,7 +104,7 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	for _, name := range others.Keys() {
 		in.private[strings.ToLower(name)] = framework.IsPrivate(others.Key(name), "") || framework.IsPrivate(others.Key(name).Key("spec"), "")
 	}
-	in.get("providers.file.content")
+	in.get("providers.file.content") // marks the option as converted
 	t.readFile(in, values.Get("providers.file.content"))
 	mounts := t.readVolumes(in, values.Get("deployment.additionalVolumes"), values.Get("additionalVolumeMounts").Items())
 	for _, volume := range values.Get("volumes").Items() {
@@ -114,7 +117,8 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	t.checkMounts(in, mounts)
 }
 
-// readExposure lets the frame close all routes of a private Traefik, unless clients have another way to some entry points.
+// readExposure checks whether the chart's main Service is private. If so, the migration must not publish the routes, and the framework
+// makes them fail closed. The exception is a Traefik that clients can also reach through host ports or another Service.
 func (t *translation) readExposure(in *installation, values framework.Field) {
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
 		if framework.IsPrivate(service, "") {
@@ -127,7 +131,8 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 	}
 }
 
-// readWorkload reports false for a program that has no entry point, such as traefik/whoami.
+// readWorkload reads an installation from a Deployment or DaemonSet. It returns false if there is no entry point, as with the image
+// traefik/whoami, which is not a proxy.
 func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	pod := in.from
 	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f framework.Field) bool { return !strings.Contains(f.Get("image").Text(), "traefik") })
@@ -148,13 +153,15 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	return len(in.entryPoints) > 0
 }
 
+// addressPort captures the port and the optional protocol of an address such as ":53/udp".
 var addressPort = regexp.MustCompile(`(\d+)(?:/(\w+))?$`)
 
+// readEntryPoints creates the entry points from the options, and calls setExternalPort for each.
 func (in *installation) readEntryPoints(expose func(*entryPoint)) {
 	for _, name := range in.below("entrypoints") {
 		e := &entryPoint{installation: in, name: name}
 		if parts := addressPort.FindStringSubmatch(e.option("address").value); parts != nil {
-			e.inner, _ = strconv.Atoi(parts[1]) // they are digits
+			e.inner, _ = strconv.Atoi(parts[1]) // The pattern matches only digits.
 			e.udp = strings.EqualFold(cmp.Or(e.option("protocol").value, parts[2]), "udp")
 			expose(e)
 			in.entryPoints = append(in.entryPoints, e)
@@ -162,6 +169,7 @@ func (in *installation) readEntryPoints(expose func(*entryPoint)) {
 	}
 }
 
+// setPortFromChart sets an entry point's external port from the Helm values.
 func (in *installation) exposedByChart(e *entryPoint) {
 	exposed := e.option("expose").on() && !in.private["default"]
 	for _, service := range in.below("entrypoints." + e.name + ".expose") {
@@ -179,6 +187,7 @@ func (in *installation) exposedByChart(e *entryPoint) {
 	}
 }
 
+// setPortFromServices sets the external port from the first Service that targets the entry point, or else from a host port.
 func (e *entryPoint) exposedByServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
 	targets := append([]string{strconv.Itoa(e.inner)}, portNames...)
 	for _, p := range containerPorts {
@@ -193,12 +202,14 @@ func (e *entryPoint) exposedByServices(services []*framework.Object, containerPo
 		for _, p := range s.Get("spec.ports").Items() {
 			if slices.Contains(targets, cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())) && (p.Get("protocol").Text() == "UDP") == e.udp {
 				if e.port = p.Get("port").Int(); i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(s.Name, "internal")) {
+					// An additional Service with a web port, or for internal clients, gets a separate Gateway.
 					e.service = s.Name
 				}
 				return
 			}
 		}
 	}
+	// On the host network, clients use the container port. If the input has no Services, assume the chart's port mapping.
 	onHost := e.from.Get("hostNetwork").Bool()
 	if e.port == 0 && (onHost || len(services) == 0) && !e.isInternal() {
 		if e.port = e.inner; !onHost {
@@ -209,7 +220,7 @@ func (e *entryPoint) exposedByServices(services []*framework.Object, containerPo
 
 func (e *entryPoint) isInternal() bool { return e.name == "traefik" || e.name == "metrics" }
 
-// assume adds an installation with the defaults of the chart. It also has the names that older guides give the entry points.
+// addAssumedInstallation adds an installation with the chart's defaults, for a class whose Traefik is not in the input.
 func (t *translation) assume(class string) *installation {
 	in := &installation{options: ofChart(), name: cmp.Or(class, "traefik"), assumed: true}
 	if in.name != "traefik" {
@@ -227,7 +238,8 @@ func (t *translation) assume(class string) *installation {
 	return in
 }
 
-// selected returns the entry points that clients can reach among the named ones, or the default ones. It lists the others at field.
+// selectEntryPoints returns the exposed entry points among names, or the default entry points if names is empty. Unknown and unexposed
+// entry points are reported as findings on field.
 func (in *installation) selected(names []string, field framework.Field) (found []*entryPoint) {
 	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").on() })
 	for _, e := range in.entryPoints {
@@ -238,6 +250,7 @@ func (in *installation) selected(names []string, field framework.Field) (found [
 	for _, name := range names {
 		key := strings.ToLower(name)
 		if in.assumed {
+			// Also accept the names that older guides give the entry points.
 			key = cmp.Or(map[string]string{"http": "web", "https": "websecure", "web-secure": "websecure"}[key], key)
 		}
 		switch i := slices.IndexFunc(in.entryPoints, func(e *entryPoint) bool { return e.name == key }); {
@@ -251,18 +264,18 @@ func (in *installation) selected(names []string, field framework.Field) (found [
 			found = append(found, in.entryPoints[i])
 		}
 	}
-	if len(found) == 0 && !slices.Contains(names, "traefik") { // that one is for Traefik's own pages
+	if len(found) == 0 && !slices.Contains(names, "traefik") { // The entry point "traefik" serves Traefik's own dashboard.
 		field.Differs("clients outside the cluster reach none of its entry points")
 	}
 	return found
 }
 
-// allows reports whether a switch of a provider is on. Of an installation that is not in the input, the objects tell.
+// allows reports whether a provider option such as allowCrossNamespace is on. An assumed installation allows whatever the objects use.
 func (in *installation) allows(provider, key string) bool {
 	return in.get("providers."+provider+"."+key).on() || in.assumed
 }
 
-// configure converts what headgate.yaml can say of an installation, and lists the rest.
+// convertGlobalOptions converts the options that have an equivalent in headgate.yaml, and reports the others.
 func (t *translation) configure(in *installation) {
 	for _, e := range in.entryPoints {
 		if e.port == 0 {
@@ -289,7 +302,7 @@ func (t *translation) configure(in *installation) {
 	}
 }
 
-// harmlessOption matches the options that decide neither which routes are served nor who is admitted.
+// harmlessOption matches the options that affect neither routing nor access control.
 var harmlessOption = regexp.MustCompile(`^(` + strings.Join([]string{
 	`(global|log|accesslog|metrics|tracing|ping|api|pilot|certificatesresolvers|ocsp|ingressclass|(tcp)?serverstransport)\b`,
 	`experimental\.(plugins|localplugins|abortonpluginfailure|fastproxy|otlplogs|http3|kubernetesgateway)\b`,
@@ -300,7 +313,7 @@ var harmlessOption = regexp.MustCompile(`^(` + strings.Join([]string{
 	`providers\.kubernetes(crd|ingress|gateway)\.(throttleduration|nativelbbydefault|experimentalchannel|strictprefixmatching)$`,
 }, "|") + `)`)
 
-// listUnread reports the options that were not converted. Those of an entry point that no client reaches do not matter.
+// reportUnconverted reports the options that were not converted. Options of an unexposed entry point count as harmless.
 func (t *translation) listUnread(in *installation) {
 	var harmless []string
 	unknown := framework.Settings{}
@@ -321,7 +334,8 @@ func (t *translation) listUnread(in *installation) {
 	t.ListUnknown(in.from, unknown, harmlessOption)
 }
 
-// waitForBackends takes a time, or a number of seconds, of which 0 is no limit.
+// convertResponseTimeout raises headgate's read timeout if Traefik waits more than a minute for a response. The option is a duration
+// or a number of seconds. 0 means no limit, and becomes headgate's maximum of 576h.
 func (t *translation) waitForBackends(wait *option) {
 	text := wait.value
 	if _, err := strconv.Atoi(text); err == nil {
@@ -334,7 +348,7 @@ func (t *translation) waitForBackends(wait *option) {
 	}
 }
 
-// networks gives single addresses their length.
+// toCIDRs appends /32 or /128 to the entries that are single IP addresses.
 func networks(list []string) (all []string) {
 	for _, text := range list {
 		switch text = strings.TrimSpace(text); {

@@ -16,55 +16,58 @@ import (
 	"headgate/migrate/framework"
 )
 
-// step is what one middleware does.
+// step is a converted Traefik middleware: the policy, header edits and filters that a rule needs in order to behave the same.
 type step struct {
+	// from is the middleware in the input. Calling Close on such a field makes the routes that use it fail closed (reject all requests).
+	// Differs and Note only add a finding to the migration report.
 	from framework.Field
-	// guards is set if it may refuse requests, which includes all that is not understood.
+	// restrictsAccess is true if the middleware may deny requests. That is also assumed for any middleware that is not understood.
 	guards bool
 	policy *framework.Policy
-	// asks is set if the policy shows the request to a server.
+	// callsAuthServer is true if the policy asks an external server to authorize the request.
 	asks bool
-	// request and response are edits of headers. An empty value removes one.
+	// The edits of request and response headers. An empty value removes the header.
 	request, response []header
-	// secure are further edits of responses over TLS.
+	// tlsResponseHeaders are additional response headers for HTTPS only.
 	secure []header
 	// identity names the headers that the policy sets for the backend.
 	identity []string
-	// only, if set, has the hosts that it admits.
+	// allowedHosts limits the hostnames that may pass. If it is empty, all may.
 	only  []string
 	cors  *gatewayv1.HTTPCORSFilter
 	retry *gatewayv1.HTTPRouteRetry
-	*move
+	*move // nil unless the middleware rewrites the path or redirects
 }
 
-// admits reports whether the step lets all requests for these hosts pass. No host means any.
+// allowsHosts reports whether the step lets requests for all these hosts pass. Without arguments, it reports whether every host may pass.
 func (st *step) admits(hosts ...string) bool {
 	return len(st.only) == 0 || len(hosts) > 0 && !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(st.only, host) })
 }
 
 type header struct{ name, value string }
 
-// definition is a middleware of the cluster or of a file.
+// middlewareDefinition is a Middleware object, or a middleware in a file of Traefik's file provider.
 type definition struct {
 	name, namespace string
 	from, spec      framework.Field
 }
 
-// normalize makes the name under which Traefik knows an object.
+// normalize returns Traefik's internal name for an object, in which each run of punctuation becomes "-".
 func normalize(name string) string {
 	return strings.Join(strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) }), "-")
 }
 
-// scope is where a reference is written.
+// scope is the context in which a reference to another object is resolved.
 type scope struct {
 	*installation
-	// namespace is "" where only NAME@PROVIDER is understood.
+	// namespace is "" in annotations and flags, where references must have the form NAME@PROVIDER.
 	namespace string
-	// file is set within the file provider.
+	// file is true for references inside a file of the file provider.
 	file bool
 }
 
-// find returns the object that a reference means, or closes at the field and returns nil.
+// resolveObject returns the object that a reference points to. If the object is missing, ambiguous or not permitted, it makes the
+// routes that depend on refField fail closed, and returns nil.
 func (t *translation) find(s scope, kind, name, namespace string, at framework.Field) *framework.Object {
 	name, provider, qualified := strings.Cut(name, "@")
 	var found []*framework.Object
@@ -90,6 +93,7 @@ func (t *translation) find(s scope, kind, name, namespace string, at framework.F
 	return nil
 }
 
+// mayRefer reports whether Traefik permits a reference into a namespace. If not, the reference fails closed.
 func (t *translation) mayRefer(s scope, namespace string, at framework.Field) bool {
 	may := namespace == s.namespace || s.allows("kubernetescrd", "allowcrossnamespace")
 	if !may {
@@ -98,7 +102,7 @@ func (t *translation) mayRefer(s scope, namespace string, at framework.Field) bo
 	return may
 }
 
-// referenced reads a list of {name, namespace}, or of names.
+// resolveMiddlewareRefs converts a list of middleware references. Each is a name or an object {name, namespace}.
 func (t *translation) referenced(s scope, list framework.Field, within []string) (steps []*step) {
 	for _, ref := range list.Items() {
 		if name, isText := ref.Peek().(string); isText {
@@ -111,7 +115,7 @@ func (t *translation) referenced(s scope, list framework.Field, within []string)
 	return steps
 }
 
-// named reads names with commas between them, as in annotations and flags.
+// resolveMiddlewareNames converts a comma-separated list of middleware names, as used in annotations and flags.
 func (t *translation) named(in *installation, text string, at framework.Field) (steps []*step) {
 	for _, name := range commaList(text) {
 		steps = append(steps, t.middleware(scope{installation: in}, name, "", at, nil)...)
@@ -119,7 +123,8 @@ func (t *translation) named(in *installation, text string, at framework.Field) (
 	return steps
 }
 
-// middleware returns its steps, which are several for a chain. within names the chains that lead to it.
+// resolveMiddleware looks up a middleware and converts it, caching the result. A chain results in several steps. parentChains lists
+// the chains that are being resolved, in order to detect cycles.
 func (t *translation) middleware(s scope, name, namespace string, at framework.Field, within []string) []*step {
 	var d definition
 	if plain, isFile := strings.CutSuffix(name, "@file"); isFile || s.file && !strings.Contains(name, "@") {
@@ -165,7 +170,7 @@ func (t *translation) read(s scope, d definition) *step {
 	f := d.spec.Key(kind)
 	var spec framework.Map
 	switch kind {
-	case "chain":
+	case "chain": // resolveMiddleware converts the members.
 	case "headers":
 		readHeaders(st, f)
 	case "addPrefix", "stripPrefix", "stripPrefixRegex", "replacePath", "replacePathRegex", "redirectScheme", "redirectRegex":
@@ -218,7 +223,8 @@ func rateLimit(f framework.Field) framework.Map {
 		f.Use()
 		return nil
 	}
-	// A client may send the requests of one period at once, so that must hold its burst.
+	// headgate has no burst setting: a client may send all requests of one window at once. So use a window of a minute if one second's
+	// requests would not cover Traefik's burst, and an hour for less than one request per minute.
 	per, length, burst := "second", time.Second, f.Get("burst")
 	if period >= time.Minute || average < period.Seconds()*float64(max(1, burst.Int())) {
 		per = "minute"
@@ -259,6 +265,7 @@ func buffering(f framework.Field) framework.Map {
 	return framework.Map{"proxy": proxy}
 }
 
+// failureRatio matches the circuit breaker expressions that can be converted, such as "NetworkErrorRatio()>0.3".
 var failureRatio = regexp.MustCompile(`^(?:NetworkErrorRatio\(\)|ResponseCodeRatio\(500,600,0,600\))>=?(0?\.\d+)$`)
 
 func breaker(f framework.Field) framework.Map {
@@ -267,12 +274,14 @@ func breaker(f framework.Field) framework.Map {
 		f.Differs("headgate's breaker opens only by the share of failed requests; write breaker in an EdgePolicy")
 		return nil
 	}
-	share, _ := strconv.ParseFloat(parts[1], 64) // the pattern has checked it
+	share, _ := strconv.ParseFloat(parts[1], 64) // The pattern matches only valid numbers.
 	pause := cmp.Or(f.Get("fallbackDuration").Duration(), 10*time.Second)
 	f.Note("both broken connections and statuses from 500 on count as failures; an open breaker answers 503, and one trial request closes it")
 	return framework.Map{"breaker": framework.Map{"failures": strconv.Itoa(max(1, int(math.Round(share*100)))) + "%", "pause": *framework.Duration(pause)}}
 }
 
+// convertRetry returns nil unless the middleware retries on status codes. Traefik's attempts include the first try, but Gateway API
+// counts only the retries. They are capped at 8.
 func retry(f framework.Field) *gatewayv1.HTTPRouteRetry {
 	out := &gatewayv1.HTTPRouteRetry{Attempts: new(min(8, f.Get("attempts").Int()-1))}
 	for _, text := range f.Get("status").Texts() {

@@ -12,26 +12,31 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// move is a middleware that rewrites the path or redirects. Gateway API has no regular expressions for that, and one such filter
-// for a rule. So a chain is run on sample paths around each literal that it names, and each range that behaves alike gets a rule.
+// This file converts Traefik's rewrite and redirect middlewares. Traefik can chain them and use regular expressions, but a Gateway API
+// rule has at most one such filter, which replaces a prefix or the whole path with fixed text.
+//
+// So the converter simulates the chain on sample paths around each literal that the middlewares mention. Each range of paths that behaves
+// the same way becomes a rule. For example, stripPrefix /api turns the sample /api/k7q into /k7q, which gives "replace /api with /".
+
+// urlTransform simulates a middleware that rewrites the path or redirects.
 type move struct {
 	run func(*request)
-	// paths and hosts are those literals.
+	// paths and hosts are the literals in the middleware's patterns.
 	paths, hosts []string
-	// needsHost is set if a part of the host's name decides, too.
+	// needsHost is true if the result also depends on part of the hostname, so that the simulation needs an exact host.
 	needsHost bool
-	// rewrites is set unless it redirects.
+	// rewrites is true for a rewrite, and false for a redirect.
 	rewrites bool
-	// adds is the prefix that it adds.
+	// addedPrefix is the prefix of an addPrefix middleware.
 	adds string
 }
 
-// request is one on its way through the middlewares.
+// request is a simulated request that passes through the middlewares.
 type request struct {
 	scheme, host, port, path string
 	// stripped is the value of X-Forwarded-Prefix.
 	stripped string
-	// status is set once it is redirected, by the step at the index stop.
+	// status is the status code of a redirect, or 0. redirectStep is the index of the middleware that redirected.
 	status, stop int
 }
 
@@ -65,7 +70,8 @@ func usualPort(scheme string) string { return map[string]string{"http": "80", "h
 
 const noReplacedPath = "the backend does not get the header X-Replaced-Path"
 
-// readMove returns nil, and closes, if the middleware cannot be converted: it may be what keeps clients from a path.
+// readURLTransform builds the simulation of a middleware. If the middleware cannot be converted, it returns nil and makes the routes
+// fail closed, because the rewrite or redirect may be all that keeps clients away from a path.
 func readMove(kind string, f framework.Field) *move {
 	switch kind {
 	case "redirectScheme":
@@ -95,6 +101,7 @@ func readMove(kind string, f framework.Field) *move {
 			return true
 		})
 	}
+	// The only remaining kind is redirectRegex.
 	status := redirectStatus(f.Get("permanent").Bool())
 	return withPatterns(f, []string{f.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
 		if to := re.ReplaceAllString(r.url(), replacement); to != r.url() {
@@ -114,7 +121,7 @@ func strip(re *regexp.Regexp, r *request) bool {
 	return begins
 }
 
-// redirect leaves no scheme if the target is no URL.
+// redirect points the request at a new location. It clears the scheme to signal a target that is neither an HTTP URL nor a path.
 func (r *request) redirect(to string, status int) {
 	r.status = status
 	switch u, err := url.Parse(to); {
@@ -128,7 +135,8 @@ func (r *request) redirect(to string, status int) {
 	}
 }
 
-// withPatterns applies the patterns in order, until apply returns true.
+// newRegexTransform returns a transform that calls apply with each pattern in turn, until apply returns true. For a pattern that
+// cannot be converted, it fails closed and returns nil.
 func withPatterns(f framework.Field, patterns []string, apply func(*regexp.Regexp, *request) bool) *move {
 	m := &move{}
 	var compiled []*regexp.Regexp
@@ -154,8 +162,8 @@ func withPatterns(f framework.Field, patterns []string, apply func(*regexp.Regex
 	return m
 }
 
-// effect is what a chain does to a range of paths. In its request, path replaces the prefix from, or with whole all of the path.
-// The zero value changes nothing.
+// effect is the result of a chain for a range of paths. The embedded request's path replaces oldPrefix, or the entire path if
+// replacesWholePath is true. The zero value changes nothing.
 type effect struct {
 	request
 	from  string
@@ -169,32 +177,32 @@ func (e effect) on(path string) request {
 	return e.request
 }
 
-// piece is a range of paths with its effect.
+// pathRange is a set of paths on which the chain has the same effect.
 type piece struct {
 	paths rule.Path
 	effect
-	// loose is set if Traefik rewrites these paths in a way that no filter can.
+	// unconvertible is true if Traefik rewrites these paths in a way that no filter can express.
 	loose bool
-	// mark is the literal at which it was found, and sample one of its paths.
+	// literal is the text around which the range was found. sample is one path in the range.
 	mark, sample string
 }
 
-// The samples, which no literal is expected to equal.
+// Arbitrary text for the sample requests, which is unlikely to appear in a real configuration.
 const (
 	sampleHost   = "k7q.w3z"
 	sampleText   = "k7q"
 	otherSamples = "/w3/Z9.j/"
 )
 
-// survey finds out what the steps do to the requests for one host at one port.
+// simulation finds out how the steps (converted middlewares) treat the requests for one host and port.
 type survey struct {
 	steps []*step
 	start request
-	// pieces are in rising precedence.
+	// ranges holds the results. If ranges overlap, the later one wins.
 	pieces []piece
 }
 
-// run leaves empty what the middlewares do not change, apart from the path.
+// run passes a path through the steps. The result has a scheme and port only for a redirect, and a host only if the host changed.
 func (s *survey) run(path string) request {
 	r := s.start
 	r.path = path
@@ -212,6 +220,7 @@ func (s *survey) run(path string) request {
 	return request{path: r.path, stripped: r.stripped}
 }
 
+// predicts reports whether the ranges found so far give the same result for these paths as running the steps does.
 func (s *survey) known(paths ...string) bool {
 	return !slices.ContainsFunc(paths, func(path string) bool {
 		var e effect
@@ -224,7 +233,8 @@ func (s *survey) known(paths ...string) bool {
 	})
 }
 
-// landmarks returns the literals of all steps as the client would write them, the shortest first.
+// literalPaths returns the request paths at which the chain's behavior may change, shortest first. It translates each step's literals
+// back through the earlier steps: after stripPrefix /api, the literal /old corresponds to the request path /api/old.
 func (s *survey) landmarks() []string {
 	var marks []string
 	for _, st := range slices.Backward(s.steps) {
@@ -244,7 +254,8 @@ func (s *survey) landmarks() []string {
 	return slices.Compact(marks)
 }
 
-// explore fills pieces. It reports false if some effect is none that a filter can have.
+// findRanges tries samples around each literal, and adds a range wherever the earlier ranges predict the wrong result. It returns
+// false if it finds an effect that no filter can express.
 func (s *survey) explore() bool {
 	s.pieces = []piece{{}}
 	for _, mark := range s.landmarks() {
@@ -255,6 +266,7 @@ func (s *survey) explore() bool {
 		if base == mark && base != "" {
 			s.stray(rule.NewPath(rule.Tail, base), base+sampleText, mark)
 		}
+		// Try two paths below the literal. If both give the same result, the whole path is replaced; otherwise only the prefix is.
 		if first, second := base+"/"+sampleText, base+otherSamples; !s.known(first, second) {
 			e := effect{request: s.run(first), from: base, whole: s.run(first) == s.run(second)}
 			if !e.whole {
@@ -265,19 +277,22 @@ func (s *survey) explore() bool {
 				return false
 			}
 		}
+		// Try the literal itself, with and without a trailing slash.
 		for _, path := range []string{rooted(base), base + "/"} {
 			if !s.known(path) {
 				s.pieces = append(s.pieces, piece{paths: rule.NewPath(rule.Exact, path), effect: effect{request: s.run(path), whole: true}, mark: mark, sample: path})
 			}
 		}
 	}
+	// A redirect needs a valid target, whose host is not built from the sample.
 	return !slices.ContainsFunc(s.pieces, func(p piece) bool {
 		return p.status != 0 && (p.scheme == "" || strings.Contains(p.host, sampleText))
 	})
 }
 
-// stray looks at paths in which a literal is not a leading segment. Those that Traefik redirects go where the literal goes, and
-// so never reach the backend.
+// probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. If
+// Traefik redirects them, they get the same target as the literal, so that they still never reach the backend. A rewrite of such paths
+// is unconvertible.
 func (s *survey) stray(paths rule.Path, sample, mark string) {
 	if s.known(sample) {
 		return
@@ -300,11 +315,12 @@ type branch struct {
 type chain struct {
 	steps []*step
 	from  framework.Field
-	// restricts is set if no other rule may get its requests.
+	// restricts is true if the rule's requests must not fall through to another rule, for example because it checks access.
 	restricts bool
 }
 
-// branches splits a match by what the steps do to it, the most specific part first. Where that fails, it closes.
+// branches splits a match into parts on which the steps have a single effect, with the most specific part first. If that is
+// impossible, it makes the routes fail closed.
 func (c chain) branches(m rule.Match, scheme string, port int) (all []branch) {
 	s := &survey{steps: c.steps, start: request{scheme: scheme, host: m.Host.Name, port: strconv.Itoa(port)}}
 	if s.start.port == usualPort(scheme) {
@@ -348,7 +364,8 @@ func (c chain) branches(m rule.Match, scheme string, port int) (all []branch) {
 	return all
 }
 
-// withQuery returns the effect of a piece. The pattern of a redirect sees the query, which a filter keeps unless its path ends in "?".
+// effectWithQuery returns a range's effect, adjusted for query strings. Traefik's redirect patterns see the query and may drop it.
+// headgate's redirect filter keeps the query, unless the target path ends in "?".
 func (c chain) withQuery(s *survey, p piece) effect {
 	if p.status == 0 || !p.whole {
 		return p.effect

@@ -10,16 +10,17 @@ import (
 	"headgate/migrate/framework"
 )
 
-// options are the static configuration of Traefik, by the names of its flags in lower case. Lists are joined with commas.
+// options holds Traefik's static configuration, collected from flags, environment variables, files and Helm values. The keys are
+// lowercase flag names, such as "entrypoints.web.address". List values are joined with commas.
 type options map[string]*option
 
 type option struct {
 	value string
-	from  framework.Field
-	read  bool
+	from  framework.Field // the input field that sets the option
+	read  bool            // The migration report lists the options that are never read.
 }
 
-// get marks the option as converted. A missing one is empty.
+// get returns an option and marks it as read. For a missing key, it returns an empty option, never nil.
 func (o options) get(key string) *option {
 	found := o[strings.ToLower(key)]
 	if found == nil {
@@ -37,7 +38,7 @@ func commaList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' })
 }
 
-// below returns the names that follow a prefix in any key, sorted.
+// childNames returns the sorted names directly below a prefix. For "entrypoints", these could be "web" and "websecure".
 func (o options) below(prefix string) (names []string) {
 	for key := range o {
 		if rest, found := strings.CutPrefix(key, prefix+"."); found {
@@ -49,7 +50,7 @@ func (o options) below(prefix string) (names []string) {
 	return slices.Compact(names)
 }
 
-// flatten adds a tree of YAML.
+// flatten adds each value in a YAML tree as an option with a dotted key. An empty mapping, as in "tls: {}", means "true".
 func (o options) flatten(key string, f framework.Field) {
 	key = strings.ToLower(key)
 	switch value := f.Peek().(type) {
@@ -78,6 +79,7 @@ func (o options) flatten(key string, f framework.Field) {
 	}
 }
 
+// addArguments adds command-line flags of the forms "--key=value", "--key value" and "--key".
 func (o options) addArguments(list framework.Field) {
 	args := list.Items()
 	for i, arg := range args {
@@ -90,7 +92,7 @@ func (o options) addArguments(list framework.Field) {
 		}
 		key = strings.ToLower(key)
 		if known := o[key]; known != nil && (strings.HasSuffix(key, "middlewares") || strings.HasSuffix(key, "ips")) {
-			value = known.value + "," + value // Traefik collects the values of a list
+			value = known.value + "," + value // Repeating a list flag appends to the list.
 		}
 		if isFlag {
 			o[key] = &option{value: strings.Trim(value, `"'`), from: arg}
@@ -98,7 +100,7 @@ func (o options) addArguments(list framework.Field) {
 	}
 }
 
-// optionOf returns the option that a variable of the environment sets.
+// optionOf returns the option that an environment variable sets, such as "log.level" for TRAEFIK_LOG_LEVEL.
 func optionOf(variable string) (key string, found bool) {
 	name, found := strings.CutPrefix(variable, "TRAEFIK_")
 	return strings.ReplaceAll(strings.ToLower(name), "_", "."), found
@@ -109,7 +111,7 @@ func (o options) addEnvironment(list framework.Field) {
 		if key, found := optionOf(variable.Get("name").Text()); found {
 			value := variable.Get("value").Text()
 			if from := variable.Get("valueFrom"); from.Exists() && (strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")) {
-				value = "unknown" // no such object is found
+				value = "unknown" // These options may restrict access. Use a name that will not resolve, so that the routes fail closed.
 				from.Close("it is not read; write the value itself, and convert again")
 			}
 			o[key] = &option{value: value, from: variable}
@@ -117,9 +119,10 @@ func (o options) addEnvironment(list framework.Field) {
 	}
 }
 
-// chartDefaults are what the Helm chart sets by itself. The options below ports are the chart's own.
+// chartDefaults are the defaults of the Helm chart. "exposedport" and "expose" are values of the chart, not options of Traefik.
 const chartDefaults = `entrypoints.web.address=:8000 entrypoints.web.exposedport=80 entrypoints.web.expose=true
-	entrypoints.websecure.address=:8443 entrypoints.websecure.exposedport=443 entrypoints.websecure.expose=true entrypoints.websecure.http.tls=true
+	entrypoints.websecure.address=:8443 entrypoints.websecure.exposedport=443 entrypoints.websecure.expose=true
+	entrypoints.websecure.http.tls=true
 	entrypoints.traefik.address=:8080 entrypoints.metrics.address=:9100
 	providers.kubernetescrd=true providers.kubernetesingress=true`
 
@@ -132,8 +135,9 @@ func ofChart() options {
 	return o
 }
 
-// addValues translates the values of the chart, in its versions since 10.
+// addHelmValues adds the options that Helm values set. It supports chart versions 10 and later.
 func (o options) addValues(values framework.Field) {
+	// Each pair is a pattern and its replacement. Applied in order, they turn the key of a Helm value into the name of an option.
 	renamed := [][2]string{
 		{`^certresolvers\.([^.]+)\.`, "certificatesresolvers.$1.acme."},
 		{`^(ports\.[^.]+)\.(redirections|tls|middlewares)`, "$1.http.$2"},
@@ -156,7 +160,7 @@ func (o options) addValues(values framework.Field) {
 		o[key] = value
 	}
 	for _, name := range values.Get("ports").Keys() {
-		if values.Get("ports").Key(name).Peek() == nil { // null removes a port of the chart
+		if values.Get("ports").Key(name).Peek() == nil { // A null value removes one of the chart's default ports.
 			maps.DeleteFunc(o, func(key string, _ *option) bool {
 				return strings.HasPrefix(key, "entrypoints."+strings.ToLower(name)+".")
 			})
@@ -167,7 +171,7 @@ func (o options) addValues(values framework.Field) {
 	o.addArguments(values.Get("additionalArguments"))
 }
 
-// unread returns the options that were not converted, without their values.
+// unreadKeys returns the sorted keys of the options that were never read, and so not converted.
 func (o options) unread() (keys []string) {
 	for _, key := range slices.Sorted(maps.Keys(o)) {
 		if !o[key].read {

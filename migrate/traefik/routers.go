@@ -14,19 +14,21 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// router is a rule of Traefik with all that follows from it.
+// router is a Traefik router: a match rule with its middlewares and backends. Each route of an IngressRoute and each path of an
+// Ingress becomes one router.
 type router struct {
-	source   *framework.Object
+	source *framework.Object
+	// from is that route or path in the input. Calling Close on an input field makes the converted rules reject all requests.
 	from     framework.Field
 	matches  []rule.Match
 	priority int
-	steps    []*step
+	steps    []*step // the converted middlewares
 	service  *service
-	// tls is nil unless the router asks for it.
+	// tls is nil unless the router itself enables TLS.
 	tls *routerTLS
 }
 
-// annotation ignores letter case, as Traefik does.
+// annotation looks up a Traefik annotation by its name without the prefix. Like Traefik, it ignores case.
 func annotation(o *framework.Object, name string) framework.Field {
 	for _, written := range o.Annotations(annotationPrefix) {
 		if strings.EqualFold(written, annotationPrefix+name) {
@@ -36,13 +38,14 @@ func annotation(o *framework.Object, name string) framework.Field {
 	return o.Annotation(annotationPrefix + name)
 }
 
-// The annotations that Traefik reads, and those whose author may have meant to restrict access.
+// supportedAnnotation matches the annotations that Traefik 2 and 3 read. accessAnnotation matches names that suggest access control.
 var (
 	readAnnotation  = regexp.MustCompile(`(?i)/(router|service)\.`)
 	checkAnnotation = regexp.MustCompile(`(?i)/.*(auth|list|allow|deny|source|cert|secur|snippet|middleware|entry-?points)`)
 )
 
-// noteIgnored lists the annotations of Traefik 1, and those of other products behind Traefik's prefix.
+// reportIgnoredAnnotations reports annotations that have Traefik's prefix but no effect, such as leftovers from Traefik 1 or names
+// copied from other products.
 func noteIgnored(o *framework.Object) {
 	for _, name := range o.Annotations(annotationPrefix) {
 		switch {
@@ -55,6 +58,7 @@ func noteIgnored(o *framework.Object) {
 	}
 }
 
+// readRoutes creates the routers of an Ingress or IngressRoute, and adds them to the entry points of the Traefik that serves it.
 func (t *translation) readRoutes(o *framework.Object) {
 	provider := "kubernetescrd"
 	if o.Kind == "Ingress" {
@@ -72,13 +76,15 @@ func (t *translation) readRoutes(o *framework.Object) {
 	}
 }
 
-// restricts reports whether the router has middlewares that may refuse clients. No other router may then get its requests.
+// restrictsAccess reports whether the router has middlewares that may deny requests. If so, its requests must never fall through to
+// another router.
 func (r *router) restricts() bool {
 	return guarded(r.steps) || slices.ContainsFunc(r.steps, func(st *step) bool { return !st.admits() }) ||
 		r.source.Kind == "IngressRouteTCP" && len(r.from.Get("middlewares").Items()) > 0
 }
 
-// parse needs the steps. A rule that cannot be read is left without matches, unless it restricts access.
+// parseRule sets the router's matches and priority. r.steps must already be set. An invalid rule gets no matches, unless the router
+// restricts access: then it matches everything that the rule could mean, and fails closed.
 func (r *router) parse(text string, priority int) {
 	var err error
 	if r.matches, err = rule.Parse(text); errors.Is(err, rule.ErrTooLarge) {
@@ -98,7 +104,8 @@ func (t *translation) readIngressRoute(s scope, o *framework.Object) {
 	if f := o.Get("spec.tls"); f.Exists() {
 		tls = t.readTLS(s, f)
 	}
-	t.Uncounted[o] = len(o.Get("spec.routes").Items()) > 0 // if all lead to Traefik's own pages
+	// The report does not count an object whose routes all lead to Traefik's internal services, such as its dashboard.
+	t.Uncounted[o] = len(o.Get("spec.routes").Items()) > 0
 	for _, f := range o.Get("spec.routes").Items() {
 		r := &router{source: o, from: f, tls: tls, matches: []rule.Match{{}}}
 		for _, key := range []string{"kind", "syntax", "observability"} {
@@ -135,6 +142,7 @@ func (t *translation) readIngressRoute(s scope, o *framework.Object) {
 	}
 }
 
+// pathMatcher returns the path condition of a Traefik rule, such as PathPrefix("/app").
 func (in *installation) pathMatcher(matcher, path string) string {
 	if in.get("providers.kubernetesingress.strictprefixmatching").on() && matcher == "PathPrefix" && path != "/" {
 		path = strings.TrimSuffix(path, "/")
@@ -143,7 +151,8 @@ func (in *installation) pathMatcher(matcher, path string) string {
 	return fmt.Sprintf("%s(%q)", matcher, path)
 }
 
-// readIngress writes the rules as Traefik does, because their length is their priority.
+// readIngress creates a router for each path of an Ingress. It builds the same rule text as Traefik does, because the length of that
+// text is the default priority.
 func (t *translation) readIngress(in *installation, o *framework.Object) {
 	named := annotation(o, "router.entrypoints")
 	middlewares := annotation(o, "router.middlewares")
@@ -186,6 +195,7 @@ func (t *translation) readIngress(in *installation, o *framework.Object) {
 	}
 	for _, f := range o.Get("spec.tls").Items() {
 		if hosts, name := f.Get("hosts").Texts(), f.Get("secretName").Text(); name != "" {
+			// A TLS entry without hosts applies to the hosts of all rules.
 			for i := 0; len(f.Get("hosts").Items()) == 0 && i < len(rules); i++ {
 				hosts = append(hosts, rules[i].Get("host").Text())
 			}

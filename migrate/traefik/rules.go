@@ -12,13 +12,15 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// addRule writes a claim, as a further match of a rule where it can.
+// addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
+// the route already has an otherwise identical rule, only the match is added to that rule.
 func (t *translation) addRule(route *framework.Route, c rule.Claim[target], scheme string) {
 	to := c.Target
 	out := &framework.Rule{From: []framework.Field{to.router.from}}
 	out.BackendRefs = to.service.backends
 	out.Filters = slices.Clone(to.service.mirrors)
 	out.SessionPersistence = to.service.session
+	// Gateway API cannot match on the client IP, so Traefik's ClientIP matcher becomes an allow or deny list.
 	if to.clients+to.refused != "" {
 		clients := framework.Map{}
 		for key, list := range map[string]string{"allow": to.clients, "deny": to.refused} {
@@ -42,6 +44,7 @@ func (t *translation) addRule(route *framework.Route, c rule.Claim[target], sche
 	}
 	byPrefix := apply(out, to.steps, branch{c.Match, to.effect}, scheme)
 	for _, known := range route.Rules {
+		// Borrow the existing matches, so that the comparison ignores them.
 		if out.Matches = known.Matches; !byPrefix && reflect.DeepEqual(out, known) {
 			known.Matches = append(known.Matches, c.Written())
 			return
@@ -51,24 +54,27 @@ func (t *translation) addRule(route *framework.Route, c rule.Claim[target], sche
 	route.Rules = append(route.Rules, out)
 }
 
-// newPath returns nil if the path stays, and false if no filter can change the paths of the match so.
+// pathModifier returns the path change for a branch, which is a match together with the rewrite or redirect that applies to it. The
+// modifier is nil if the path is unchanged. The second result is false if no filter can express the change.
 func (b branch) newPath() (*gatewayv1.HTTPPathModifier, bool) {
 	switch kind, path := b.Path.Written(); {
 	case !b.whole && b.path == b.from:
 		return nil, true
 	case b.whole || kind == rule.Exact:
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(b.on(path).path)}, true
-	case kind == rule.Element:
+	case kind == rule.Element: // a Gateway API PathPrefix
 		prefix := strings.TrimSuffix(b.on(strings.TrimSuffix(path, "/")+"/").path, "/")
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(rooted(prefix))}, true
 	}
 	return nil, false
 }
 
-// apply gives a rule the policies and filters of the steps. It reports whether they replace a prefix, which allows only one match.
+// applySteps adds the policies and filters of converted middlewares to a rule. It reports whether the rule replaces a path prefix, in
+// which case Gateway API allows it only one match.
 func apply(out *framework.Rule, steps []*step, b branch, scheme string) bool {
 	path, possible := b.newPath()
 	if b.status != 0 {
+		// The request is redirected, so it reaches neither the later middlewares nor a backend.
 		steps = steps[:b.stop+1]
 		out.BackendRefs = nil
 		out.Filters = nil
@@ -84,7 +90,9 @@ func apply(out *framework.Rule, steps []*step, b branch, scheme string) bool {
 		if out.From = append(out.From, st.from); scheme == "https" {
 			response = slices.Concat(st.secure, response)
 		}
-		response = slices.Concat(st.response, response) // the outer middleware has the last word
+		// Responses pass the middlewares in reverse order, so an earlier middleware overrides a later one.
+		response = slices.Concat(st.response, response)
+		// Drop edits of the headers in which this middleware's policy passes the user's identity to the backend.
 		request = slices.DeleteFunc(append(request, st.request...), func(h header) bool {
 			return slices.ContainsFunc(st.identity, func(name string) bool { return strings.EqualFold(name, h.name) })
 		})
