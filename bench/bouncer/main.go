@@ -1,6 +1,6 @@
-// Command bouncer is `make bench-bouncer`: what the example plugin crowdsec.lua costs with 100,000 bans. It measures the CPU time of a
-// request beside a route without a policy, the memory, and the longest stall of the worker during a download.
-// See docs/further-measurements.md.
+// Command bouncer implements `make bench-bouncer`. It measures the cost of the example plugin crowdsec.lua, a CrowdSec "bouncer" that
+// blocks banned client IPs, with a list of 100,000 bans. It reports the CPU time per request relative to a route without the plugin,
+// the memory use, and how long a download of the list blocks the nginx worker. See docs/further-measurements.md.
 package main
 
 import (
@@ -14,10 +14,10 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate, plugin string
-	// pairs is the number of times that both routes are loaded, and downloads how often all bans are downloaded.
+	headgate, plugin string // paths of the headgate binary and of the plugin
+	// pairs is the number of paired load tests, without and with the plugin. downloads is the number of downloads of the ban list.
 	pairs, downloads int
 }
 

@@ -29,22 +29,23 @@ const (
 	mib             = 1 << 20
 )
 
-// figures has a value for each pair of loads in ratios, and one for each download in the other lists.
+// measurements holds the raw samples. ratios has one value per pair of load tests, and the other slices have one value per download.
 type figures struct {
 	ratios, stallsMs, downloadsMs, sharedMiB, workerMiB []float64
 }
 
-// bed is the running gateway with its only worker.
+// testbed is a running gateway with a single nginx worker and the CrowdSec plugin, which downloads IP bans from a fake API.
 type bed struct {
 	gateway *edge.Gateway
 	worker  int
 	api     *localAPI
 }
 
+// measure starts the testbed, measures the downloads of the ban list, and then compares requests with and without the plugin.
 func measure(ctx context.Context, s *stage.Stage, p plan) (*figures, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var servers errgroup.Group
-	defer func() { cancel(); _ = servers.Wait() }() // they end with an error when they are closed
+	defer func() { cancel(); _ = servers.Wait() }() // Closed servers return an error, which is expected.
 	b := bed{api: newLocalAPI()}
 	api := &http.Server{Addr: fmt.Sprint(":", apiPort), Handler: b.api, ReadHeaderTimeout: time.Minute}
 	servers.Go(api.ListenAndServe)
@@ -52,7 +53,7 @@ func measure(ctx context.Context, s *stage.Stage, p plan) (*figures, error) {
 	if err := errors.Join(cluster.ServeBackends(ctx, &servers), b.start(ctx, s, p)); err != nil {
 		return nil, err
 	}
-	if _, err := b.ratio(ctx); err != nil { // the first load compiles the code, and touches the worker's buffers
+	if _, err := b.ratio(ctx); err != nil { // Warm up LuaJIT and the worker's buffers before measuring memory.
 		return nil, err
 	}
 	before, err := stage.MemoryOf(b.worker)
@@ -99,7 +100,7 @@ func (b *bed) start(ctx context.Context, s *stage.Stage, p plan) error {
 		}
 		return nil
 	})
-	for err == nil && len(workers) != 1 { // the worker from before the first reload may still be leaving
+	for err == nil && len(workers) != 1 { // An old worker may still be exiting after the first reload.
 		if err = stage.Wait(ctx, stage.Poll); err == nil {
 			workers, err = b.gateway.Workers(ctx)
 		}
@@ -110,7 +111,7 @@ func (b *bed) start(ctx context.Context, s *stage.Stage, p plan) error {
 	return err
 }
 
-// download has the plugin download all bans once.
+// measureDownload makes the plugin download all bans once, and records the longest stall, the CPU time and the memory growth.
 func (b *bed) download(ctx context.Context, before stage.Memory, f *figures) error {
 	ctx, cancel := context.WithTimeout(ctx, downloadTimeout)
 	defer cancel()
@@ -145,7 +146,7 @@ func refusesTheBannedClient(ctx context.Context) error {
 	return nil
 }
 
-// cpuOf gives the CPU time that the worker uses while work runs.
+// workerCPUDuring returns the CPU time that the nginx worker uses while work runs.
 func (b *bed) cpuOf(work func() error) (time.Duration, error) {
 	before, first := stage.ProcessCPU(b.worker)
 	err := work()
@@ -153,7 +154,8 @@ func (b *bed) cpuOf(work func() error) (time.Duration, error) {
 	return after - before, errors.Join(first, err, last)
 }
 
-// ratio loads both routes, one after the other. The client is not banned, which is the case with the most lookups.
+// measureCPURatio returns the CPU time per request with the plugin, divided by the time without it.
+// The client is not banned. That is the worst case, because the plugin has to do all of its lookups.
 func (b *bed) ratio(ctx context.Context) (float64, error) {
 	plain, first := b.cpuPerRequest(ctx, "plain.test")
 	guarded, second := b.cpuPerRequest(ctx, "guarded.test")

@@ -14,12 +14,12 @@ import (
 
 const (
 	bans = 100_000
-	// bannedClient is the last ban of the list, so it is refused only after a whole download.
+	// bannedClient is the last entry of the ban list. If it is rejected, the plugin has loaded the whole list.
 	bannedClient = "127.9.9.9"
 	apiPort      = 8081
 )
 
-// site has the hosts plain.test, which has no policy, and guarded.test.
+// manifests returns the Kubernetes objects of the benchmark. guarded.test runs the CrowdSec plugin, and plain.test is the baseline.
 func site() string {
 	var b strings.Builder
 	b.WriteString(product.Class("headgate"))
@@ -33,6 +33,7 @@ kind: EdgePolicy
 metadata: {name: crowdsec}
 spec: {plugins: [{name: crowdsec, config: {url: "http://crowdsec.default.svc:80", key: crowdsec/key, interval: 1, fullInterval: 1}}]}
 `)
+	// Each entry is the name of an Ingress and its annotations.
 	for _, route := range [][2]string{{"plain", ""}, {"guarded", "headgate.io/policies: crowdsec"}} {
 		fmt.Fprintf(&b, `---
 apiVersion: networking.k8s.io/v1
@@ -46,7 +47,7 @@ spec:
 	return b.String()
 }
 
-// banned gives the n-th ban. Of a hundred, one is a /24 network, four are IPv6 addresses, and the others are IPv4 addresses.
+// nthBan returns the n-th entry of the ban list. 1% of the entries are /24 networks, 4% are IPv6 addresses, and the rest are IPv4.
 func banned(n int) (scope, value string) {
 	high, middle, low := byte(n>>16), byte(n>>8), byte(n)
 	switch {
@@ -60,11 +61,11 @@ func banned(n int) (scope, value string) {
 	return "Ip", netip.AddrFrom4([4]byte{40 + high, low, middle, 7}).String()
 }
 
-// localAPI imitates /v1/decisions/stream of CrowdSec. It sends all bans once when asked to, and otherwise no changes.
+// localAPI is a fake of CrowdSec's endpoint /v1/decisions/stream, which the plugin polls. It normally reports no changes.
 type localAPI struct {
-	all      []byte
-	sendsAll atomic.Bool
-	polls    atomic.Int64
+	all      []byte       // the response with all bans
+	sendsAll atomic.Bool  // set this to make the next poll return fullList
+	polls    atomic.Int64 // number of polls since fullList was sent
 }
 
 func newLocalAPI() *localAPI {
@@ -89,5 +90,5 @@ func (a *localAPI) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write(body) // the benchmark checks that the last ban has arrived
 }
 
-// hasDelivered reports whether the plugin has polled again after getting all bans, which it does only when it has stored them.
+// hasDelivered reports whether the plugin has stored the full list. The plugin only polls again after it has done so.
 func (a *localAPI) hasDelivered() bool { return a.polls.Load() > 0 && !a.sendsAll.Load() }

@@ -1,7 +1,8 @@
-// Command churn is `make bench-churn`: what clients notice while endpoints come and go. One service grows and
-// shrinks between 5 and 7 endpoints every second, and one of 1,000 others changes 20 times a second, in a real API
-// server; beside it, stretches without any change, and nginx that is reloaded for each change of its own file at the
-// same pace. See docs/further-measurements.md.
+// Command churn implements `make bench-churn`. It measures the errors and latency that clients see while endpoints change.
+//
+// The changes are made in a real API server: one Service switches between 5 and 7 endpoints every second, and 20 times a second one of
+// 1,000 other Services changes. There are two baselines: quiet phases without changes, and a plain nginx that gets the same changes
+// through its configuration file and reloads. See docs/further-measurements.md.
 package main
 
 import (
@@ -12,12 +13,12 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate, testcluster string
-	rate                  float64 // requests a second
-	upstreams             int     // beside the one that grows and shrinks
-	rounds                int     // of a quiet and a churning stretch, at headgate and at nginx
+	headgate, testcluster string  // paths of the binaries
+	rate                  float64 // requests per second
+	upstreams             int     // number of Services, besides the Service that grows and shrinks
+	rounds                int     // each round has a quiet phase and a churn phase for both proxies
 	stretch               time.Duration
 	seed                  uint64
 }

@@ -19,41 +19,44 @@ import (
 const (
 	gatewayAddress = "127.0.0.1:8000"
 	nginxAddress   = "127.0.0.1:8001"
-	// The churning service has few or many of the first endpoints.
+	// The main Service, named "churning", alternates between these numbers of endpoints.
 	few, many = 5, 7
-	// servicePeers are the endpoints of each other service; it changes between two such sets.
+	// endpointsPerService applies to all other Services. Each of them alternates between two sets of endpoints.
 	servicePeers = 4
 	churning     = "churning"
 	growEvery    = time.Second
 	changeEvery  = 50 * time.Millisecond
-	// rest lets go of what a stretch left behind.
+	// cooldown is a pause that keeps the effects of one phase out of the next.
 	rest = 500 * time.Millisecond
 )
 
-// change is one of the two that a churning stretch consists of.
+// change is a kind of endpoint change that the benchmark makes during a churn phase.
 type change string
 
 const (
-	resize  change = "resize"   // the churning service gets few or many endpoints
-	moveOne change = "move one" // one of the other services gets its other endpoints
+	resize  change = "resize"   // the main Service grows or shrinks
+	moveOne change = "move one" // another Service switches to its other set of endpoints
 )
 
-// figures are what was measured.
+// measurements holds the results of all rounds.
 type figures struct {
 	headgate, nginx rival
-	changes         int    // at headgate
-	stale           int    // requests to an endpoint after the gateway acknowledged that it had gone
-	staleFirst      string // the first of them
+	changes         int    // number of changes that headgate had to apply
+	stale           int    // requests that reached an endpoint after the proxy had confirmed its removal
+	staleFirst      string // description of the first stale request
 	reloads         uint64
-	late            time.Duration // the most that a change or a write began after it was due
-	spent           time.Duration // CPU time of the daemon in its churning stretches
+	late            time.Duration // the longest time by which a change was behind schedule
+	spent           time.Duration // CPU time of the headgate daemon during the churn phases
 }
 
-// rival is one proxy. In its busy stretches the API server is written to at the pace of the churning ones, but nothing
-// that the proxy watches: what they differ from the quiet ones by is the cost of the API server on the same cores.
+// proxyStats holds one proxy's request statistics for each kind of phase:
+//   - quiet: nothing changes.
+//   - busy: the API server gets as many writes as during churn, but to an object that the proxy ignores.
+//     This shows how much latency comes from sharing CPU cores with the API server.
+//   - churn: endpoints change.
 type rival struct{ quiet, busy, churn load.Segment }
 
-// bed is everything that runs.
+// testbed holds the running API server and both proxies: headgate, and a plain nginx for comparison.
 type bed struct {
 	plan    plan
 	cluster *cluster.Cluster
@@ -61,19 +64,19 @@ type bed struct {
 	nginx   *nginx
 	random  *rand.Rand
 	watch   *watch
-	size    int    // endpoints of the churning service
-	moved   []bool // which of its two sets each other service has
+	size    int    // current number of endpoints of the main Service
+	moved   []bool // for each other Service, whether it uses its second set of endpoints
 	changes int
-	writes  int // that nobody watches
+	writes  int // number of writes during busy phases
 	late    time.Duration
 }
 
 func measure(ctx context.Context, s *stage.Stage, p plan) (figures, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
+	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(backends, g); err != nil {
-		return figures{}, err //nolint:wrapcheck // it says what it did
+		return figures{}, err //nolint:wrapcheck // the error already has context
 	}
 	b, err := setUp(ctx, s, p)
 	if err != nil {
@@ -101,29 +104,29 @@ func measure(ctx context.Context, s *stage.Stage, p plan) (figures, error) {
 func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: p.testcluster, Rank: stage.Elsewhere})
 	if err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	b := &bed{
 		plan: p, cluster: c, size: many, moved: make([]bool, p.upstreams), watch: newWatch(many),
-		random: rand.New(rand.NewPCG(p.seed, 0)), //nolint:gosec // which service changes
+		random: rand.New(rand.NewPCG(p.seed, 0)), //nolint:gosec // only picks the Service to change
 	}
 	err = cluster.Each(ctx, p.upstreams, func(ctx context.Context, i int) error {
 		if err := c.Service(ctx, name(i), b.peers(i)...); err != nil {
-			return err //nolint:wrapcheck // it says what it made
+			return err //nolint:wrapcheck // the error already has context
 		}
-		return c.Create(ctx, cluster.Ingress(name(i), name(i), "/")) //nolint:wrapcheck // likewise
+		return c.Create(ctx, cluster.Ingress(name(i), name(i), "/")) //nolint:wrapcheck // the error already has context
 	})
 	if err != nil {
 		return nil, fmt.Errorf("fill the cluster: %w", err)
 	}
 	if err := c.Service(ctx, churning, churners(many)...); err != nil {
-		return nil, err //nolint:wrapcheck // it says what it made
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	if err := c.Create(ctx, cluster.Ingress(churning, churning, "/")); err != nil {
-		return nil, err //nolint:wrapcheck // it says what it made
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	if err := c.CreateUnwatched(ctx); err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	b.gateway, err = edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: p.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
@@ -134,7 +137,7 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	b.nginx, err = startNginx(ctx, s, b)
 	return b, err
@@ -142,7 +145,7 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 
 func name(i int) string { return fmt.Sprintf("s%d", i) }
 
-// churners are the first n endpoints, which only the churning service has.
+// mainEndpoints returns the first n endpoint addresses, which are reserved for the main Service.
 func churners(n int) []string {
 	var list []string
 	for i := range n {
@@ -151,9 +154,9 @@ func churners(n int) []string {
 	return list
 }
 
-// peers are the endpoints of another service: one of two sets.
+// endpointsOf returns the current endpoints of the i-th other Service.
 func (b *bed) peers(i int) []string {
-	from := 2500 + 2*servicePeers*i
+	from := 2500 + 2*servicePeers*i // The offset keeps them apart from the main Service's endpoints.
 	if b.moved[i] {
 		from += servicePeers
 	}
@@ -164,7 +167,7 @@ func (b *bed) peers(i int) []string {
 	return list
 }
 
-// host is that of the n-th request: every other one goes to the churning service.
+// host returns the hostname for the n-th request. Half of the requests go to the main Service.
 func (b *bed) host(n int64) string {
 	if n%2 == 0 {
 		return churning + ".test"
@@ -172,7 +175,7 @@ func (b *bed) host(n int64) string {
 	return name(int(n/2)%b.plan.upstreams) + ".test"
 }
 
-// round is one stretch of each kind; that they take turns lets noise of the machine meet all of them.
+// runRound runs each kind of phase once. Interleaving the phases spreads background noise evenly over them.
 func (b *bed) round(ctx context.Context, f *figures) error {
 	g := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: b.plan.rate, URL: b.url, Heard: b.watch.heard})
 	err := b.stretches(ctx, g, &f.headgate, func(ctx context.Context) error { return b.churnCluster(ctx, f) })
@@ -189,25 +192,25 @@ func (b *bed) round(ctx context.Context, f *figures) error {
 	return err
 }
 
-// churnCluster is the churning stretch of headgate.
+// churnCluster runs headgate's churn phase, and records the daemon's CPU time.
 func (b *bed) churnCluster(ctx context.Context, f *figures) error {
 	before, err := stage.ProcessCPU(b.gateway.PID())
 	if err != nil {
-		return err //nolint:wrapcheck // it says what it did
+		return err //nolint:wrapcheck // the error already has context
 	}
 	if err := b.churn(ctx, b.changeCluster); err != nil {
 		return err
 	}
 	after, err := stage.ProcessCPU(b.gateway.PID())
 	f.spent += after - before
-	return err //nolint:wrapcheck // it says what it did
+	return err //nolint:wrapcheck // the error already has context
 }
 
 func (b *bed) busy(ctx context.Context, g *load.Generator, f *figures) error {
 	if err := stage.Wait(ctx, rest); err != nil {
-		return err //nolint:wrapcheck // Ctrl-C
+		return err //nolint:wrapcheck // only fails when interrupted
 	}
-	g.Cut()
+	g.Cut() // Discard the requests of the cooldown.
 	err := b.churn(ctx, b.writeUnwatched)
 	f.headgate.busy.Add(g.Cut())
 	return err
@@ -215,11 +218,11 @@ func (b *bed) busy(ctx context.Context, g *load.Generator, f *figures) error {
 
 func (b *bed) stretches(ctx context.Context, g *load.Generator, into *rival, churn func(context.Context) error) error {
 	if err := stage.Wait(ctx, rest); err != nil {
-		return err //nolint:wrapcheck // Ctrl-C
+		return err //nolint:wrapcheck // only fails when interrupted
 	}
-	g.Cut()
+	g.Cut() // Discard the requests of the cooldown.
 	if err := stage.Wait(ctx, b.plan.stretch); err != nil {
-		return err //nolint:wrapcheck // Ctrl-C
+		return err //nolint:wrapcheck // only fails when interrupted
 	}
 	into.quiet.Add(g.Cut())
 	err := churn(ctx)
@@ -227,7 +230,7 @@ func (b *bed) stretches(ctx context.Context, g *load.Generator, into *rival, chu
 	return err
 }
 
-// churn makes changes at their pace for one stretch. It is an error when they do not keep it: slower changes would disturb less.
+// churn calls apply at a fixed interval for one phase. It fails if it falls behind, because slower changes would flatter the result.
 func (b *bed) churn(ctx context.Context, play func(context.Context, change) error) error {
 	start := time.Now()
 	for n := 0; ; n++ {
@@ -236,7 +239,7 @@ func (b *bed) churn(ctx context.Context, play func(context.Context, change) erro
 			return b.kept(n, time.Since(start))
 		}
 		if err := stage.Wait(ctx, time.Until(due)); err != nil {
-			return err //nolint:wrapcheck // Ctrl-C
+			return err //nolint:wrapcheck // only fails when interrupted
 		}
 		b.late = max(b.late, time.Since(due))
 		what := moveOne
@@ -249,7 +252,7 @@ func (b *bed) churn(ctx context.Context, play func(context.Context, change) erro
 	}
 }
 
-// kept reports whether so many changes were made in their time, or a tenth more.
+// checkPace returns an error if a phase took over 10% longer than planned.
 func (b *bed) kept(changes int, took time.Duration) error {
 	const tolerance = 10 // percent
 	if took > b.plan.stretch*(100+tolerance)/100 {
@@ -259,29 +262,29 @@ func (b *bed) kept(changes int, took time.Duration) error {
 	return nil
 }
 
-// changeCluster changes one of the many services, or the churning one.
+// changeCluster writes one endpoint change to the API server.
 func (b *bed) changeCluster(ctx context.Context, what change) error {
 	b.changes++
 	if what == moveOne {
 		i := b.random.IntN(b.plan.upstreams)
 		b.moved[i] = !b.moved[i]
-		return b.cluster.Point(ctx, name(i), b.peers(i)...) //nolint:wrapcheck // it says what it did
+		return b.cluster.Point(ctx, name(i), b.peers(i)...) //nolint:wrapcheck // the error already has context
 	}
-	b.size = few + many - b.size
+	b.size = few + many - b.size // toggle between the two sizes
 	now := churners(b.size)
 	b.watch.back(now)
 	if err := b.cluster.Point(ctx, churning, now...); err != nil {
-		return err //nolint:wrapcheck // it says what it did
+		return err //nolint:wrapcheck // the error already has context
 	}
 	return b.acknowledged(ctx, now)
 }
 
 func (b *bed) writeUnwatched(ctx context.Context, _ change) error {
 	b.writes++
-	return b.cluster.WriteUnwatched(ctx, b.writes) //nolint:wrapcheck // it says what it did
+	return b.cluster.WriteUnwatched(ctx, b.writes) //nolint:wrapcheck // the error already has context
 }
 
-// acknowledged waits until the proxy holds no other endpoints than these, and tells the watch.
+// awaitEndpoints waits until the proxy has applied the resize. Any later request to a removed endpoint counts as stale.
 func (b *bed) acknowledged(ctx context.Context, now []string) error {
 	const every, timeout = 2 * time.Millisecond, 5 * time.Second
 	end := time.Now().Add(timeout)
@@ -295,7 +298,7 @@ func (b *bed) acknowledged(ctx context.Context, now []string) error {
 			return fmt.Errorf("the proxy holds %v and not %v after %s: %w", held, now, timeout, err)
 		}
 		if err := stage.Wait(ctx, every); err != nil {
-			return err //nolint:wrapcheck // Ctrl-C
+			return err //nolint:wrapcheck // only fails when interrupted
 		}
 	}
 }

@@ -14,13 +14,14 @@ import (
 	"headgate/bench/stage"
 )
 
-// nginx is the hand-written rival: a server and an upstream for each service, and a reload for each change.
+// nginx is the baseline that headgate is compared with: a plain nginx with a server block and an upstream block for each Service.
+// It has to reload to apply endpoint changes.
 type nginx struct {
 	bed     *bed
 	file    string
 	process *stage.Process
-	size    int
-	moved   []bool
+	size    int    // current number of endpoints of the main Service, which grows and shrinks
+	moved   []bool // for each other Service, whether it uses its second set of endpoints
 }
 
 const nginxHead = `daemon off;
@@ -49,7 +50,7 @@ http {
 func startNginx(ctx context.Context, s *stage.Stage, b *bed) (*nginx, error) {
 	dir, err := s.Folder("nginx")
 	if err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	n := &nginx{bed: b, file: filepath.Join(dir, "nginx.conf"), size: many, moved: make([]bool, b.plan.upstreams)}
 	if err := n.write(); err != nil {
@@ -57,9 +58,9 @@ func startNginx(ctx context.Context, s *stage.Stage, b *bed) (*nginx, error) {
 	}
 	n.process, err = s.Start(ctx, "nginx", nil, "nginx", "-p", dir, "-c", n.file, "-e", "stderr")
 	if err != nil {
-		return nil, err //nolint:wrapcheck // it says what it did
+		return nil, err //nolint:wrapcheck // the error already has context
 	}
-	return n, n.process.Await(ctx, 30*time.Second, stage.Listens(nginxAddress)) //nolint:wrapcheck // likewise
+	return n, n.process.Await(ctx, 30*time.Second, stage.Listens(nginxAddress)) //nolint:wrapcheck // the error already has context
 }
 
 func (n *nginx) write() error {
@@ -67,7 +68,7 @@ func (n *nginx) write() error {
 	fmt.Fprintf(&b, nginxHead, runtime.NumCPU(), nginxAddress)
 	n.service(&b, churning, churners(n.size))
 	for i := range n.moved {
-		// The same endpoints as headgate's, in the state that nginx's own changes left.
+		// endpointsOf reads headgate's state from the testbed, so temporarily put nginx's own state there.
 		was := n.bed.moved[i]
 		n.bed.moved[i] = n.moved[i]
 		n.service(&b, name(i), n.bed.peers(i))
@@ -89,15 +90,15 @@ func (n *nginx) service(b *strings.Builder, name string, peers []string) {
 		nginxAddress, name, name)
 }
 
-// change changes the file as headgate's cluster is changed, and reloads. Twenty reloads a second would leave a
-// hundred dying workers; nginx gets one a second, with all changes of that second in it.
+// applyChange makes the same kind of change that headgate gets through the API server. Reloading for each of the 20 changes per second
+// would pile up about a hundred old workers. So only the resize, once per second, reloads nginx and applies all pending changes.
 func (n *nginx) change(_ context.Context, what change) error {
 	if what == moveOne {
 		i := n.bed.random.IntN(n.bed.plan.upstreams)
 		n.moved[i] = !n.moved[i]
 		return nil
 	}
-	n.size = few + many - n.size
+	n.size = few + many - n.size // toggle between the two sizes
 	if err := n.write(); err != nil {
 		return err
 	}

@@ -11,15 +11,15 @@ import (
 	"headgate/bench/stage"
 )
 
-// result is the last line. Ratios are those of the churning stretches to the quiet ones of the same proxy; Busy has
-// those to the stretches in which the API server is as busy, and the proxy has nothing to follow.
+// result is printed as JSON on the last line of the report. Each ratio divides a latency percentile during endpoint changes ("churn")
+// by the same percentile of the same proxy without changes ("quiet").
 type result struct {
 	Errors    int     `json:"errors"`
-	Stale     int     `json:"stale_after_ack"`
+	Stale     int     `json:"stale_after_ack"` // requests that reached an endpoint after its removal
 	P99Ratio  float64 `json:"p99_ratio"`
 	P999Ratio float64 `json:"p999_ratio"`
-	Busy      ratios  `json:"against_busy"`
-	DaemonCPU float64 `json:"daemon_cpu_ms"` // a change
+	Busy      ratios  `json:"against_busy"`  // churn compared with equally many API writes that headgate ignores
+	DaemonCPU float64 `json:"daemon_cpu_ms"` // per change
 	Nginx     rivals  `json:"nginx"`
 }
 
@@ -36,7 +36,7 @@ type rivals struct {
 
 func ratio(r *rival, q float64) float64 { return against(&r.quiet, &r.churn, q) }
 
-// against is a quantile of the latency in one kind of stretches over that in another.
+// latencyRatio divides a latency quantile of the measured requests by the same quantile of the baseline.
 func against(calm, churn *load.Segment, q float64) float64 {
 	base := calm.Latency(q)
 	if base == 0 {
@@ -59,7 +59,7 @@ func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 		},
 	}
 	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	var table figure.Table
 	table.Row("proxy", "stretch", "requests", "failed", "p50 ms", "p99", "p99.9", "max", "p99 ratio", "p99.9 ratio")
@@ -74,7 +74,7 @@ func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 		table.Row(append(row(r.name, "churn", &r.churn), fmt.Sprintf("%.2f", ratio(r.rival, 0.99)), fmt.Sprintf("%.2f", ratio(r.rival, 0.999)))...)
 	}
 	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
 	perChange := figure.Milliseconds(f.spent / time.Duration(max(1, f.changes)))
 	said := fmt.Sprintf("\nCPU time of the daemon a change: %.1f ms\nrequests to an endpoint after the acknowledgement that it had gone: %d %s\n", perChange, f.stale, f.staleFirst)
@@ -84,9 +84,9 @@ func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 		}
 	}
 	if _, err := io.WriteString(out, said+"\n"); err != nil {
-		return err //nolint:wrapcheck // the writer's own words
+		return err //nolint:wrapcheck // a write error needs no context
 	}
-	return figure.Result(out, result{ //nolint:wrapcheck // the writer's own words
+	return figure.Result(out, result{ //nolint:wrapcheck // a write error needs no context
 		Errors: f.headgate.churn.Failed + f.headgate.quiet.Failed + f.headgate.busy.Failed, Stale: f.stale,
 		P99Ratio: ratio(&f.headgate, 0.99), P999Ratio: ratio(&f.headgate, 0.999),
 		Busy:      ratios{against(&f.headgate.busy, &f.headgate.churn, 0.99), against(&f.headgate.busy, &f.headgate.churn, 0.999)},

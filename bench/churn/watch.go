@@ -10,13 +10,13 @@ import (
 	"headgate/bench/load"
 )
 
-// watch finds requests that were answered by an endpoint which the proxy had acknowledged to be gone before they
-// were sent.
+// staleDetector counts stale requests: requests that reached an endpoint although they were sent after the proxy had confirmed the
+// endpoint's removal.
 type watch struct {
-	mu    sync.Mutex           // guards all below
-	since map[string]time.Time // endpoint → when its end was acknowledged
+	mu    sync.Mutex           // guards the fields below
+	since map[string]time.Time // when the removal of each endpoint was confirmed
 	count int
-	first string
+	first string // description of the first stale request
 }
 
 func newWatch(n int) *watch {
@@ -25,7 +25,7 @@ func newWatch(n int) *watch {
 	return w
 }
 
-// back is called before endpoints come again.
+// markActive allows requests to these endpoints again. Call it before adding them to the Service.
 func (w *watch) back(now []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -34,7 +34,7 @@ func (w *watch) back(now []string) {
 	}
 }
 
-// gone is called when the proxy has acknowledged that there are these and no others.
+// markOthersRemoved records that the proxy has confirmed that only these endpoints remain.
 func (w *watch) gone(now []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -45,6 +45,7 @@ func (w *watch) gone(now []string) {
 	}
 }
 
+// checkResponse counts the request if it is stale. The response body holds the address of the endpoint that served it.
 func (w *watch) heard(a load.Answer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -58,6 +59,7 @@ func (w *watch) heard(a load.Answer) {
 	}
 }
 
+// result returns the number of stale requests and a description of the first.
 func (w *watch) found() (int, string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package cluster is the real API server of a benchmark (bin/testcluster), with the objects that benchmarks
-// make there. It measures nothing.
+// Package cluster runs a real Kubernetes API server (bin/testcluster) for benchmarks, and has helpers that create objects in it.
+// It does not measure anything itself.
 package cluster
 
 import (
@@ -26,18 +26,18 @@ import (
 )
 
 const (
-	// Namespace is where everything is made.
+	// Namespace is the namespace of all objects that this package creates.
 	Namespace = metav1.NamespaceDefault
 	// BackendPort is the port of every endpoint.
 	BackendPort = 8080
-	// PathsPerIngress is an Ingress of the middling kind: one host, five paths.
+	// PathsPerIngress is the number of paths in a typical Ingress; see FivePaths.
 	PathsPerIngress = 5
 
-	writers    = 8 // requests at a time
+	writers    = 8
 	apiTimeout = time.Minute
 )
 
-// Cluster is the API server with a client of its own, which has no rate limit.
+// Cluster is a running API server, with a client that has no rate limit.
 type Cluster struct {
 	URL        string
 	Kubeconfig string
@@ -46,13 +46,13 @@ type Cluster struct {
 	process    *stage.Process
 }
 
-// Stop stops the API server where it stands (SIGSTOP): it accepts connections and answers nobody.
+// Pause freezes the API server with SIGSTOP. Clients can still connect, but get no response.
 func (c *Cluster) Stop() error { return c.signal(syscall.SIGSTOP) }
 
-// Continue lets it go on.
+// Resume undoes Pause.
 func (c *Cluster) Continue() error { return c.signal(syscall.SIGCONT) }
 
-// End ends the API server and removes its files, so that another one can start.
+// Destroy kills the API server and removes its files, so that a new API server can be started.
 func (c *Cluster) End(ctx context.Context) error {
 	return errors.Join(c.process.Kill(ctx, syscall.SIGKILL), os.RemoveAll(c.dir))
 }
@@ -64,17 +64,18 @@ func (c *Cluster) signal(sig syscall.Signal) error {
 	return nil
 }
 
-// Config says what to start.
+// Config holds the options for Start.
 type Config struct {
-	// Binary is bin/testcluster; Flags are more of its flags.
+	// Binary is the path of bin/testcluster, and Flags holds additional arguments for it.
 	Binary string
 	Flags  []string
-	// Rank of the API server: stage.Elsewhere, as on real edge hosts, for what is measured beside it; stage.Beside, the
-	// default, for what is measured through it.
+	// Rank is the API server's CPU priority. Use stage.Elsewhere if it should not disturb the measurement, as if it ran on another
+	// machine. Use the default, stage.Beside, if the API server is part of the measured path.
 	Rank stage.Rank
 }
 
-// Start starts etcd and kube-apiserver in one process and makes the IngressClass headgate. It ends with the stage.
+// Start runs etcd and kube-apiserver in one process, and creates the IngressClass "headgate".
+// The process is stopped together with the stage, the benchmark's environment.
 func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error) {
 	dir, err := s.Folder("cluster")
 	if err != nil {
@@ -112,7 +113,7 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 	return c, nil
 }
 
-// Each calls f for 0 to n-1, some at a time, and gives the first error.
+// ForEachParallel calls f for 0 to n-1 with limited concurrency, and returns the first error.
 func Each(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(writers)
@@ -122,11 +123,11 @@ func Each(ctx context.Context, n int, f func(ctx context.Context, i int) error) 
 		}
 		g.Go(func() error { return f(ctx, i) })
 	}
-	return g.Wait() //nolint:wrapcheck // f did
+	return g.Wait() //nolint:wrapcheck // the error already has context
 }
 
-// Service creates a Service and its EndpointSlice. The API server refuses endpoints in 127.0.0.0/8; those of
-// 10.244.0.0/16 are local to the namespace of the stage.
+// CreateService creates a Service and its EndpointSlice. The API server rejects loopback endpoints, so use addresses from EndpointIP.
+// They are local addresses in the benchmark's network namespace.
 func (c *Cluster) Service(ctx context.Context, name string, peers ...string) error {
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -141,7 +142,7 @@ func (c *Cluster) Service(ctx context.Context, name string, peers ...string) err
 	return nil
 }
 
-// Point makes peers the endpoints of a service.
+// SetEndpoints replaces the endpoints of a Service.
 func (c *Cluster) Point(ctx context.Context, service string, peers ...string) error {
 	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Update(ctx, slice(service, peers...), metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update the endpoints of %s: %w", service, err)
@@ -157,7 +158,7 @@ func (c *Cluster) CreateUnwatched(ctx context.Context) error {
 	return nil
 }
 
-// WriteUnwatched is a write that costs the API server what Point does, and a gateway nothing.
+// WriteUnwatched updates that ConfigMap. It loads the API server as much as SetEndpoints does, but causes no work for a gateway.
 func (c *Cluster) WriteUnwatched(ctx context.Context, n int) error {
 	if _, err := c.Client.CoreV1().ConfigMaps(Namespace).Update(ctx, unwatched(strconv.Itoa(n)), metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update the config map that nobody watches: %w", err)
@@ -198,7 +199,7 @@ func (c *Cluster) Remove(ctx context.Context, name string) error {
 	return nil
 }
 
-// Ingress is one host, NAME.test, with some paths to one service.
+// Ingress returns an Ingress that routes the paths of the host NAME.test to one Service.
 func Ingress(name, service string, paths ...string) *networkingv1.Ingress {
 	class, prefix := "headgate", networkingv1.PathTypePrefix
 	rule := &networkingv1.HTTPIngressRuleValue{}
@@ -219,17 +220,17 @@ func Ingress(name, service string, paths ...string) *networkingv1.Ingress {
 	}
 }
 
-// FivePaths are the paths of an Ingress of the middling kind.
+// FivePaths returns the paths of a typical Ingress.
 func FivePaths() []string { return []string{"/", "/api", "/static", "/login", "/api/v2"} }
 
-// Peer is the n-th endpoint address, 0 ≤ n < 50,000; the first is 10.244.0.1.
+// EndpointIP returns the n-th endpoint address, for 0 ≤ n < 50,000. The first is 10.244.0.1.
 func Peer(n int) string {
 	const inThird = 250
 	return fmt.Sprintf("10.244.%d.%d", n/inThird, n%inThird+1)
 }
 
-// ServeBackends makes every Peer answer with its own address, until
-// ctx ends; g waits for the end.
+// ServeBackends starts one HTTP server for all endpoint addresses. Its response body is the address that the request was sent to.
+// The server runs in g until ctx ends.
 func ServeBackends(ctx context.Context, g *errgroup.Group) error {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", ":"+strconv.Itoa(BackendPort))
 	if err != nil {
@@ -239,8 +240,8 @@ func ServeBackends(ctx context.Context, g *errgroup.Group) error {
 		ReadHeaderTimeout: time.Minute,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			own, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-			host, _, _ := net.SplitHostPort(own.String()) // an address of the server's own
-			_, _ = w.Write([]byte(host))                  // a client that went away needs no answer
+			host, _, _ := net.SplitHostPort(own.String()) // a local TCP address always has a port
+			_, _ = w.Write([]byte(host))                  // only fails if the client has disconnected
 		}),
 	}
 	g.Go(func() error {

@@ -18,7 +18,8 @@ const (
 	inNamespace  = gatewayAPI + "namespaces/" + Namespace + "/"
 )
 
-// InstallGateway installs the CRDs of HTTP routing from a folder of the official ones, a class, and the Gateway "edge".
+// InstallGateway installs the Gateway API CRDs for HTTP routing, and creates a GatewayClass and the Gateway "edge".
+// crdDir is a folder with the official CRD files.
 func (c *Cluster) InstallGateway(ctx context.Context, crds string, port uint16, hostname string) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
@@ -33,7 +34,7 @@ func (c *Cluster) InstallGateway(ctx context.Context, crds string, port uint16, 
 	return c.post(ctx, inNamespace+"gateways", "Gateway", "edge", `"gatewayClassName": "headgate", `+listeners(port, hostname))
 }
 
-// install creates a CRD from a file, and waits until the path of its objects answers.
+// installCRD creates a CRD from a file, and waits until the API server serves the resource at apiPath.
 func (c *Cluster) install(ctx context.Context, file, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
@@ -53,7 +54,7 @@ func (c *Cluster) install(ctx context.Context, file, path string) error {
 	return nil
 }
 
-// Listen replaces the listener of the Gateway.
+// SetListener replaces the only listener of the Gateway "edge".
 func (c *Cluster) Listen(ctx context.Context, port uint16, hostname string) error {
 	return c.patch(ctx, "gateways/edge", listeners(port, hostname))
 }
@@ -64,12 +65,12 @@ func (c *Cluster) CreateRoute(ctx context.Context, name, service string) error {
 	return c.post(ctx, inNamespace+"httproutes", "HTTPRoute", name, spec)
 }
 
-// PointRoute gives it another backend.
+// SetRouteBackend changes the backend of an HTTPRoute.
 func (c *Cluster) PointRoute(ctx context.Context, name, service string) error {
 	return c.patch(ctx, "httproutes/"+name, rules(name, service))
 }
 
-// RemoveRoute deletes it.
+// RemoveRoute deletes an HTTPRoute.
 func (c *Cluster) RemoveRoute(ctx context.Context, name string) error {
 	return send(ctx, c.request(http.MethodDelete, inNamespace+"httproutes/"+name))
 }
@@ -82,6 +83,7 @@ func rules(name, service string) string {
 	return fmt.Sprintf(`"rules": [{"matches": [{"path": {"value": "/%s"}}], "backendRefs": [{"name": %q, "port": 80}]}]`, name, service)
 }
 
+// createObject creates a Gateway API object. spec holds the JSON members of its spec, without the surrounding braces.
 func (c *Cluster) post(ctx context.Context, path, kind, name, spec string) error {
 	body := fmt.Appendf(nil, `{"apiVersion": "%s/v1", "kind": %q, "metadata": {"name": %q}, "spec": {%s}}`, gatewayGroup, kind, name, spec)
 	return send(ctx, c.request(http.MethodPost, path).SetHeader("Content-Type", "application/json").Body(body))

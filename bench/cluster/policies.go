@@ -14,23 +14,23 @@ const (
 	policies      = "/apis/" + policyVersion + "/namespaces/" + Namespace + "/edgepolicies"
 )
 
-// InstallPolicies installs the CRD of EdgePolicy from a file.
+// InstallPolicies installs the CRD of headgate's EdgePolicy from a file.
 func (c *Cluster) InstallPolicies(ctx context.Context, crd string) error {
 	return c.install(ctx, crd, policies)
 }
 
-// CreatePolicy takes the entries of the spec as JSON.
+// CreatePolicy creates an EdgePolicy. spec holds JSON members without the surrounding braces, such as `"maintenance": {}`.
 func (c *Cluster) CreatePolicy(ctx context.Context, name, spec string) error {
 	body := fmt.Appendf(nil, `{"apiVersion": %q, "kind": "EdgePolicy", "metadata": {"name": %q}, "spec": {%s}}`, policyVersion, name, spec)
 	return send(ctx, c.request(http.MethodPost, policies).SetHeader("Content-Type", "application/json").Body(body))
 }
 
-// PatchPolicy replaces entries of the spec; null removes one.
+// PatchPolicy applies a JSON merge patch to an EdgePolicy's spec, in the format of CreatePolicy. The value null removes a field.
 func (c *Cluster) PatchPolicy(ctx context.Context, name, spec string) error {
 	return c.merge(ctx, policies+"/"+name, `{"spec": {`+spec+`}}`)
 }
 
-// CreateSecret creates one of type Opaque.
+// CreateSecret creates a Secret of type Opaque.
 func (c *Cluster) CreateSecret(ctx context.Context, name string, entries map[string]string) error {
 	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: name}, StringData: entries}
 	if _, err := c.Client.CoreV1().Secrets(Namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
@@ -39,7 +39,7 @@ func (c *Cluster) CreateSecret(ctx context.Context, name string, entries map[str
 	return nil
 }
 
-// PatchSecret replaces one entry.
+// PatchSecret sets one key of a Secret.
 func (c *Cluster) PatchSecret(ctx context.Context, name, key, value string) error {
 	return c.merge(ctx, "/api/v1/namespaces/"+Namespace+"/secrets/"+name, fmt.Sprintf(`{"stringData": {%q: %q}}`, key, value))
 }

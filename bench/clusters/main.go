@@ -1,5 +1,6 @@
-// Command clusters is `make bench-clusters`. It replaces one cluster with another under load, and reports failed requests, reloads of
-// nginx, the accuracy of a shift, and how long GETs fail after a whole cluster has died. See docs/further-measurements.md.
+// Command clusters implements `make bench-clusters`. It moves live traffic from one Kubernetes cluster to another. It reports failed
+// requests, nginx reloads, how accurately traffic is split between the clusters, and how long GET requests fail after a whole cluster
+// has died. See docs/further-measurements.md.
 package main
 
 import (
@@ -13,7 +14,7 @@ import (
 )
 
 func main() {
-	// The outage outlasts the budget for a failover, so that a late failure is seen.
+	// The outage lasts longer than a failover is allowed to take, so that requests that fail late are noticed too.
 	config := replacement.Config{Faults: true, Failovers: 3, Outage: 15 * time.Second}
 	if stage.Quick() {
 		config = replacement.Config{Failovers: 1}
@@ -24,6 +25,7 @@ func main() {
 	}.Main())
 }
 
+// measure runs the cluster replacement scenario. That is written as test code, so it needs a testing.TB.
 func measure(ctx context.Context, _ *stage.Stage, config replacement.Config) (result replacement.Result, err error) {
 	err = stage.Within(ctx, func(t testing.TB) { result = replacement.Run(t, config) })
 	return result, err

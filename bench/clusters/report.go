@@ -10,16 +10,19 @@ import (
 	"headgate/test/kit/replacement"
 )
 
-// summary is the RESULT line.
+// summary is printed as JSON on the report's last line, which begins with "RESULT".
 type summary struct {
 	Requests int `json:"requests"`
 	Failed   int `json:"failed"`
 	Reloads  int `json:"reloads"`
 	// FailoverSeconds is the slowest of the failovers.
-	FailoverSeconds float64             `json:"failover_s"`
-	Shares          []replacement.Share `json:"shares"`
+	FailoverSeconds float64 `json:"failover_s"`
+	// Shares says how much traffic actually reached the new cluster after 10% was shifted to it.
+	Shares []replacement.Share `json:"shares"`
 }
 
+// report prints the results of moving traffic from the old cluster ("blue") to the new cluster ("green").
+// A "budget" in a column title is the target that the value should meet.
 func report(ctx context.Context, out io.Writer, config replacement.Config, result replacement.Result) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-clusters"), Machine: stage.Machine(),

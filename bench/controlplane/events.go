@@ -12,25 +12,29 @@ import (
 	"headgate/test/kit/product"
 )
 
-// settleTime lets the health checks and the elections of both pairs come to rest. It is twice the budget for a dead server.
+// settleTime is the pause after an event, in which health checks and VIP elections finish.
+// It is twice the 3 s within which a load balancer should stop using a dead API server.
 const settleTime = 6 * time.Second
 
-// result is the part of the RESULT line for one pair.
+// result holds the measurements for one pair of load balancers. It is printed as JSON at the end of the report.
 type result struct {
-	WatchesSurvived int       `json:"watches_survived"`
-	RestartRequests int       `json:"restart_requests"`
+	WatchesSurvived int       `json:"watches_survived"` // watches that outlived the death of the active load balancer
+	RestartRequests int       `json:"restart_requests"` // requests sent during a rolling restart of the API servers
 	RestartFailed   int       `json:"restart_failed"`
-	LeftSeconds     []float64 `json:"dead_server_left_s"`
+	LeftSeconds     []float64 `json:"dead_server_left_s"` // per round: time until a dead API server no longer affected requests
 	DeathFailed     int       `json:"dead_server_failed"`
-	PowerCutSeconds float64   `json:"power_cut_s"`
+	PowerCutSeconds float64   `json:"power_cut_s"` // time to recover after all machines lost power
 }
 
+// lab is a Kubernetes control plane behind two pairs of load balancers: headgate, and keepalived with HAProxy.
+// Each pair has its own virtual IP (VIP).
 type lab struct {
 	t       testing.TB
 	cluster *kubelab.Cluster
 	pairs   []*pair
 }
 
+// runEvents builds the lab, and measures a rolling restart, the deaths of load balancers and API servers, and a total power cut.
 func runEvents(t testing.TB, p plan) []*pair {
 	kubelab.Shell(t, fmt.Sprintf("ip link add %[1]s up address 02:00:00:00:77:01 type bridge; ip address add %s/24 dev %[1]s",
 		kubelab.Bridge, kubelab.Address(1)))
@@ -98,7 +102,7 @@ func (l lab) pause() {
 	}
 }
 
-// during returns what the client of each pair has experienced of one event.
+// sendRequestsDuring sends requests through each pair while the event happens and settles. It returns one result per pair.
 func (l lab) during(event func()) (results []kubelab.Requests) {
 	var stops []func() kubelab.Requests
 	for _, p := range l.pairs {
@@ -112,6 +116,7 @@ func (l lab) during(event func()) (results []kubelab.Requests) {
 	return results
 }
 
+// killActiveLoadBalancers powers off the host that has each pair's VIP, and records whether an open Kubernetes watch survives.
 func (l lab) killEdgeHosts() {
 	for _, p := range l.pairs {
 		owner := p.owner(l.t)
@@ -123,6 +128,7 @@ func (l lab) killEdgeHosts() {
 	l.settle()
 }
 
+// killServer powers off an API server, and records for how long requests were slow or failed.
 func (l lab) killServer(server *kubelab.Machine) {
 	died := time.Now()
 	for i, requests := range l.during(server.PowerOff) {

@@ -1,5 +1,6 @@
-// Command controlplane is `make bench-control-plane`. It puts a pair of headgate hosts and a pair with keepalived and HAProxy in front of
-// the same three API servers, and measures what their clients notice of failures. See docs/further-measurements.md.
+// Command controlplane implements `make bench-control-plane`. It compares two load balancers for the Kubernetes API: a pair of
+// headgate hosts, and a pair with keepalived and HAProxy. Both are in front of the same three API servers. The benchmark kills
+// machines, and measures the effect on clients. See docs/further-measurements.md.
 package main
 
 import (
@@ -15,9 +16,9 @@ import (
 )
 
 type plan struct {
-	headgate string
-	servers  int
-	rounds   int
+	headgate string // path of the binary
+	servers  int    // number of API servers
+	rounds   int    // how often a load balancer and an API server are killed
 }
 
 func main() {
@@ -51,6 +52,7 @@ func report(ctx context.Context, out io.Writer, p plan, pairs []*pair) error {
 		return err
 	}
 	var table figure.Table
+	// budget is the target that headgate should meet.
 	row := func(title, budget string, cell func(result) string) {
 		table.Row(title, cell(pairs[0].result), cell(pairs[1].result), budget)
 	}

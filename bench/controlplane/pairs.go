@@ -13,14 +13,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// pair is two load balancer hosts that share a VIP.
+// pair is two hosts that load-balance the Kubernetes API servers, and share a virtual IP (VIP).
 type pair struct {
 	name, vip string
 	hosts     []*kubelab.Machine
 	result    result
 }
 
-// owner returns the host to which the client has last sent packets for the VIP.
+// owner returns the host that has the VIP, according to the client's ARP cache.
 func (p *pair) owner(t testing.TB) *kubelab.Machine {
 	neighbour := kubelab.Shell(t, "ip neighbour show "+p.vip)
 	for _, host := range p.hosts {
@@ -32,7 +32,8 @@ func (p *pair) owner(t testing.TB) *kubelab.Machine {
 	return nil
 }
 
-// addHost adds a host that runs a script at each boot, in a folder with the files. The subfolder run is emptied by a power cut.
+// addHost writes the files to dir, and adds a simulated host that runs the script there at each boot.
+// Each boot empties the subfolder "run", like /run on a real host. lastOctet selects the host's IP address.
 func (p *pair) addHost(t testing.TB, last int, dir, script string, files map[string]string) {
 	for name, text := range files {
 		product.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
@@ -55,7 +56,7 @@ vip:
   controlPlane: {address: %[5]s, nodes: [%[6]s]}
 `
 
-// headgatePair reads the cluster through its own VIP.
+// headgatePair returns two headgate hosts. They connect to the API servers through the VIP that they serve themselves.
 func headgatePair(t testing.TB, cluster *kubelab.Cluster, vip, binary string) *pair {
 	p := &pair{name: "headgate", vip: vip}
 	var nodes []string

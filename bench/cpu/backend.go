@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// backendPort is that of every peer. The backend listens on it at all addresses of the namespace.
+	// backendPort is the port of every endpoint. One nginx plays all endpoints by listening on all addresses of the network namespace.
 	backendPort    = 9000
 	backendAddress = "127.0.0.1:9000"
-	// echoHeader makes the backend answer with its address and, from the second line on, the request as it arrived.
+	// echoHeader makes the backend respond with its own IP address on the first line, followed by the request headers that it received.
 	echoHeader = "Echo: on"
 )
 
@@ -42,11 +42,12 @@ http {
 }
 `
 
-// startBackend starts what answers every request: from a file if the request names a size, and otherwise with 1 KiB from memory.
+// startBackend starts the nginx behind the proxies under test. If a request of the workload specifies a response size, the backend
+// serves a file of that size. Otherwise it serves 1 KiB from memory.
 func startBackend(ctx context.Context, a side) error {
 	var modules, locations strings.Builder
 	for _, name := range []string{"ndk_http_module.so", "ngx_http_lua_module.so"} {
-		// The backend is the system's nginx. These are Debian's modules; where they are absent (OpenResty), Lua is built in.
+		// The backend needs Lua. Debian ships it as these modules, while OpenResty has it built in.
 		if path := filepath.Join("/usr/lib/nginx/modules", name); exists(path) {
 			fmt.Fprintf(&modules, "load_module %s;\n", path)
 		}
@@ -74,7 +75,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// backendRequests returns how many requests the backend has had.
+// backendRequests returns the total number of requests that the backend has received, from nginx's stub_status page.
 func backendRequests(ctx context.Context) (int, error) {
 	status, err := fetch(ctx, backendAddress, "/status")
 	if err != nil {
@@ -86,5 +87,5 @@ func backendRequests(ctx context.Context) (int, error) {
 	if len(words) <= field {
 		return 0, fmt.Errorf("the status of the backend is %q", status)
 	}
-	return strconv.Atoi(words[field]) //nolint:wrapcheck // it quotes the word
+	return strconv.Atoi(words[field]) //nolint:wrapcheck // the error quotes the input
 }

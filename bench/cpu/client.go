@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// waitTimeout is how long a start or a request may take: under callgrind on a busy machine, that is long.
+// waitTimeout limits the start of a proxy, and each request. It is generous, because callgrind is very slow on a busy machine.
 const waitTimeout = 2 * time.Minute
 
 // protocol is the major version of HTTP.
@@ -20,14 +20,14 @@ type protocol int
 
 const http1, http2 protocol = 1, 2
 
-// client asks one side over one connection, which it opens again when the server has closed it.
+// client sends requests to one of the two compared proxies (a "side"). It uses a single connection, and reconnects when necessary.
 type client struct {
 	site      site
 	protocol  protocol
 	transport *http.Transport
 }
 
-// newClient resumes TLS sessions from the cache, which may be nil.
+// newClient returns a client for a proxy. It resumes TLS sessions from the cache sessions, which may be nil.
 func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
 	protocols := &http.Protocols{}
 	protocols.SetHTTP1(p == http1)
@@ -41,10 +41,10 @@ func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
 	}
 	return client{a.site, p, &http.Transport{
 		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: waitTimeout,
-		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // as browsers have it
+		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // the value that browsers use
 		TLSClientConfig: &tls.Config{
 			InsecureSkipVerify: true, ServerName: a.site.host(0), GetClientCertificate: own, ClientSessionCache: sessions,
-			// A rival with a newer OpenSSL would otherwise choose a post-quantum key exchange, and do more work.
+			// Fix the key exchange. A proxy with a newer OpenSSL would otherwise choose a post-quantum one, which costs more CPU.
 			CurvePreferences: []tls.CurveID{tls.X25519},
 		},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -55,20 +55,21 @@ func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
 
 func (c client) close() { c.transport.CloseIdleConnections() }
 
-// get sends a request with the serial number n, and discards the answer.
+// get is like send, but discards the response.
 func (c client) get(ctx context.Context, r request, n int64) error {
 	_, err := c.send(ctx, r, n, io.Discard)
 	return err
 }
 
-// send copies the body of the answer to a writer. The serial number also chooses the host.
+// send sends a request, checks the response's status, protocol and size, and copies the response body to body.
+// The serial number selects the hostname, and fills the placeholders in the path and the headers.
 func (c client) send(ctx context.Context, r request, n int64, body io.Writer) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.site.scheme()+"://"+c.site.host(0)+numbered(r.path, n), nil)
 	if err != nil {
 		return nil, fmt.Errorf("make a request: %w", err)
 	}
 	req.Host = c.site.host(int(n) % c.site.hosts)
-	req.Header.Set("User-Agent", "") // none, as with wrk
+	req.Header.Set("User-Agent", "") // Omit the header, as wrk does.
 	for _, line := range r.headers {
 		name, value, _ := strings.Cut(numbered(line, n), ": ")
 		req.Header.Set(name, value)
@@ -88,7 +89,7 @@ func (c client) send(ctx context.Context, r request, n int64, body io.Writer) (*
 	return res, nil
 }
 
-// fetch returns the body of a page of the benchmark's own servers.
+// fetch returns the response body of a plain HTTP GET. It is for helper endpoints, such as the backend's status page.
 func fetch(ctx context.Context, address, path string) (string, error) {
 	c := newClient(side{address: address, site: oneUpstream(1)}, http1, nil)
 	defer c.close()
@@ -97,8 +98,8 @@ func fetch(ctx context.Context, address, path string) (string, error) {
 	return body.String(), err
 }
 
-// exchange requests the path / over an open HTTP/1.1 connection. It costs much less than http.Transport, which matters where the clients
-// must keep up with a proxy. It reports whether the connection can be used again.
+// getOnConn sends "GET /" over an open HTTP/1.1 connection, and reports whether the connection can be reused.
+// It needs much less CPU than http.Transport, which matters when the clients must keep up with a proxy.
 func exchange(conn io.Writer, responses *bufio.Reader, host string) (reusable bool, err error) {
 	if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: "+host+"\r\n\r\n"); err != nil {
 		return false, err

@@ -11,7 +11,8 @@ import (
 	"strings"
 )
 
-// callgrind is the beginning of the command line of a counted proxy. It starts and warms up without instrumentation, which is much faster.
+// callgrindCommand returns the command prefix that runs a proxy under callgrind, to count its CPU instructions. A side is one of the
+// two compared proxies. Instrumentation is off at first, which makes the start and the warm-up much faster.
 func (a side) callgrind() []string {
 	return []string{"valgrind", "--tool=callgrind", "--quiet", "--instr-atstart=no", "--callgrind-out-file=" + a.profiles(), a.pipes()}
 }
@@ -20,11 +21,11 @@ func (a side) profiles() string { return filepath.Join(a.stage.Dir, a.name+".cal
 
 func (a side) pipes() string { return "--vgdb-prefix=" + filepath.Join(a.stage.Dir, "vgdb") }
 
-// count returns the instructions that a warm worker runs in user space for one request. The requests come one after the other, so that
-// the event loop takes the same turns however busy the machine is.
+// countInstructions returns the user-space instructions per request of a warmed-up worker. Requests are sent one at a time, so that
+// the event loop does the same work no matter how busy the machine is.
 //
-// A cycle of Lua's garbage collector costs as much as hundreds of requests, and would fall among them by chance. So the collector
-// stands still, and the requests are charged what it takes to free their garbage, and their share of a cycle.
+// One Lua garbage collection (GC) costs as much as hundreds of requests, so the result would depend on whether a GC happens to run.
+// Therefore the GC is stopped during the requests, and its average cost is added afterwards.
 func count(ctx context.Context, r row, a side) (float64, error) {
 	c := counter{side: a}
 	if _, err := c.collect(ctx); err != nil {
@@ -48,10 +49,12 @@ func count(ctx context.Context, r row, a side) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
+	// Add the cost of freeing the requests' garbage, and their share of the fixed cost of a collection.
 	instructions += dirty.instructions - clean.instructions + dirty.cycles*clean.instructions
 	return instructions / float64(r.load.counted*r.load.requests), a.keep(r, profile)
 }
 
+// saveProfile stores the callgrind profile, if the user has named a folder for profiles.
 func (a side) keep(r row, profile []byte) error {
 	if a.plan.keep == "" {
 		return nil
@@ -60,10 +63,10 @@ func (a side) keep(r row, profile []byte) error {
 	return errors.Join(os.MkdirAll(a.plan.keep, 0o750), os.WriteFile(file, profile, 0o600))
 }
 
-// counter controls the callgrind of a side.
+// instructionCounter controls a proxy's callgrind through vgdb.
 type counter struct {
 	side
-	dumps int
+	dumps int // number of dumps so far; callgrind appends it to the file name
 }
 
 func (c *counter) command(ctx context.Context, words ...string) error {
@@ -94,7 +97,7 @@ func (c *counter) dump(ctx context.Context) (float64, []byte, error) {
 	return total, profile, err
 }
 
-// totalOf reads the last line of a profile.
+// parseProfileTotal returns the instruction count from the last line of a callgrind profile.
 func totalOf(profile string) (float64, error) {
 	_, last, _ := strings.Cut(profile, "\ntotals:")
 	total, err := strconv.ParseFloat(strings.TrimSpace(last), 64)
@@ -104,13 +107,14 @@ func totalOf(profile string) (float64, error) {
 	return total, nil
 }
 
-// collection is a full cycle of the garbage collector.
+// gcCost describes a forced, full Lua garbage collection.
 type collection struct {
 	instructions float64
-	// cycles says how many the garbage that it found would have caused; usually a small fraction of one.
+	// cycles is how many such collections the freed garbage would have triggered in normal operation. It is usually far below 1.
 	cycles float64
 }
 
+// measureGC forces a collection and returns its cost. The cost is zero for a proxy without Lua.
 func (c *counter) countCollection(ctx context.Context) (full collection, err error) {
 	if c.worker.collector == "" {
 		return full, nil
@@ -122,6 +126,7 @@ func (c *counter) countCollection(ctx context.Context) (full collection, err err
 	return full, err
 }
 
+// forceGC sends a request to collectorServer, and returns gcCost.cycles.
 func (c *counter) collect(ctx context.Context) (float64, error) {
 	if c.worker.collector == "" {
 		return 0, nil
@@ -137,8 +142,9 @@ func (c *counter) collect(ctx context.Context) (float64, error) {
 	return cycles, nil
 }
 
-// collectorServer collects all garbage, stops the collector, and answers with collection.cycles. Objects with finalizers need two cycles,
-// so the second one runs here, too, and counts as two.
+// collectorServer is an nginx server block that collects all garbage, stops the GC, and responds with gcCost.cycles.
+// Lua starts a cycle after allocating live * (pause/100 - 1). The handler runs two cycles, because objects with finalizers need two,
+// so it halves the result. The final brace closes the http block.
 const collectorServer = `    server {
         listen %s;
         access_log off;
@@ -157,8 +163,8 @@ const collectorServer = `    server {
 }
 `
 
-// countable changes headgate's nginx.conf for counting. It adds the collector, and takes out the periodic timers: their work depends
-// on how long the requests take, and not on how many they are.
+// patchConfForCounting adds collectorServer to headgate's nginx.conf. It also disables periodic timers, because their work depends on
+// the elapsed time and not on the number of requests.
 func countable(conf, collector string) (string, error) {
 	const load = "init_by_lua_block {"
 	head, rest, found := strings.Cut(conf, load)

@@ -14,8 +14,9 @@ import (
 	"headgate/bench/stage"
 )
 
-// equal proves that both sides do the same work. For each request of the site, the same upstreams see the same request from both, and
-// the client gets the same answer from both. Traefik and Caddy set fewer request headers, which is less work.
+// checkSameWork verifies that a comparison of two proxies ("sides") is fair. For each request of the workload, both must send the same
+// request to the same upstream, and return the same response. Traefik and Caddy (r.program is set) add fewer request headers, so only
+// the essential headers are compared for them. That difference is in their favor.
 func equal(ctx context.Context, r row, sides [2]side) error {
 	protocols := []protocol{http1}
 	if r.site.tls != nil {
@@ -58,7 +59,8 @@ func equal(ctx context.Context, r row, sides [2]side) error {
 	return nil
 }
 
-// observe returns what is compared of a request, as sorted lines.
+// observe sends a request through a proxy, and describes the response and the request that reached the backend, as sorted lines.
+// Lines about the response begin with "answer".
 func observe(ctx context.Context, c client, r request) ([]string, error) {
 	var body strings.Builder
 	res, err := c.send(ctx, r, 1, &body)
@@ -69,10 +71,11 @@ func observe(ctx context.Context, c client, r request) ([]string, error) {
 	for _, line := range answerHeaders(res.Header) {
 		seen["answer "+line] = true
 	}
+	// Ask the backend to echo the request. The spoofed headers show whether both proxies sanitize them in the same way.
 	echoed := request{path: r.path, headers: slices.Concat(r.headers, []string{echoHeader, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Host: other.test", "Proxy: evil"})}
 	times := 1
 	if f := c.site.feature; f != nil && f.canary {
-		times = 40 // a canary with half of the requests gets some, and not all
+		times = 40 // enough to reach both upstreams if the canary gets half of the requests
 	}
 	for range times {
 		body.Reset()
@@ -101,8 +104,8 @@ func without(lines, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(others, line) })
 }
 
-// comparable sorts the lines of a request, lower-cases the names (HAProxy sends them so) and leaves out values
-// that are each side's own.
+// normalizeRequest returns the lines of a raw request in sorted order. It lowercases header names, as HAProxy does, and replaces the
+// values that necessarily differ between the proxies.
 func comparable(request string) []string {
 	var lines []string
 	for line := range strings.Lines(request) {
@@ -111,6 +114,7 @@ func comparable(request string) []string {
 		switch {
 		case !isHeader:
 		case name == "x-request-id":
+			// Round the length down, so that a UUID (36 characters) equals nginx's request ID (32).
 			value = fmt.Sprintf(" %d characters", len(strings.TrimSpace(value))/8*8)
 		case name == "x-forwarded-port":
 			value = " its own"
@@ -123,7 +127,7 @@ func comparable(request string) []string {
 	return lines
 }
 
-// answerHeaders leaves out what a proxy reports on itself, and the values of cookies.
+// normalizeResponseHeaders returns the headers as lines. It omits cookie values, and the headers that each proxy generates itself.
 func answerHeaders(h http.Header) (lines []string) {
 	for name, values := range h {
 		switch name {
@@ -137,15 +141,15 @@ func answerHeaders(h http.Header) (lines []string) {
 	return lines
 }
 
-// logLine is headgate's default format, with every field filled that a request of a browser fills.
+// logLine matches a browser's request in headgate's default access log format.
 var logLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - \S+ \[[^]]+\] "GET /[^ ?]+ HTTP/[\d.]+" 200 \d+ ` +
 	`"https://[^"]+" "Mozilla[^"]+" \d+ [\d.]+ ` +
 	`\[[^]]+\] \[\] 10\.244\.[\d.]+:\d+ \d+ [\d.]+ 200 [\da-f-]{32,36}$`)
 
-// foreignLogLine is for Traefik and Caddy, whose formats cannot be changed freely.
+// foreignLogLine is a looser pattern for Traefik and Caddy, which cannot be configured to use that format.
 var foreignLogLine = regexp.MustCompile(`GET.*/assets/.*Mozilla`)
 
-// logs waits until the access log, if the site has one, has a line with all fields.
+// awaitAccessLogLine waits until a line of the proxy's access log matches the pattern. It does nothing if access logging is off.
 func logs(ctx context.Context, a side, line *regexp.Regexp) error {
 	if !a.site.accessLog {
 		return nil
