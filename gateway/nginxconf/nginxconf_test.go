@@ -496,7 +496,7 @@ func FuzzLayoutPath(f *testing.F) {
 		l := testLayout()
 		l.PIDFile, l.StateLog = s, s
 		c, err := Render(&model.Model{Settings: testSettings()}, l)
-		if err != nil {
+		if err != nil || s == "" { // both paths are optional
 			return
 		}
 		// An accepted path must be quoted, and must have no character that could end the quotes.
