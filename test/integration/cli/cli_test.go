@@ -1,5 +1,5 @@
-// Package cli runs the headgate binary the way its users and their scripts do: each file of testdata is a
-// script (testscript) that calls it, with a real nginx on loopback where one is needed.
+// Package cli tests the headgate binary from the command line. Each file in testdata is a testscript script that runs the binary, with
+// a real nginx on loopback if needed. This file defines the custom commands that the scripts can use.
 package cli
 
 import (
@@ -71,7 +71,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// port NAME... sets each variable to a free port of 127.0.0.1.
+// portCommand returns the script command "port NAME...", which sets each variable to a free port of 127.0.0.1.
 func port(t *testing.T) func(*testscript.TestScript, bool, []string) {
 	return func(ts *testscript.TestScript, neg bool, args []string) {
 		if neg || len(args) == 0 {
@@ -85,8 +85,8 @@ func port(t *testing.T) func(*testscript.TestScript, bool, []string) {
 	}
 }
 
-// fetch [-until] STATUS URL [PATTERN] requests URL from 127.0.0.1, whatever its host, and expects status and
-// a body (after the head) that matches. With -until it asks again until that is so.
+// fetchCommand implements "fetch [-until] STATUS URL [PATTERN]". It sends the request to 127.0.0.1, whatever the URL's host is. The
+// response must have the status, and its headers or body must match the pattern. With -until, it retries until they do.
 func fetch(ts *testscript.TestScript, neg bool, args []string) {
 	again := len(args) > 0 && args[0] == "-until"
 	if again {
@@ -109,7 +109,8 @@ func fetch(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Fatalf("%s: want status %s and %q, got:\n%s", args[1], args[0], pattern, got)
 }
 
-// request gives the status, or 0 and the error as text.
+// dumpResponse requests a URL, and returns the status and the whole response as text. If the request fails, it returns 0 and the error
+// message.
 func request(to string) (int, string) {
 	client := httpclient.Client{HTTP: "127.0.0.1", HTTPS: "127.0.0.1", Gzip: true, Timeout: 5 * time.Second}
 	got := client.Get(context.Background(), to)
@@ -125,7 +126,8 @@ func request(to string) (int, string) {
 	return got.Status, head.String() + got.Body
 }
 
-// poll reports whether ok came to hold. A script fails by its own means.
+// poll calls ok until it returns true, and reports whether that happened before the timeout. It does not fail the test, because script
+// commands must report failures through ts.Fatalf.
 func poll(ok func() bool) bool {
 	return product.Poll(product.WaitTimeout, func() error {
 		if !ok() {
@@ -135,7 +137,8 @@ func poll(ok func() bool) bool {
 	}) == nil
 }
 
-// until PATTERN COMMAND... runs the command until its output (both streams) matches; its exit code does not matter.
+// untilCommand implements "until PATTERN COMMAND...". It repeats the command until its stdout or stderr matches, and ignores the exit
+// code.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: until PATTERN COMMAND...")
@@ -150,6 +153,7 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
+// newScriptProcess prepares a command that is looked up in the script's PATH and runs in the script's working directory.
 func command(ts *testscript.TestScript, args []string) *exec.Cmd {
 	path := args[0]
 	for dir := range strings.SplitSeq(ts.Getenv("PATH"), string(os.PathListSeparator)) {
@@ -163,7 +167,8 @@ func command(ts *testscript.TestScript, args []string) *exec.Cmd {
 	return cmd
 }
 
-// save NAME PATTERN COMMAND... sets the variable to the first group of the pattern in the command's output.
+// saveCommand implements "save NAME PATTERN COMMAND...". It matches the command's output, and stores the first capture group in the
+// variable.
 func save(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 3 {
 		ts.Fatalf("usage: save NAME PATTERN COMMAND...")
@@ -176,7 +181,7 @@ func save(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(args[0], string(found[1]))
 }
 
-// same A B compares two values.
+// sameCommand implements "same A B", which requires two values to be equal. "! same A B" requires them to differ.
 func same(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) != 2 {
 		ts.Fatalf("usage: same A B")
@@ -186,7 +191,7 @@ func same(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// exitCode N COMMAND... runs the command and expects that exit code.
+// exitCodeCommand implements "code N COMMAND...", which runs the command and expects exit code N.
 func exitCode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: code N COMMAND...")
@@ -201,7 +206,7 @@ func exitCode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// replace FILE OLD NEW edits a file as an editor does: a new one takes its place.
+// replaceCommand implements "replace FILE OLD NEW". Like an editor, it writes a new file and renames it over the old one.
 func replace(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 3 {
 		ts.Fatalf("usage: replace FILE OLD NEW")
@@ -215,7 +220,7 @@ func replace(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.Rename(path+".tmp", path))
 }
 
-// signal NAME PID sends a signal to a process of this script.
+// signalCommand implements "signal NAME PID", which sends a signal to a process that the script has started.
 func signalPID(ts *testscript.TestScript, neg bool, args []string) {
 	numbers := map[string]syscall.Signal{"KILL": syscall.SIGKILL, "TERM": syscall.SIGTERM, "INT": syscall.SIGINT, "HUP": syscall.SIGHUP}
 	if neg || len(args) != 2 || numbers[args[0]] == 0 {
@@ -229,16 +234,16 @@ func signalPID(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(syscall.Kill(pid, numbers[args[0]]))
 }
 
-// processes are those that name dir in their command line, or work in it, by PID.
+// processesUsingDir returns, by PID, the command lines of the processes that run in dir or have dir in their arguments.
 func processes(dir string) map[int]string {
 	found := map[int]string{}
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, proc := range all {
 		line, err := os.ReadFile(filepath.Join(proc, "cmdline"))
 		if err != nil || len(line) == 0 {
-			continue // gone, or a zombie
+			continue // the process has exited or is a zombie
 		}
-		cwd, _ := os.Readlink(filepath.Join(proc, "cwd")) // of others it cannot be read
+		cwd, _ := os.Readlink(filepath.Join(proc, "cwd")) // fails for the processes of other users
 		if !bytes.Contains(line, []byte(dir)) && cwd != dir && !strings.HasPrefix(cwd, dir+"/") {
 			continue
 		}
@@ -249,7 +254,8 @@ func processes(dir string) map[int]string {
 	return found
 }
 
-// endProcesses ends what a failed script left: daemons first, which would start their proxies again.
+// stopLeftoverProcesses terminates the processes that a failed script left behind. It stops headgate daemons first, because they would
+// restart nginx.
 func endProcesses(t *testing.T, dir string) {
 	end := func(daemons bool) bool {
 		return poll(func() bool {

@@ -23,7 +23,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// bootstrap runs the command as on a workstation without a configuration. It expects an exit code, and some texts in the output.
+// runBootstrap runs `headgate bootstrap` without a configuration file, as on an administrator's workstation. It checks the exit code,
+// and that the output contains each text in want. It returns the output with whitespace collapsed.
 func bootstrap(t *testing.T, admin, args string, code int, want ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), product.Binary(), strings.Fields("bootstrap --config /dev/null "+args)...)
@@ -41,6 +42,8 @@ func bootstrap(t *testing.T, admin, args string, code int, want ...string) strin
 	return output
 }
 
+// `headgate bootstrap` creates headgate's ServiceAccount, roles, CRD and classes in a cluster, and writes a kubeconfig for the edge
+// hosts. The subtests share one cluster and build on each other.
 func TestBootstrap(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -123,6 +126,7 @@ func TestBootstrap(t *testing.T) {
 		viaProxy := withServer(t, admin, proxy, proxyCA)
 		bootstrap(t, viaProxy, "--out "+edge, 1, "name the cluster's own API server with --api-server")
 
+		// Once the cluster publishes the address and the CA of its own API server, bootstrap uses them instead of Rancher's proxy.
 		node := newControlPlaneNode(t, c, "127.0.0.3:0")
 		_, port, _ := net.SplitHostPort(node.Addr().String())
 		publishServers(t, c, port, "127.0.0.3")
@@ -145,7 +149,7 @@ func startRancherProxy(t *testing.T, c *apiserver.Cluster) (server string, ca []
 	forward.Transport, err = rest.TransportFor(c.Config())
 	product.Must(t, err)
 	proxy := httptest.NewTLSServer(http.StripPrefix(path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ey") {
+		if strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ey") { // ServiceAccount tokens are JWTs, which start with "ey"
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}

@@ -21,7 +21,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// rotatingServer stands in front of the API server, and can change its certificate without a restart of the cluster.
+// rotatingServer is a TLS reverse proxy for the API server. It lets a test change the server certificate without restarting the cluster.
 type rotatingServer struct {
 	*httptest.Server
 	certificate atomic.Pointer[tls.Certificate]
@@ -43,12 +43,14 @@ func newRotatingServer(t *testing.T, c *apiserver.Cluster) *rotatingServer {
 	return s
 }
 
+// useCA switches to a certificate that ca has issued, and forces the clients to reconnect.
 func (s *rotatingServer) useCA(t *testing.T, ca *tls.Certificate) {
 	t.Helper()
 	s.certificate.Store(product.Issue(t, ca, "apiserver", kubewatch.ServerName))
 	s.CloseClientConnections()
 }
 
+// writeKubeconfig writes a kubeconfig for this server that trusts only ca, and returns its path.
 func (s *rotatingServer) kubeconfig(t *testing.T, ca *tls.Certificate) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -59,6 +61,8 @@ clusters: [{name: c, cluster: {server: %q, certificate-authority: ca.crt, tls-se
 	return dir + "/kubeconfig"
 }
 
+// The cluster watcher learns new CAs from the ConfigMap kube-root-ca.crt, and saves them in ServersFile. So it keeps working after the
+// cluster's CA is rotated, although its kubeconfig contains only the old CA.
 func TestCARotation(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -107,6 +111,7 @@ func TestCARotation(t *testing.T) {
 	source.Relist()
 	await(source, "the cluster is read with the new CA", func(h kubewatch.Health) bool { return h.Healthy && h.Listed.After(switched) })
 
+	// After a restart, the watcher trusts the new CA from the saved file.
 	config.SaveServers = false
 	restarted, _ := watching(t, config)
 	complete(t, restarted)

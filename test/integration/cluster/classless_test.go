@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// hostsAgreeOnIngressesWithoutAClass by what the one that writes has noted on the Lease.
+// hostsAgreeOnIngressesWithoutAClass checks how a new host learns which Ingresses without an ingressClassName it must serve. The
+// leader lists them in an annotation of the leader-election Lease, and each host reads that list when it starts.
 func hostsAgreeOnIngressesWithoutAClass(t *testing.T, c *apiserver.Cluster) {
 	kubeconfig := shippedRoles(t, c)
 	read := kubewatch.Config{Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}}
@@ -21,12 +22,13 @@ func hostsAgreeOnIngressesWithoutAClass(t *testing.T, c *apiserver.Cluster) {
 		t.Helper()
 		source, _ := watching(t, read)
 		if got := complete(t, source).Classless; !got.Equal(want) {
-			t.Errorf("a host that joins hears of %+v, want %+v", got, want)
+			t.Errorf("a new host reads %+v, want %+v", got, want)
 		}
 	}
+	// There is no Lease yet, so there is no list.
 	joins(nil)
 
-	// A release that notes nothing holds the Lease.
+	// A Lease without the annotation comes from an older release, which served all such Ingresses.
 	held := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "edge-status"}}
 	now := metav1.NowMicro()
 	held.Spec.RenewTime = &now
@@ -35,6 +37,7 @@ func hostsAgreeOnIngressesWithoutAClass(t *testing.T, c *apiserver.Cluster) {
 	}
 	joins(&snapshot.Classless{All: true})
 
+	// A current host becomes the leader and writes its list. The list remains after that host stops.
 	e := newEdgeOf(t, read, "host-1", nil)
 	web := []snapshot.Key{{Namespace: "shop", Name: "web"}}
 	e.set(func() { e.classless = web })

@@ -1,4 +1,5 @@
-// Package cluster holds the tests of the packages that talk to a Kubernetes API server, against a real one.
+// Package cluster tests headgate's Kubernetes clients against a real API server. The main ones are kubewatch.Source, which watches
+// objects and provides snapshots of them, and kubestatus.Writer, which writes statuses and Events.
 package cluster
 
 import (
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) {
 	apiserver.Main(m, product.Headgate)
 }
 
-// logger writes to j, which is shown if the test fails.
+// newTestLogger returns a logger that writes to logs. The logs are printed if the test fails.
 func logger(t *testing.T, j *product.Log) *slog.Logger {
 	t.Helper()
 	t.Cleanup(func() {
@@ -37,7 +38,7 @@ func logger(t *testing.T, j *product.Log) *slog.Logger {
 	return slog.New(slog.NewTextHandler(j, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// start runs something until stop is called or the test ends.
+// runInBackground calls run in a goroutine, and cancels its context when stop is called or the test ends.
 func start(t *testing.T, run func(context.Context) error) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -58,7 +59,7 @@ func start(t *testing.T, run func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// watching starts a source.
+// startSource starts watching a cluster, and returns the source and its log.
 func watching(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *product.Log) {
 	t.Helper()
 	j := &product.Log{}
@@ -69,7 +70,7 @@ func watching(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *produc
 	return source, j
 }
 
-// complete waits for the first snapshot.
+// awaitFirstSnapshot waits until the source has read all objects once.
 func complete(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
@@ -83,7 +84,7 @@ func complete(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 	return s
 }
 
-// sees waits until a snapshot pleases f.
+// awaitSnapshot waits for a snapshot for which check returns nil.
 func sees(t *testing.T, source *kubewatch.Source, f func(*snapshot.Snapshot) error) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
@@ -127,6 +128,7 @@ func host(i *snapshot.Ingress) string {
 	return i.Spec.Rules[0].Host
 }
 
+// hasHost returns a check for awaitSnapshot: the first rule of the Ingress must have the wanted host.
 func hasHost(namespace, name, want string) func(*snapshot.Snapshot) error {
 	return func(s *snapshot.Snapshot) error {
 		if got := host(findIngress(s, namespace, name)); got != want {
@@ -136,7 +138,7 @@ func hasHost(namespace, name, want string) func(*snapshot.Snapshot) error {
 	}
 }
 
-// shippedRoles applies packaging/rbac.yaml and gives a kubeconfig of its ServiceAccount.
+// applyShippedRoles applies packaging/rbac.yaml, waits until the roles take effect, and returns a kubeconfig for their ServiceAccount.
 func shippedRoles(t *testing.T, c *apiserver.Cluster) string {
 	t.Helper()
 	c.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
@@ -145,7 +147,7 @@ func shippedRoles(t *testing.T, c *apiserver.Cluster) string {
 	return kubeconfig
 }
 
-// copyFile gives a kubeconfig of its own that the test may replace.
+// copyKubeconfig returns the path of a temporary copy of a kubeconfig, which the test may overwrite.
 func copyFile(t *testing.T, from string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "kubeconfig")
@@ -153,19 +155,21 @@ func copyFile(t *testing.T, from string) string {
 	return to
 }
 
-// host of an edge: a source, a writer, and a loop that takes everything of class headgate for served.
+// edgeHost is a minimal stand-in for the daemon: it passes the snapshots of a source to a status writer, and treats every Ingress of
+// the class "headgate" as served.
 type edge struct {
 	source *kubewatch.Source
 	writer *kubestatus.Writer
 	log    *product.Log
-	stop   func() // of the writer
+	stop   func() // stops only the writer
 
 	mu        sync.Mutex
 	problems  []problem.Problem
-	classless []snapshot.Key
-	kick      chan struct{}
+	classless []snapshot.Key // Ingresses that are served although they have no class
+	kick      chan struct{}  // tells the loop that problems or classless has changed
 }
 
+// startEdgeHost starts a host with the given leader-election identity. change, if not nil, adjusts the writer's configuration.
 func newEdge(t *testing.T, kubeconfig, identity string, change func(*kubestatus.Config)) *edge {
 	t.Helper()
 	return newEdgeOf(t, kubewatch.Config{Kubeconfig: kubeconfig, Version: "test"}, identity, change)
@@ -223,7 +227,7 @@ func (e *edge) setProblems(list ...problem.Problem) {
 	e.set(func() { e.problems = list })
 }
 
-// set changes what the loop hands over.
+// update calls change under the lock, and then has the new state passed to the writer.
 func (e *edge) set(change func()) {
 	e.mu.Lock()
 	change()
@@ -234,7 +238,7 @@ func (e *edge) set(change func()) {
 	}
 }
 
-// leads waits until this host writes.
+// awaitLeadership waits until this host is the elected leader, which writes the statuses.
 func (e *edge) leads(t *testing.T) {
 	t.Helper()
 	product.Eventually(t, func() error {

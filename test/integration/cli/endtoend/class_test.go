@@ -14,13 +14,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// classless is an Ingress that names no class.
+// ingressWithoutClass returns the manifest of an Ingress for NAME.test that has no ingressClassName.
 func classless(name string) string {
 	return strings.Replace(ingress(name, name+".test", ""), "  ingressClassName: edge\n", "", 1)
 }
 
-// TestTheDefaultClassInACluster brings Ingresses that are created after it. Older ones stay with whoever served them: nobody, or
-// the hosts that run a previous release.
+// Kubernetes assigns a default IngressClass only to Ingresses that are created after the class. A fresh headgate installation ignores
+// older Ingresses without a class. Previous releases did serve them, so they stay served after an upgrade.
+// Hosts tell the two cases apart by an annotation on their leader-election Lease.
 func TestTheDefaultClassInACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -33,18 +34,18 @@ kind: IngressClass
 metadata: {name: edge, annotations: {ingressclass.kubernetes.io/is-default-class: "true"}}
 spec: {controller: headgate.io/ingress}
 `)
-	product.Eventually(t, func() error { // the API server looks the class up in a cache
+	product.Eventually(t, func() error { // retry, because the API server's cache of classes may be stale
 		cluster.Delete(t, classless("new"))
 		cluster.Apply(t, classless("new"))
 		o, err := cluster.Client.NetworkingV1().Ingresses("shop").Get(t.Context(), "new", metav1.GetOptions{})
 		if err == nil && o.Spec.IngressClassName == nil {
-			err = fmt.Errorf("no class is written")
+			err = fmt.Errorf("the API server has not set the default class")
 		}
 		return err
 	})
 	kubeconfig := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 
-	// Whatever is served has no peers here.
+	// The Ingresses have no endpoints, so a served Ingress returns 503, and an ignored one returns 404.
 	const served = http.StatusServiceUnavailable
 	first := start(t, kubeconfig)
 	first.answers("http://new.test/", served)
@@ -53,13 +54,13 @@ spec: {controller: headgate.io/ingress}
 	product.Eventually(t, func() error {
 		lease, err := leases.Get(t.Context(), "edge-status", metav1.GetOptions{})
 		if err == nil && lease.Annotations == nil {
-			err = fmt.Errorf("nothing is noted for hosts that join")
+			err = fmt.Errorf("the Lease has no annotation yet")
 		}
 		return err
 	})
 	first.stop()
 
-	// A former release writes no such annotation.
+	// Simulate an upgrade: previous releases did not write this annotation.
 	patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:null}}}`, snapshot.ClasslessAnnotation)
 	if _, err := leases.Patch(t.Context(), "edge-status", types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
@@ -77,8 +78,9 @@ spec: {controller: headgate.io/ingress}
 				return nil
 			}
 		}
-		return fmt.Errorf("nobody is told which class to write: %d Events", len(list.Items))
+		return fmt.Errorf("no Event names the class to set: %d Events", len(list.Items))
 	})
+	// A host that joins later serves the same Ingresses.
 	third := start(t, kubeconfig)
 	third.answers("http://new.test/", served)
 	third.answers("http://old.test/", served)

@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The ConfigMap lies outside of the served namespaces, so only the rule with its name lets headgate read it.
+// headgate can take settings from ingress-nginx's ConfigMap. Here the ConfigMap is outside the served namespaces, so headgate can only
+// read it with an RBAC rule that names it.
 func TestTheConfigMapInACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -25,17 +26,19 @@ func TestTheConfigMapInACluster(t *testing.T) {
 		t.Helper()
 		product.Mentions(t, text, func() string { return g.Output(args...) })
 	}
+	// First grant the roles without the rule for the ConfigMap, and then with it.
 	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge", "--set", "compat.ingressNginx.configMap="))
 	says("nothing is applied until ConfigMap default/nginx has been read", "status")
 	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge"))
 	g.answers("http://any.test/", http.StatusNotFound)
 	cluster.Apply(t, settings("block-cidrs: 127.0.0.0/8"))
 	g.answers("http://any.test/", http.StatusForbidden)
+	// An invalid value must not lift the block.
 	cluster.Apply(t, settings("block-cidrs: 127.0.0.0/88"))
 	says("its last good value applies", "status")
 	says("its last good value applies", "check")
 
-	// A boot without the API server.
+	// Simulate a reboot while the API server is down. Even the first request must be blocked.
 	g.stop()
 	cluster.Kill(t)
 	product.Must(t, os.RemoveAll(g.RuntimeDir))
@@ -48,11 +51,12 @@ func TestTheConfigMapInACluster(t *testing.T) {
 	if first.Status != http.StatusForbidden {
 		t.Errorf("the first answer is %d", first.Status)
 	}
-	// nginx answers before the daemon has seen it start, and the clean-up expects an orderly stop.
+	// nginx can respond before the daemon has finished starting. Wait for the daemon, because the test's cleanup expects a clean shutdown.
 	says("serving the last known good state", "status")
 }
 
-// Password files and ConfigMaps are read only by name. check must read them too, or it would report them as missing.
+// headgate fetches password Secrets and ConfigMaps only when an object references them. `headgate check` must fetch them too, or it
+// would report them as missing.
 func TestCheckReadsReferencedObjects(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)

@@ -1,5 +1,5 @@
-// Package endtoend runs the whole pipeline: a real API server on one end, a real nginx on the other, the
-// headgate binary with the shipped RBAC between them, and requests that are answered by pods.
+// Package endtoend tests the whole pipeline: the headgate binary reads a real API server with the shipped RBAC roles, and configures a
+// real nginx that forwards requests to pods.
 package endtoend
 
 import (
@@ -27,6 +27,7 @@ type gateway struct {
 	t *testing.T
 }
 
+// startGateway starts a daemon that reads the cluster of the kubeconfig. settings are additional lines of headgate.yaml.
 func start(t *testing.T, kubeconfig string, keys ...string) *gateway {
 	t.Helper()
 	g := &gateway{product.NewGateway(t, fmt.Sprintf(`
@@ -39,7 +40,7 @@ publish: {addresses: [192.0.2.10, edge.example.com]}
 	return g
 }
 
-// stop also checks that the proxy has ended with the daemon.
+// stop stops the daemon, and checks that the proxy has exited too.
 func (g *gateway) stop() {
 	g.Stop()
 	if _, err := os.Stat(g.Path("run/proxy/control.sock")); !errors.Is(err, os.ErrNotExist) {
@@ -47,7 +48,7 @@ func (g *gateway) stop() {
 	}
 }
 
-// get also returns an error if a response with status 200 does not come from a pod.
+// get sends a request through the gateway. It treats a 200 response that does not come from a pod as an error.
 func (g *gateway) get(url string) (httpclient.Response, error) {
 	got := g.HTTPClient().Get(g.t.Context(), url)
 	if got.Status == http.StatusOK && !got.Echoed() {
@@ -56,6 +57,7 @@ func (g *gateway) get(url string) (httpclient.Response, error) {
 	return got, got.Err
 }
 
+// awaitStatusCode repeats a request until its response has the given status.
 func (g *gateway) answers(url string, status int) {
 	g.t.Helper()
 	product.Eventually(g.t, func() error {
@@ -67,7 +69,7 @@ func (g *gateway) answers(url string, status int) {
 	})
 }
 
-// status asks the daemon and gives its exit code.
+// runStatusCommand runs `headgate status`, and returns its JSON output and exit code.
 func (g *gateway) status() (map[string]any, int) {
 	g.t.Helper()
 	out, err := g.Command("status", "-o", "json").Output()
@@ -113,6 +115,7 @@ spec:
 ---
 `
 
+// ingress returns an Ingress that routes a host to the Service shop/web. tlsSecret may be empty.
 func ingress(name, host, tls string) string {
 	section := ""
 	if tls != "" {
@@ -141,6 +144,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 
 	g.answers("http://shop.test/", http.StatusOK)
 	g.answers("http://other.test/", http.StatusNotFound)
+	// Both pods must receive requests, with the original URI and Host header.
 	pods := map[string]bool{}
 	product.Eventually(t, func() error {
 		a, err := g.get("http://shop.test/cart?x=1")
@@ -155,7 +159,7 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 			return fmt.Errorf("only %v answered", pods)
 		}
 		if a.Echo.URI != "/cart?x=1" || a.Echo.Host != "shop.test" {
-			return fmt.Errorf("the pod was asked %+v", a.Echo)
+			return fmt.Errorf("the pod received %+v", a.Echo)
 		}
 		return nil
 	})

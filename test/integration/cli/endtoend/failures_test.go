@@ -13,7 +13,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// foreignLease keeps the host under test from becoming the status writer.
+// foreignLease makes another host the elected leader, which writes the status of objects. The host under test stays a follower.
 const foreignLease = `
 apiVersion: coordination.k8s.io/v1
 kind: Lease
@@ -21,6 +21,8 @@ metadata: {name: edge-status, namespace: headgate-system}
 spec: {holderIdentity: another-host, leaseDurationSeconds: 3600}
 `
 
+// A host that is not the leader still creates Events for the requests that fail on it. Here one Service has a wrong targetPort, and
+// one Ingress has no class. The Events must not contain client data, such as the request path.
 // This test is not parallel, because TestFromARealClusterToAServedRequest runs pods too.
 func TestAHostWithoutTheLeaseReportsItsFailingRoutes(t *testing.T) {
 	cluster := apiserver.Start(t, apiserver.WithPods())

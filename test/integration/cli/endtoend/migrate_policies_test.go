@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// statefulBackend has a policy that selects a label which only the StatefulSet shows. Traefik has an Ingress for the Service, too.
+// statefulBackend is a Service whose pods are blocked by a NetworkPolicy. The policy selects a label that appears only in the
+// StatefulSet's pod template, not in the Service's selector. A Traefik Ingress routes to the Service.
 const statefulBackend = `
 {apiVersion: v1, kind: Service, metadata: {namespace: shop, name: web}, spec: {selector: {app: web}, ports: [{name: http, port: 80}]}}
 ---
@@ -70,6 +71,8 @@ const ciliumEgressPolicy = `
 {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {namespace: shop, name: deny}, spec: {egress: [{}]}}
 `
 
+// headgate runs outside the cluster, so network policies may keep it from reaching pods. `headgate migrate` must warn about them. It
+// evaluates Kubernetes NetworkPolicies, and reports CNI-specific policies and resources that it cannot read as "not judged".
 func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -117,15 +120,16 @@ func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	})
 }
 
-// forBothCommands runs a subtest for ingress-nginx, and one for Traefik, which stands for all converted products.
+// forBothCommands runs a subtest for `migrate ingress-nginx` and one for `migrate traefik`. Traefik represents all the other gateways
+// that migrate converts from.
 func forBothCommands(t *testing.T, name string, test func(t *testing.T, command string)) {
 	for _, command := range []string{"ingress-nginx", "traefik"} {
 		t.Run(name+"/"+command, func(t *testing.T) { test(t, command) })
 	}
 }
 
-// installForeignPolicies defines each kind of network policy that is a custom resource, and creates one policy of it. All policies have
-// the name of the Kubernetes NetworkPolicy, so a reader that ignores the API group loses some.
+// installCNIPolicies installs a CRD for each CNI-specific kind of network policy, and creates one policy of each kind. All are named
+// "deny", like the Kubernetes NetworkPolicy, so that code which ignores the API group would mix them up.
 func installForeignPolicies(t *testing.T, cluster *apiserver.Cluster) (kinds []snapshot.Kind) {
 	for _, k := range netpol.PolicyKinds() {
 		if k.Group != "networking.k8s.io" && k.Group != "projectcalico.org" {

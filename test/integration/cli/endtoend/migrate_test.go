@@ -32,10 +32,13 @@ spec:
       containers:
       - name: controller
         image: controller
-        args: [/nginx-ingress-controller, --configmap=$(POD_NAMESPACE)/nginx, --ingress-class=edge, --controller-class=example.com/edge, --watch-namespace=shop]
+        args: [/nginx-ingress-controller, --configmap=$(POD_NAMESPACE)/nginx, --ingress-class=edge,
+            --controller-class=example.com/edge, --watch-namespace=shop]
         env: [{name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}]
 `
 
+// ingressNginxEnvironment is the rest of the cluster to migrate: the controller's settings and Service, and a password-protected
+// Ingress. "hunter2" is a secret that no report may contain.
 const aroundIngressNginx = `
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
@@ -45,7 +48,8 @@ const aroundIngressNginx = `
 ---
 {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: edge}, spec: {controller: example.com/edge}}
 ---
-{apiVersion: v1, kind: ConfigMap, metadata: {namespace: default, name: nginx}, data: {whitelist-source-range: 192.0.2.0/24, add-headers: default/headers}}
+{apiVersion: v1, kind: ConfigMap, metadata: {namespace: default, name: nginx},
+    data: {whitelist-source-range: 192.0.2.0/24, add-headers: default/headers}}
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {namespace: default, name: headers}, data: {X-Token: hunter2}}
 ---
@@ -74,9 +78,13 @@ metadata:
     nginx.ingress.kubernetes.io/auth-type: basic
     nginx.ingress.kubernetes.io/auth-secret: users
     nginx.ingress.kubernetes.io/whitelist-source-range: 127.0.0.0/8
-spec: {ingressClassName: edge, rules: [{host: admin.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {name: http}}}}]}}]}
+spec:
+  ingressClassName: edge
+  rules: [{host: admin.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {name: http}}}}]}}]
 ---`
 
+// runMigrate runs `headgate migrate ingress-nginx` and returns its report. It returns an error if the output is not JSON or contains
+// the secret, or if the exit code contradicts the report.
 func migrateInto(out string, args ...string) (report ingressnginx.Report, _ error) {
 	cmd := exec.Command(product.Binary(), append([]string{"migrate", "ingress-nginx", "-o", "json", "--out", out}, args...)...)
 	text, err := cmd.CombinedOutput()
@@ -86,7 +94,8 @@ func migrateInto(out string, args ...string) (report ingressnginx.Report, _ erro
 	return report, nil
 }
 
-// What migrate writes for a cluster serves its Ingresses, and the cluster accepts the commands of its plan.
+// The configuration that migrate writes must serve the cluster's Ingresses. The cluster must also accept the kubectl commands that the
+// report suggests for the cutover (Plan) and for the rollback (WayBack).
 func TestMigrateFromACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -94,6 +103,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	limited, out := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
 	report, err := migrateInto(out, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limited)
 	product.Must(t, err)
+	// Expect no findings. "alike" means that headgate serves the Ingress in the same way as ingress-nginx.
 	if got := fmt.Sprint(report.Findings, report.Ingresses); got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
 		t.Errorf("got %s", got)
 	}
@@ -105,6 +115,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	g.answers("http://web.test/", http.StatusForbidden)
 	g.answers("http://admin.test/", http.StatusUnauthorized)
 
+	// runSteps runs the kubectl patch and scale commands of the steps, and compares the result of stateOfIngressNginx with want.
 	follow := func(steps []ingressnginx.Step, want string) {
 		t.Helper()
 		for _, step := range steps {
@@ -126,7 +137,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	follow(report.Plan, "0 --update-status=false ClusterIP")
 	follow(report.WayBack, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
 
-	// With an account that may not read everything, the report says what it lacks.
+	// With a restricted account, the report names the resources that migrate could not read.
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	file := filepath.Join(out, "controller.yaml")
 	product.Replace(t, file, ingressNginxDeployment)
@@ -139,6 +150,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	}
 }
 
+// stateOfIngressNginx returns the controller's replica count, its last argument, and the type and load balancer settings of its Service.
 func stateOfIngressNginx(t *testing.T, cluster *apiserver.Cluster) string {
 	t.Helper()
 	d, err := cluster.Client.AppsV1().Deployments("default").Get(t.Context(), "nginx", metav1.GetOptions{})

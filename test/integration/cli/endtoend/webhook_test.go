@@ -22,11 +22,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// vip leads connections to the host that holds it.
+// fakeVIP simulates a virtual IP address that moves between gateway hosts. It is a TCP proxy to the host that currently owns the address.
 type vip struct {
 	net.Listener
-	mu     sync.Mutex // guards what follows
-	holder string
+	mu     sync.Mutex // guards the fields below
+	holder string     // address of the owning host; empty if no host is reachable
 	open   []net.Conn
 }
 
@@ -60,7 +60,7 @@ func (v *vip) forward(in net.Conn) {
 	go pass(out, in)
 }
 
-// move ends the open connections, so that the next call needs a handshake.
+// move hands the address to another host. It closes the open connections, so that the next webhook call needs a new TLS handshake.
 func (v *vip) move(holder string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -70,6 +70,7 @@ func (v *vip) move(holder string) {
 	v.holder, v.open = holder, nil
 }
 
+// withAnnotations adds ingress-nginx annotations, given without their prefix, to a manifest in the namespace shop.
 func annotated(manifest string, annotations ...string) string {
 	const prefix = "nginx.ingress.kubernetes.io/"
 	return strings.Replace(manifest, "namespace: shop}", "namespace: shop, annotations: {"+prefix+strings.Join(annotations, ", "+prefix)+"}}", 1)
@@ -88,7 +89,8 @@ const webhookSite = `
 ---
 `
 
-// newProvider serves a key, and returns its URL and the authority of its certificate.
+// startJWKSServer starts a fake identity provider that serves one public key. It returns the key set's URL and the server's CA
+// certificate.
 func newProvider(t *testing.T) (url string, authority []byte) {
 	public, _, err := ed25519.GenerateKey(nil)
 	product.Must(t, err)
@@ -101,6 +103,8 @@ func newProvider(t *testing.T) (url string, authority []byte) {
 	return server.URL + "/keys", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 }
 
+// Two gateway hosts serve headgate's validating admission webhook behind one shared address. The test installs the webhook, submits
+// valid and invalid objects with kubectl, and then covers failover, rotation and removal. Expected outputs are regular expressions.
 func TestTheWebhookWithKubectl(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("kubectl"))
@@ -112,7 +116,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	cluster.Apply(t, webhookSite+broken("old"))
 
 	cache := t.TempDir()
-	// run gives both streams, followed by the exit status unless that is 0.
+	// run returns a command's stdout and stderr. If the command fails, it appends "exit status N".
 	run := func(stdin string, argv ...string) string {
 		cmd := exec.Command(argv[0], slices.Concat(argv[1:], []string{"--kubeconfig", cluster.KubeconfigPath})...)
 		cmd.Stdin, cmd.Env = strings.NewReader(stdin), product.Environment()
@@ -142,7 +146,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		}
 	}
 
-	// The hosts have the least roles: those for one namespace.
+	// Give the hosts minimal permissions: the roles for a single namespace.
 	listens := []string{product.FreeAddress(t), product.FreeAddress(t)}
 	roles, err := exec.Command(product.Binary(), "rbac", "--gateway-api", "--config", "/dev/null", "--namespaces", "shop", "--set", "webhook.listen="+listens[0]).Output()
 	product.Must(t, err)
@@ -159,7 +163,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
 	}
 
-	// Fail is not set before the webhook has answered.
+	// install keeps failurePolicy Ignore until the API server can reach the webhook, even if Fail was requested.
 	address := newVIP(t, "")
 	expect(headgate("webhook", "status"), `not registered.*exit status 1$`)
 	expect(headgate("webhook", "install", "--address", address.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"), `failurePolicy Ignore.*gets no answer.*exit status 1$`)
@@ -168,7 +172,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 
 	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
 	expect(apply(broken("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
-	// A dry run can be repeated until the host has seen what was created before.
+	// Use a server-side dry run, which can be retried until the host has seen the objects that were created earlier.
 	judged := func(manifest, want string) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -184,6 +188,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	judged(regex, `denied the request: InvalidRegex: `)
 	judged(strings.Replace(broken("theirs"), "Name: edge", "Name: other", 1), clean)
 	judged(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
+	// An Ingress that was invalid before the webhook existed can still be edited, with a warning.
 	expect(kubectl("", "-n", "shop", "label", "ingress", "old", "team=shop"), `^Warning: InvalidAnnotation: .*labeled\n$`)
 	edge := func(port string) string {
 		return "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge, namespace: shop}, " +
@@ -194,7 +199,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	judged("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
 		"spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}", `denied the request: NoMatchingListenerHostname: `)
 
-	// A policy is judged while nothing names it. Its status follows its identity provider.
+	// An EdgePolicy is validated even if no route references it. Its status shows whether its identity provider is reachable.
 	policy := func(spec string) string {
 		return "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: api, namespace: shop}, spec: {" + spec + "}}"
 	}
@@ -219,7 +224,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		return matches(metrics.Body, `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
 	})
 
-	// The other host is trusted, too: before and after a rotation, and after a restart.
+	// The API server trusts the second host too, before and after a rotation. It also trusts the first host after a restart.
 	const answers = `failurePolicy Fail.*it answers the API server\n$`
 	address.move(listens[1])
 	expect(headgate("webhook", "status", "--wait", "1m"), answers)
@@ -242,18 +247,18 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 		}
 	}
 
-	// Even with Fail and no host, objects can be deleted and the registration removed.
+	// Even with failurePolicy Fail and no reachable host, objects can be deleted and the webhook can be uninstalled.
 	address.move("")
 	expect(headgate("webhook", "status"), `failed calling webhook.*/\[redacted\].*exit status 1$`)
 	expect(kubectl("", "-n", "shop", "delete", "ingress", "old", "--wait=false"), `deleted[^\n]*\n$`)
 	expect(headgate("webhook", "uninstall"), `not registered any more\n$`)
 
-	// The printed registration works as well.
+	// Applying the output of "install --print" also registers the webhook.
 	address.move(listens[1])
 	expect(apply(headgate("webhook", "install", "--print", "--address", address.Addr().String())), `^secret\S+ created\nvalidating\S+ created\n$`)
 	expect(headgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
 
-	// A wrong new address does not inherit Fail.
+	// Changing to an unreachable address resets the failurePolicy from Fail to Ignore.
 	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), answers)
 	expect(headgate("webhook", "install", "--address", newVIP(t, "").Addr().String(), "--wait", "0s"), `failurePolicy Ignore.*exit status 1$`)
 }

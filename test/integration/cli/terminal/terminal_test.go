@@ -25,23 +25,23 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// waitTimeout is far beyond what a question needs, also on a machine that is busy with other tests.
+// waitTimeout is much longer than a prompt takes to appear, even on a machine that is busy with other tests.
 const waitTimeout = 2 * time.Minute
 
-// What a person types besides words: the kernel makes a signal of the one and an end of the input of the other.
+// The terminal driver turns Ctrl-C into SIGINT, and Ctrl-D into end of input.
 const (
 	ctrlC = "\x03"
 	ctrlD = "\x04"
 )
 
-// session is a command with a person at its terminal.
+// session is a headgate command that runs in a pseudo-terminal. The test plays the user.
 type session struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	master *os.File
-	said   bytes.Buffer // all of it
-	read   int          // how much of that the person has looked at
-	roles  bytes.Buffer // standard output, which is not a terminal
+	said   bytes.Buffer // everything that the command has written to the terminal
+	read   int          // offset in output of the end of the last match of expectOutput
+	roles  bytes.Buffer // not connected to the terminal; init prints RBAC roles here
 }
 
 // openTerminal makes a pseudo-terminal (pts(4)).
@@ -50,13 +50,13 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
 	product.Must(t, err)
 	t.Cleanup(func() { _ = master.Close() })
-	conn, err := master.SyscallConn() // Fd would make it block
+	conn, err := master.SyscallConn() // master.Fd would switch the file to blocking mode
 	product.Must(t, err)
 	number := 0
 	var numberErr, unlockErr error
 	err = conn.Control(func(fd uintptr) {
-		number, numberErr = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)     //nolint:gosec // a descriptor
-		unlockErr = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0) //nolint:gosec // likewise
+		number, numberErr = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)     //nolint:gosec // a file descriptor fits in an int
+		unlockErr = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0) //nolint:gosec // a file descriptor fits in an int
 	})
 	product.Must(t, errors.Join(err, numberErr, unlockErr))
 	if slave, err = os.OpenFile("/dev/pts/"+strconv.Itoa(number), os.O_RDWR|unix.O_NOCTTY, 0); err != nil {
@@ -65,12 +65,12 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 	return master, slave
 }
 
-// start runs headgate on a host with the interface eth0.
+// startSession runs headgate in a network namespace, with its stdin and stderr connected to a new pseudo-terminal.
 func start(t *testing.T, host *netns.Namespace, home string, args ...string) *session {
 	t.Helper()
 	master, slave := openTerminal(t)
 	s := &session{t: t, master: master}
-	s.cmd = exec.CommandContext(t.Context(), product.Binary(), args...) //nolint:gosec // the product
+	s.cmd = exec.CommandContext(t.Context(), product.Binary(), args...) //nolint:gosec // runs the binary under test
 	s.cmd.Env = append(os.Environ(), "HOME="+home)
 	s.cmd.Dir = home
 	s.cmd.Stdin, s.cmd.Stderr, s.cmd.Stdout = slave, slave, &s.roles
@@ -80,7 +80,7 @@ func start(t *testing.T, host *netns.Namespace, home string, args ...string) *se
 	return s
 }
 
-// waits until the command has said the words since the person last looked.
+// expectOutput waits until the text appears on the terminal, after the previous match.
 func (s *session) hears(words string) {
 	s.t.Helper()
 	deadline := time.Now().Add(waitTimeout)
@@ -90,12 +90,12 @@ func (s *session) hears(words string) {
 			return
 		}
 		if err := s.listen(deadline); err != nil {
-			s.t.Fatalf("it never said %q: %v; it said:\n%s", words, err, s.said.String())
+			s.t.Fatalf("the command never printed %q: %v; output:\n%s", words, err, s.said.String())
 		}
 	}
 }
 
-// listen reads once.
+// readOutput reads once from the terminal, and appends the result to output.
 func (s *session) listen(deadline time.Time) error {
 	if err := s.master.SetReadDeadline(deadline); err != nil {
 		return err
@@ -106,7 +106,6 @@ func (s *session) listen(deadline time.Time) error {
 	return err
 }
 
-// types answers.
 func (s *session) types(text string) {
 	s.t.Helper()
 	if _, err := s.master.WriteString(text); err != nil {
@@ -114,24 +113,24 @@ func (s *session) types(text string) {
 	}
 }
 
-// ends waits for the end, and wants the exit code.
+// expectExit waits for the command to exit, and checks its exit code.
 func (s *session) ends(code int) {
 	s.t.Helper()
 	deadline := time.Now().Add(waitTimeout)
 	for {
 		err := s.listen(deadline)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			_ = s.cmd.Process.Kill() // it is told below
+			_ = s.cmd.Process.Kill() // the test fails below in any case
 			_ = s.cmd.Wait()
-			s.t.Fatalf("it does not end; it said:\n%s", s.said.String())
+			s.t.Fatalf("the command does not exit; output:\n%s", s.said.String())
 		}
 		if err != nil {
-			break // EIO: nobody has the other end open any more (pts(4))
+			break // EIO means that the command has closed its end of the terminal
 		}
 	}
-	_ = s.cmd.Wait() // the code says it all
+	_ = s.cmd.Wait() // the exit code is checked below
 	if got := s.cmd.ProcessState.ExitCode(); got != code {
-		s.t.Fatalf("exit code %d, want %d; it said:\n%s", got, code, s.said.String())
+		s.t.Fatalf("exit code %d, want %d; output:\n%s", got, code, s.said.String())
 	}
 }
 
@@ -143,7 +142,7 @@ clusters: [{name: c, cluster: {server: "https://192.0.2.1:6443"}}]
 users: [{name: u, user: {token: very-secret-token}}]
 `
 
-// edge is a host with one interface, and a person's home folder.
+// newEdgeHost creates a network namespace with the interface eth0, and a home directory that contains edge.kubeconfig.
 func edge(t *testing.T) (host *netns.Namespace, home string) {
 	t.Helper()
 	product.LookAt(t)
@@ -178,6 +177,8 @@ const (
 	askPeers      = "Addresses of the other hosts, or nothing to add them later: "
 )
 
+// `headgate init` sets up the first host, and prints a token with which `headgate join` sets up the second. After invalid input, a
+// prompt must show an error and ask again.
 func TestTwoHostsAreSetUpByAnswers(t *testing.T) {
 	host, home := edge(t)
 	first := filepath.Join(home, "one", "headgate.yaml")
@@ -226,7 +227,7 @@ func TestTwoHostsAreSetUpByAnswers(t *testing.T) {
 	contains(t, first, `  peers: ["192.0.2.11", "192.0.2.12", "edge3.example.com"]`, `  interface: "eth0"`, `  addresses: ["192.0.2.10"]`,
 		fmt.Sprintf("kubeconfig: %q", filepath.Join(home, "one", "kubeconfig")))
 	if !strings.Contains(s.roles.String(), "kind: ClusterRole\n") || strings.Contains(s.said.String()+s.roles.String(), "very-secret-token") {
-		t.Errorf("the roles, or a secret:\n%s%s", s.roles.String(), s.said.String())
+		t.Errorf("the output lacks the roles, or contains the token:\n%s%s", s.roles.String(), s.said.String())
 	}
 
 	line := s.said.String()[strings.Index(s.said.String(), "headgate-join-1."):]
@@ -241,12 +242,12 @@ func TestTwoHostsAreSetUpByAnswers(t *testing.T) {
 	j.ends(0)
 	contains(t, second, `  addresses: ["192.0.2.10"]`, `  interface: "eth0"`)
 
-	// What is there is known before anything is asked.
+	// If the configuration file exists already, init fails before the first prompt.
 	again := start(t, host, home, "init", "--config", first)
 	again.hears("exists already: give --force")
 	again.ends(1)
 	if strings.Contains(again.said.String(), askKubeconfig) {
-		t.Errorf("it asked for nothing:\n%s", again.said.String())
+		t.Errorf("init prompted although the file exists:\n%s", again.said.String())
 	}
 }
 
@@ -263,7 +264,7 @@ func TestAHostThatSharesNothing(t *testing.T) {
 	contains(t, file, fmt.Sprintf("kubeconfig: %q", filepath.Join(home, "etc", "kubeconfig")))
 }
 
-// Whoever gives up is let go at once, and nothing is written.
+// Ctrl-C or Ctrl-D at a prompt ends the command at once, and no file is written.
 func TestGivingUp(t *testing.T) {
 	for name, key := range map[string]string{"Ctrl-C": ctrlC, "Ctrl-D": ctrlD} {
 		t.Run(name, func(t *testing.T) {

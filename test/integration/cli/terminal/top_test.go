@@ -11,6 +11,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The test runs `headgate top`, the live traffic view, in a pseudo-terminal.
 func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 	g := product.NewGateway(t, "")
 	g.Start()
@@ -27,14 +28,16 @@ func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The text appears a second time when the screen refreshes.
 	s.hears("No requests")
 	s.hears("No requests")
-	press("e")
+	press("e") // switches to the view of errors
 	s.hears("No errors")
+	// Make the daemon unreachable.
 	product.Must(t, os.Remove(g.RuntimeDir+"/admin/admin.sock"))
 	s.hears("Waiting for the daemon")
 	press("q")
-	s.hears("\x1b[?1049l")
+	s.hears("\x1b[?1049l") // the escape sequence that leaves the alternate screen
 	if err := s.cmd.Wait(); err != nil {
 		t.Error(err)
 	}
