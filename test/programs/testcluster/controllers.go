@@ -32,11 +32,12 @@ import (
 
 const (
 	workers              = 5
-	maxEndpointsPerSlice = 100 // the controller manager's default, so that tests meet several slices a Service
+	maxEndpointsPerSlice = 100 // kube-controller-manager's default, so that large Services have several slices
 	discoveryPeriod      = 10 * time.Second
 )
 
-// controllers are the unmodified upstream control loops that share one set of informers.
+// controllers replaces kube-controller-manager in the test cluster. It runs a selection of the unmodified Kubernetes controllers,
+// which share one set of informers.
 type controllers struct {
 	client   kubernetes.Interface
 	typed    informers.SharedInformerFactory
@@ -91,8 +92,8 @@ func (c *controllers) Run(ctx context.Context) error {
 	return err
 }
 
-// WaitUsable returns when pods can be created in the default namespace: admission refuses them until its ServiceAccount
-// exists, and the controllers make that.
+// WaitUsable waits until pods can be created in the default namespace. The API server rejects them until a controller has created the
+// namespace's default ServiceAccount.
 func (c *controllers) WaitUsable(ctx context.Context) error {
 	err := wait.PollUntilContextTimeout(ctx, 20*time.Millisecond, startTimeout, true, func(ctx context.Context) (bool, error) {
 		_, err := c.client.CoreV1().ServiceAccounts(metav1.NamespaceDefault).Get(ctx, "default", metav1.GetOptions{})
@@ -146,7 +147,8 @@ func (c *controllers) addServiceAccounts(ctx context.Context) error {
 	return nil
 }
 
-// addTokens fills Secrets of type kubernetes.io/service-account-token, the kind a host outside the cluster may be given.
+// addTokens adds the controller that fills Secrets of type kubernetes.io/service-account-token. A gateway outside the cluster may
+// authenticate with such a token.
 func (c *controllers) addTokens(ctx context.Context, keys pki) error {
 	key, err := keyutil.PrivateKeyFromFile(keys.serviceAccountKey)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-// startEtcd serves a one-member etcd on a free loopback port (it refuses unix sockets) and returns once it has elected
-// itself. It does not fsync: the page cache survives the death of a process, and that is all that tests inflict.
+// startEtcd starts the test cluster's single-member etcd, and waits until it is ready. etcd listens on a free loopback port, because
+// it refuses Unix sockets. fsync is turned off: tests only kill processes, and the page cache survives that.
 func startEtcd(dir string) (*embed.Etcd, error) {
 	loopback := url.URL{Scheme: "http", Host: "127.0.0.1:0"}
 	cfg := embed.NewConfig()

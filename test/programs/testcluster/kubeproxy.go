@@ -6,11 +6,12 @@ import (
 	"k8s.io/kubernetes/cmd/kube-proxy/app"
 )
 
-// runKubeProxy runs the upstream kube-proxy with its own flags. It ignores its context, so it is left to end with the process.
+// runKubeProxy implements `testcluster kube-proxy`, which runs the unmodified kube-proxy with the given flags. kube-proxy cannot be
+// stopped through a context. When ctx is canceled, the function therefore just returns, and kube-proxy ends with the process.
 func runKubeProxy(ctx context.Context, args []string) error {
 	command := app.NewProxyCommand()
 	command.SetArgs(args)
-	done := make(chan error, 1) // one result, which nobody may read
+	done := make(chan error, 1) // buffered, because nobody reads the result after cancellation
 	go func() { done <- command.Execute() }()
 	select {
 	case err := <-done:

@@ -6,9 +6,9 @@
 //	testcluster pods --kubeconfig FILE [--dir DIR] [--isolate] [--node-ip ADDRESS] [--image PATTERN=BINARY]...
 //	testcluster kube-proxy FLAG...
 //
-// The first form prints "READY <url> <kubeconfig>" once it serves. The second is the pod runner alone, for tests in
-// which pods must outlive the API server; it prints "READY pods". The third is the unmodified kube-proxy, for the network
-// namespace of a node. All end when their stdin closes, and on SIGTERM.
+// The first form prints "READY <url> <kubeconfig>" when the cluster is usable. The second form runs only the pods, for tests in which
+// pods must outlive the API server, and prints "READY pods". The third form runs the unmodified kube-proxy, and is meant to be started
+// in a node's network namespace. All forms exit when stdin is closed, or on SIGTERM.
 package main
 
 import (
@@ -26,7 +26,7 @@ import (
 )
 
 func main() {
-	// The test that reads our output may die first; its broken pipe must not keep us from cleaning up.
+	// The test that reads this program's output may exit first. Ignore the broken pipe, so that the cleanup still runs.
 	signal.Ignore(syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -41,7 +41,8 @@ func main() {
 	}
 }
 
-// errStdinClosed is the cancel cause that means "our test is gone" from "stop, you will be started again".
+// errStdinClosed is the cancellation cause when the parent test has exited. It distinguishes that case from SIGTERM, after which the
+// test may restart the cluster with the same data.
 var errStdinClosed = errors.New("stdin closed")
 
 func run(ctx context.Context, args []string) error {
@@ -54,7 +55,7 @@ func run(ctx context.Context, args []string) error {
 	return runCluster(ctx, args)
 }
 
-// images is the --image flag: an ordered list, the first match wins.
+// images holds the values of the repeatable --image flag in order. The first pattern that matches a container's image wins.
 type images []pods.Image
 
 func (i *images) String() string { return fmt.Sprint(*i) }

@@ -18,7 +18,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
-// pki names the key files of one cluster. The authority's own key is not kept.
+// pki holds the paths of the test cluster's certificates and keys. The private key of the CA is never stored.
 type pki struct {
 	caCert                  string
 	serverCert, serverKey   string
@@ -27,7 +27,7 @@ type pki struct {
 	serviceAccountKey       string
 }
 
-// loadOrCreatePKI makes keys and certificates valid for a year, or names those that an earlier start left in dir.
+// loadOrCreatePKI creates keys and certificates in dir that are valid for a year. If an earlier start has created them, it reuses them.
 func loadOrCreatePKI(dir string) (pki, error) {
 	p := pki{
 		caCert:     filepath.Join(dir, "ca.crt"),
@@ -36,7 +36,7 @@ func loadOrCreatePKI(dir string) (pki, error) {
 		kubeletCert: filepath.Join(dir, "kubelet-client.crt"), kubeletKey: filepath.Join(dir, "kubelet-client.key"),
 		serviceAccountKey: filepath.Join(dir, "service-account.key"),
 	}
-	// ca.crt is written last: where it stands, the rest is complete.
+	// ca.crt is written last, so all other files are complete if it exists.
 	if _, err := os.Stat(p.caCert); err == nil {
 		return p, nil
 	}
@@ -129,7 +129,8 @@ func (a authority) issue(template *x509.Certificate, certPath, keyPath string) e
 	return writePEM(certPath, "CERTIFICATE", der)
 }
 
-// stamp gives the certificate a serial number and a validity that forgives a clock one hour off.
+// setSerialAndValidity gives a certificate a random serial number and a validity of one year. The validity starts an hour ago, to
+// tolerate clock skew.
 func stamp(c *x509.Certificate) (err error) {
 	c.NotBefore = time.Now().Add(-time.Hour)
 	c.NotAfter = c.NotBefore.AddDate(1, 0, 0)
@@ -137,7 +138,7 @@ func stamp(c *x509.Certificate) (err error) {
 	return err
 }
 
-// writeKey uses the older encoding: the API server derives a public key from this one, not from PKCS 8.
+// writeKey writes a private key in the SEC 1 format, because the API server cannot derive a public key from a PKCS #8 file.
 func writeKey(path string, key *ecdsa.PrivateKey) error {
 	der, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
@@ -150,7 +151,7 @@ func writePEM(path, kind string, der []byte) error {
 	return os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600)
 }
 
-// writeKubeconfig writes admin credentials, self-contained so that the file can be copied.
+// writeKubeconfig writes a kubeconfig with admin credentials. The certificates and the key are embedded, so that the file can be copied.
 func writeKubeconfig(path, url string, p pki) error {
 	const name = "testcluster"
 	cluster := &clientcmdapi.Cluster{Server: url}

@@ -1,5 +1,5 @@
-// Command testcollector runs the OTLP/HTTP receiver of the OpenTelemetry Collector, and prints each span that it accepts as a line
-// of JSON. It ends with its standard input.
+// Command testcollector lets tests check headgate's traces against the real OTLP/HTTP receiver of the OpenTelemetry Collector. It
+// prints each accepted span as a line of JSON, and exits when its standard input is closed.
 //
 //	testcollector ADDRESS:PORT
 package main
@@ -31,6 +31,7 @@ func main() {
 	}
 }
 
+// emptyHost is the minimal component.Host that the receiver needs to start.
 type host struct{}
 
 func (host) GetExtensions() map[component.ID]component.Component { return nil }

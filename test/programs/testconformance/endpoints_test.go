@@ -15,9 +15,11 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// endpointsFirst delays the creation of a weighted TCPRoute or UDPRoute until its Services have endpoints. Their tests wait
-// for pods only, and make all their attempts without a pause. On one machine that can take less than the second for which
-// the EndpointSlice controller backs off.
+// endpointWaiter wraps the transport that the Gateway API conformance suite uses for the API server. It delays the creation of a
+// TCPRoute or UDPRoute with weighted backends until each of their Services has a ready endpoint.
+//
+// This prevents a race. The suite's tests for these routes wait only for the pods, and then make all their attempts without a pause.
+// On a single machine, the attempts can be used up while the EndpointSlice controller is still in its backoff of one second.
 type endpointsFirst struct {
 	next   http.RoundTripper
 	client kubernetes.Interface

@@ -1,5 +1,5 @@
-// Package testconformance is the official conformance suite of Gateway API as a program, which test/integration/conformance runs. It is
-// a module of its own, because the suite needs controller-runtime and gRPC.
+// Package testconformance builds the official Gateway API conformance suite into a test binary, which test/integration/conformance
+// runs. It is a separate Go module, because the suite depends on controller-runtime and gRPC.
 package testconformance
 
 import (
@@ -13,9 +13,11 @@ import (
 	"sigs.k8s.io/gateway-api/pkg/features"
 )
 
-// TestConformance is stricter than the suite: a skipped test or an unclaimed feature fails it, except those of meshes.
+// TestConformance runs the suite with two stricter rules: no test may be skipped, and the GatewayClass must declare support for every
+// feature. Tests and features for service meshes are exempt.
 func TestConformance(t *testing.T) {
 	options := conformance.DefaultOptions(t)
+	// Delay the creation of weighted TCP and UDP routes until their backends have endpoints, because their tests do not wait for that.
 	options.RestConfig.Wrap(func(next http.RoundTripper) http.RoundTripper { return endpointsFirst{next, options.Clientset} })
 	var once sync.Once
 	options.Hook = func(result *testing.T, test suite.ConformanceTest, s *suite.ConformanceTestSuite) {

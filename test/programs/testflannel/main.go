@@ -1,10 +1,10 @@
-// Command testflannel runs flannel's own subnet manager, backends (host-gw, vxlan) and firewall rules on eth0 of the
-// network namespace it is started in. Unlike flanneld it links no cloud SDK and writes no file.
+// Command testflannel provides a real flannel pod network for tests. It runs flannel's subnet manager, backends (host-gw, vxlan) and
+// firewall rules on eth0 of the current network namespace. Unlike flanneld, it links no cloud SDK and writes no files.
 //
 //	NODE_NAME=n1 testflannel KUBECONFIG NET-CONF.JSON
 //
-// It ends when its stdin closes. It is a module of its own because flannel needs a newer etcd than test/programs/testcluster.
-// Keep the libraries that it shares with the main module at the same versions: they are then compiled once.
+// It exits when its stdin is closed. It is a separate Go module, because flannel needs a newer etcd than test/programs/testcluster.
+// Keep the libraries that it shares with the main module at the same versions, so that they are compiled only once.
 package main
 
 import (
@@ -27,7 +27,7 @@ import (
 	"github.com/flannel-io/flannel/pkg/trafficmngr/nftables"
 )
 
-// resyncSeconds is how often flannel checks its firewall rules. Nothing in a test removes them.
+// resyncSeconds is how often flannel checks its firewall rules. The interval can be long, because no test removes the rules.
 const resyncSeconds = 3600
 
 func main() {
@@ -85,7 +85,7 @@ func join(ctx context.Context, subnets subnet.Manager, config *subnet.Config, ru
 	return chosen.RegisterNetwork(ctx, running, config)
 }
 
-// installRules does what flanneld does with --ip-masq, as its stock manifest and k3s run it.
+// installRules installs the forwarding and masquerading rules of `flanneld --ip-masq`. flannel's standard manifest and k3s use that flag.
 func installRules(ctx context.Context, config *subnet.Config, own *lease.Lease) error {
 	var rules trafficmngr.TrafficManager = &iptables.IPTablesManager{}
 	if config.EnableNFTables {
@@ -95,7 +95,7 @@ func installRules(ctx context.Context, config *subnet.Config, own *lease.Lease) 
 		return err
 	}
 	rules.SetupAndEnsureForwardRules(ctx, config.Network, config.IPv6Network, resyncSeconds)
-	// The previous networks are given as the present ones: there are no old rules to remove.
+	// flannel also takes the previous networks, to remove their rules. There are no old rules, so pass the current networks in their place.
 	return rules.SetupAndEnsureMasqRules(ctx,
 		config.Network, own.Subnet, config.Network, config.IPv6Network, own.IPv6Subnet, config.IPv6Network, own, resyncSeconds, false)
 }

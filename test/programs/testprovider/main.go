@@ -1,10 +1,11 @@
-// Command testprovider runs the OpenID provider of zitadel/oidc over TLS. It prints its issuer and its certificate as a line of JSON,
-// and ends with its standard input.
+// Command testprovider is an OpenID Connect provider for login tests. It serves the example provider of zitadel/oidc over TLS, prints
+// its issuer URL and certificate as a line of JSON, and exits when its standard input is closed.
 //
 //	testprovider ADDRESS:PORT REDIRECT-URI...
 //
-// The client is "edge", and its secret is clientSecret. The users are "staff", "guest" and "busy", each with the password "secret".
-// A POST of some fields of settings to /control changes them, and returns the counts.
+// The client ID is "edge", and the client secret is the constant clientSecret. The users are "staff", "guest" and "busy", each with
+// the password "secret". A test changes the provider's behaviour by posting JSON to /control, for example {"down": true}; the type
+// settings lists the fields. The response holds counters of logins, refreshes and logouts.
 package main
 
 import (
@@ -40,7 +41,7 @@ func run() error {
 	if len(os.Args) < 3 {
 		return errors.New("usage: testprovider ADDRESS:PORT REDIRECT-URI [REDIRECT-URI]")
 	}
-	listener, err := net.Listen("tcp", os.Args[1]) //nolint:noctx // it ends with the process
+	listener, err := net.Listen("tcp", os.Args[1]) //nolint:noctx // the listener lives as long as the process
 	if err != nil {
 		return err
 	}

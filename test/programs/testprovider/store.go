@@ -23,27 +23,30 @@ const (
 	clientSecret = "a secret+of the:client/with 40% of length"
 )
 
-// settings are what a test changes.
+// settings controls the behaviour of this OpenID provider. Tests change it by posting JSON to /control.
 type settings struct {
+	// Down simulates an outage: the provider closes connections without a response.
 	Down bool `json:"down"`
-	// Seconds is how long access tokens last.
+	// TokenSeconds is the lifetime of access tokens.
 	Seconds int `json:"seconds"`
-	// Key numbers the only signing key.
+	// KeyNumber identifies the only signing key. Changing it replaces the key.
 	Key int `json:"key"`
 	// Disabled is a user whose refresh tokens are refused.
 	Disabled string `json:"disabled"`
 }
 
+// counts is the response of /control. It tells a test which calls the provider has received.
 type counts struct {
 	Logins    int `json:"logins"`
 	Refreshes int `json:"refreshes"`
-	// Reuses are refresh tokens that were sent again. Each ends all logins of its user, as providers do that rotate tokens.
+	// Reuses counts the refresh tokens that were sent a second time. As with real providers that rotate tokens, a reuse ends all sessions
+	// of the user.
 	Reuses      int `json:"reuses"`
 	Revocations int `json:"revocations"`
 	Logouts     int `json:"logouts"`
 }
 
-// store is the storage of zitadel's example, with groups, keys that rotate, and detection of reused refresh tokens.
+// store extends the storage of zitadel's example provider with groups, key rotation and the detection of reused refresh tokens.
 type store struct {
 	*storage.Storage
 
@@ -51,7 +54,7 @@ type store struct {
 	settings settings
 	counts   counts
 	key      key
-	used     map[string]string // the user of each refresh token that was used
+	used     map[string]string // maps each token to its user
 }
 
 func newStore(redirectURIs []string) (*store, error) {
@@ -60,6 +63,7 @@ func newStore(redirectURIs []string) (*store, error) {
 	return s, s.rotate()
 }
 
+// rotateKey generates a new signing key if the key number in the settings has changed.
 func (s *store) rotate() (err error) {
 	if id := fmt.Sprint("key-", s.settings.Key); id != s.key.id {
 		s.key.id = id
@@ -77,7 +81,7 @@ func (s *store) control(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(s.counts) // the test notices a broken answer
+	_ = json.NewEncoder(w).Encode(s.counts) // the test fails on a truncated response anyway
 }
 
 func (s *store) current() settings {
@@ -99,7 +103,7 @@ func (s *store) CreateAccessAndRefreshTokens(ctx context.Context, request op.Tok
 	} else {
 		s.count(&s.counts.Refreshes)
 	}
-	// expires_in is rounded down.
+	// Add 900 ms, because the library rounds expires_in down to whole seconds.
 	return access, refresh, time.Now().Add(time.Duration(s.current().Seconds)*time.Second + 900*time.Millisecond), err
 }
 
@@ -133,7 +137,8 @@ func (s *store) TerminateSession(ctx context.Context, user, client string) error
 	return s.Storage.TerminateSession(ctx, user, client)
 }
 
-// SetUserinfoFromToken adds the groups. Like the e-mail address, they are not in the ID token.
+// SetUserinfoFromToken adds the claim "groups" to the userinfo response. Like the e-mail address, the groups are not in the ID token.
+// Each user is in a group of the same name. The user "busy" is also in "staff" and in 400 more groups, to test very large claims.
 func (s *store) SetUserinfoFromToken(ctx context.Context, info *oidc.UserInfo, token, user, origin string) error {
 	groups := []string{user}
 	for i := 0; user == "busy" && i < 400; i++ {

@@ -11,8 +11,9 @@ func logName(namespace, pod, container string) string {
 	return namespace + "_" + pod + "_" + container + ".log"
 }
 
-// serveLogs answers the API server's requests for logs, always with the whole log. The API server does not verify the
-// certificate of a kubelet.
+// serveLogs implements the kubelet's endpoint for container logs, which the API server calls for `kubectl logs`. It always responds
+// with the whole log file from dir. A self-signed certificate is enough, because the API server does not verify the kubelet's
+// certificate.
 func serveLogs(listener net.Listener, dir string) (stop func()) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /containerLogs/{namespace}/{pod}/{container}", func(w http.ResponseWriter, r *http.Request) {

@@ -13,8 +13,9 @@ import (
 	"headgate/internal/retry"
 )
 
-// isolate makes the network namespace of a pod, and returns the starter of its processes. A veth pair and a route on each
-// side connect it to the node. All of it goes away when ctx and the processes have ended.
+// createPodNetwork creates a network namespace for a simulated pod, and connects it to the node with a veth pair and a route on each
+// side. It returns a starter, which starts processes from a thread inside that namespace. The namespace disappears once ctx is
+// canceled and these processes have exited.
 func isolate(ctx context.Context, podIP, nodeIP string) (starter, error) {
 	start, namespace := newStarter(ctx), netns.None()
 	if err := start.do(func() (err error) { namespace, err = netns.New(); return err }); err != nil {
@@ -34,7 +35,7 @@ func isolate(ctx context.Context, podIP, nodeIP string) (starter, error) {
 	return start, netlink.RouteAdd(&netlink.Route{LinkIndex: cable.Index, Dst: address, Scope: netlink.SCOPE_LINK})
 }
 
-// configure runs inside the namespace of a pod.
+// configurePodInterface brings lo and eth0 up, and gives eth0 the pod's address and a default route. It must run in the pod's namespace.
 func configure(address *net.IPNet, gateway net.IP) (err error) {
 	var link netlink.Link
 	for _, name := range []string{"lo", "eth0"} {
@@ -53,8 +54,8 @@ func configure(address *net.IPNet, gateway net.IP) (err error) {
 
 var socketInUse = regexp.MustCompile(`(TCP|UDP)6?: inuse [1-9]`)
 
-// awaitSocket waits until the network namespace of a process has a socket, or ctx ends. A pod that declares no TCP port
-// would otherwise be ready before it listens.
+// awaitSocket waits until a TCP or UDP socket exists in the network namespace of a process, or until ctx is canceled. Without this
+// wait, a pod that declares no TCP port would be reported as ready before it listens.
 func awaitSocket(ctx context.Context, pid int) {
 	for retry.Sleep(ctx, probeFast) {
 		for _, name := range []string{"sockstat", "sockstat6"} {

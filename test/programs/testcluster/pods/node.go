@@ -13,8 +13,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// registerNode creates the node, or takes over the one of an earlier start, and says it is ready. Nobody watches
-// heartbeats here, so none are sent.
+// registerNode creates the test cluster's only Node, unless it exists from an earlier start, and sets its status. The node sends no
+// heartbeats, because the test cluster has no controller that checks them.
 func registerNode(ctx context.Context, client kubernetes.Interface, status corev1.NodeStatus) error {
 	node := &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: NodeName, Labels: map[string]string{corev1.LabelHostname: NodeName}},
@@ -55,7 +55,7 @@ func nodeStatus(ip string) corev1.NodeStatus {
 	}
 }
 
-// allocator hands out addresses of a prefix in turn, so that one just given back is the last to be used again.
+// allocator assigns pod IP addresses from a prefix in round-robin order, so that a released address is not reused right away.
 type allocator struct {
 	prefix netip.Prefix
 	mu     sync.Mutex // guards used and last
@@ -70,6 +70,7 @@ func newAllocator(prefix netip.Prefix) *allocator {
 	}
 }
 
+// reserve marks an address as used.
 func (a *allocator) reserve(ip string) {
 	addr, err := netip.ParseAddr(ip)
 	if err != nil {

@@ -16,12 +16,15 @@ import (
 )
 
 const (
-	probeFast    = 25 * time.Millisecond  // until the first success: start-up is what tests wait for
-	probeSlow    = 250 * time.Millisecond // afterwards; periodSeconds and thresholds of the probe are not looked at
+	// A container is probed frequently until its first success, because tests wait for that, and less often afterwards. The periodSeconds
+	// and thresholds in its readinessProbe are ignored.
+	probeFast    = 25 * time.Millisecond
+	probeSlow    = 250 * time.Millisecond
 	probeTimeout = time.Second
 )
 
-// probe sends the container's readiness whenever it changes, until ctx ends.
+// watchReadiness imitates the kubelet's readiness probes for a container in the test cluster. It calls onChange whenever the result
+// changes, until ctx is canceled.
 func probe(ctx context.Context, c corev1.Container, ip string, changed func(ready bool)) {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
@@ -43,7 +46,8 @@ func probe(ctx context.Context, c corev1.Container, ip string, changed func(read
 	}
 }
 
-// check looks once: by HTTP or TCP where the readiness probe says so, else by a connection to each TCP port.
+// probeOnce runs the container's HTTP or TCP readiness probe. If the container has neither, it is ready when all of its TCP ports
+// accept connections.
 func check(ctx context.Context, client *http.Client, c corev1.Container, ip string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -16,8 +16,9 @@ import (
 	"k8s.io/kubernetes/third_party/forked/golang/expansion"
 )
 
-// starter starts commands from one operating system thread that lives as long as the runner. Pdeathsig is sent when
-// the *thread* that started the child ends, and Go ends threads as it likes.
+// starter starts the processes of simulated pods from one dedicated operating system thread, which lives until its context is
+// canceled. This is needed for Pdeathsig: Linux sends that signal when the thread that started a child exits, and the Go runtime may
+// end its ordinary threads at any time.
 type starter chan<- startRequest
 
 type startRequest struct {
@@ -41,14 +42,14 @@ func newStarter(ctx context.Context) starter {
 	return requests
 }
 
-// do calls run on the thread.
+// runOnThread calls run on the starter's thread, and returns its error.
 func (s starter) do(run func() error) error {
 	r := startRequest{run: run, err: make(chan error, 1)}
 	s <- r
 	return <-r.err
 }
 
-// startContainer runs one container's program in a process group of its own, its output appended to a file.
+// startContainer runs the program that is mapped to a container's image, in its own process group. The output is appended to a log file.
 func startContainer(start starter, cfg Config, pod *corev1.Pod, c corev1.Container, ip string) (*exec.Cmd, error) {
 	binary, ok := binaryFor(cfg.Images, c.Image)
 	if !ok {
@@ -84,8 +85,9 @@ func binaryFor(images []Image, name string) (string, bool) {
 	return "", false
 }
 
-// containerEnv is what the pod asks for and what every program here may rely on. POD_IP says where to listen,
-// POD_IMAGE and POD_PORTS (comma-separated containerPorts) let one binary play many roles.
+// containerEnv returns the container's own environment variables, together with a fixed set that every test program can rely on.
+// POD_IP is the address to listen on. POD_IMAGE and POD_PORTS (the container ports, separated by commas) let one binary stand in for
+// several images.
 func containerEnv(pod *corev1.Pod, c corev1.Container, ip, nodeIP string) []string {
 	ports := make([]string, 0, len(c.Ports))
 	for _, p := range c.Ports {
@@ -107,6 +109,7 @@ func containerEnv(pod *corev1.Pod, c corev1.Container, ip, nodeIP string) []stri
 	return env
 }
 
+// fieldValue resolves a fieldRef of the downward API. An unsupported field yields "".
 func fieldValue(pod *corev1.Pod, field, ip, nodeIP string) string {
 	switch field {
 	case "metadata.name":
@@ -128,7 +131,8 @@ func fieldValue(pod *corev1.Pod, field, ip, nodeIP string) string {
 	}
 }
 
-// containerArgs takes the mapped program in place of command[0] and expands $(VAR) as a kubelet does.
+// containerArgs returns the arguments for a container's program, with $(VAR) expanded as the kubelet does. It drops command[0],
+// because the program that is mapped to the image replaces it.
 func containerArgs(c corev1.Container, env []string) []string {
 	vars := make(map[string]string, len(env))
 	for _, e := range env {
@@ -147,7 +151,7 @@ func containerArgs(c corev1.Container, env []string) []string {
 	return args
 }
 
-// unsupported says why a pod cannot run here; empty means it can.
+// unsupportedReason returns the reason why the test cluster cannot run a pod, or "" if it can.
 func unsupported(images []Image, pod *corev1.Pod) string {
 	if len(pod.Spec.InitContainers) > 0 {
 		return "init containers are not supported"

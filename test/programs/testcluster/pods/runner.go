@@ -1,18 +1,17 @@
-// Package pods stands in for scheduler and kubelet: it registers one Node, binds pods of known images to it, runs each
-// container as a local process and keeps the pod's status equal to what that process does.
+// Package pods replaces the scheduler and the kubelet in the test cluster. It registers one Node, and binds the pods with known images
+// to it. It runs each container as a local process, and reports the state of that process in the pod's status.
 //
-// Every pod gets an address of its own from Prefix, which must be local to this network namespace
-// (ip route add local 10.244.0.0/16 dev lo). All pods share that namespace, so a program has to listen on the address
-// it finds in POD_IP, not on the wildcard.
+// Each pod gets its own IP address. By default, all pods share the caller's network namespace, in which the pod network must be local
+// (ip route add local 10.244.0.0/16 dev lo). A program must therefore listen on the address in POD_IP, not on the wildcard address.
 //
-// With Config.Isolate, which needs that route to be absent, each pod has a network namespace and is not ready before it
-// has a socket. Each container has a root folder with its static executable and its Secret and ConfigMap volumes as they
-// were at the start. The API server can then read the logs, which are always files in LogDir.
+// With Config.Isolate, that route must not exist. Each pod then has its own network namespace, and becomes ready only after it has
+// opened a socket. Each container runs in a chroot that holds its static executable and a copy of its Secret and ConfigMap volumes
+// from the time of its start. Logs are always written to files in LogDir, but only in this mode can they also be read through the API
+// server.
 //
-// What it does not do: pull images, give a pod its own user, honour limits, run
-// init containers, exec and gRPC probes, liveness and startup probes or post-start hooks, serve exec,
-// or take environment from Secrets and ConfigMaps. A pod that needs an image nobody mapped, an init
-// container or such an environment stays Pending, with the reason in its PodScheduled condition.
+// The package does not support image pulls, a separate user for each pod, resource limits, init containers, exec and gRPC probes,
+// liveness and startup probes, post-start hooks, `kubectl exec`, or environment variables from Secrets and ConfigMaps. A pod with an
+// unknown image, an init container or such a variable stays Pending, with the reason in its PodScheduled condition.
 package pods
 
 import (
@@ -35,17 +34,17 @@ import (
 )
 
 const (
-	// NodeName is the one node's name.
+	// NodeName is the name of the cluster's only node.
 	NodeName = "testcluster"
 	hostIP   = "10.244.255.254"
 	podCIDR  = "10.244.128.0/17" // the lower half of 10.244.0.0/16 is left to hand-written EndpointSlices
-	resync   = 5 * time.Second   // repairs what a lost API server kept us from doing
+	resync   = 5 * time.Second   // catches up on work that was missed while the API server was down
 )
 
-// Image maps image names to the program that stands for them.
+// Image maps container image names to the local program that runs in their place.
 type Image struct {
 	Pattern string // path.Match over the whole image name: "registry.example/echo:*"
-	Binary  string // an executable that needs nothing but itself
+	Binary  string // path of a self-contained executable
 }
 
 // ParseImage reads PATTERN=BINARY.
@@ -63,17 +62,17 @@ func ParseImage(s string) (Image, error) {
 	return Image{Pattern: pattern, Binary: binary}, nil
 }
 
-// Config says what to run where. Client, Images and LogDir are needed.
+// Config configures Run. Client, Images and LogDir are required.
 type Config struct {
 	Client  kubernetes.Interface
 	Images  []Image
 	LogDir  string
-	NodeIP  string // an address of this network namespace; empty: 10.244.255.254
-	Isolate bool
-	Ready   func() // called once the node is registered; nil: nobody is notified
+	NodeIP  string // a local address; the default is 10.244.255.254
+	Isolate bool   // gives each pod its own network namespace and root directory
+	Ready   func() // optional; called once the node is registered
 }
 
-// Run runs pods until ctx ends; then it kills their processes and leaves the objects to a later start.
+// Run runs pods until ctx is canceled. It then kills their processes, but keeps the Pod objects, so that a later Run resumes them.
 func Run(ctx context.Context, cfg Config) error {
 	cfg.NodeIP = cmp.Or(cfg.NodeIP, hostIP)
 	listener, err := net.Listen("tcp", net.JoinHostPort(cfg.NodeIP, "0"))
@@ -102,12 +101,12 @@ func Run(ctx context.Context, cfg Config) error {
 	return r.run(ctx)
 }
 
-// runner owns the table of workers, one a pod; only its run goroutine touches it.
+// runner keeps one worker goroutine for each pod. Only the goroutine that executes run accesses the map of workers.
 type runner struct {
 	cfg     Config
 	ips     *allocator
 	workers map[types.UID]*worker
-	changed chan struct{} // capacity 1: any number of events is one reason to look again
+	changed chan struct{} // capacity 1, so that a burst of events causes a single reconciliation
 	wg      sync.WaitGroup
 }
 
@@ -151,7 +150,7 @@ func (r *runner) run(ctx context.Context) error {
 	}
 }
 
-// reserve keeps the addresses of pods that an earlier runner had started, before any new pod asks for one.
+// reserveExistingIPs marks the addresses of pods from an earlier run as used, so that no new pod gets them.
 func (r *runner) reserve(objects []any) {
 	for _, o := range objects {
 		if pod := o.(*corev1.Pod); pod.Status.PodIP != "" {
@@ -160,8 +159,8 @@ func (r *runner) reserve(objects []any) {
 	}
 }
 
-// pass makes the workers fit the pods: a worker for each pod that should run here, the newest object for each worker,
-// and an end for workers whose pod is gone.
+// reconcileWorkers starts a worker for each new pod that should run here, passes the latest Pod object to each existing worker, and
+// stops the workers whose pods no longer exist.
 func (r *runner) pass(ctx context.Context, start starter, objects []any) {
 	seen := make(map[types.UID]bool, len(objects))
 	for _, o := range objects {
@@ -186,6 +185,7 @@ func (r *runner) pass(ctx context.Context, start starter, objects []any) {
 	}
 }
 
+// needsWorker reports whether a pod is waiting to be scheduled, or is bound to this node and still has to run or to be deleted.
 func ours(pod *corev1.Pod) bool {
 	if pod.Spec.NodeName == "" {
 		return pod.DeletionTimestamp == nil

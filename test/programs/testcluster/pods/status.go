@@ -5,7 +5,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// status is the pod's status as observed now.
+// status computes the status that a kubelet would report for the worker's pod, from the state of its local processes.
 func (w *worker) status() corev1.PodStatus {
 	status := corev1.PodStatus{
 		Phase:     w.phase(),
@@ -30,7 +30,7 @@ func (w *worker) status() corev1.PodStatus {
 	return status
 }
 
-// gatesOpen reports whether the conditions named by spec.readinessGates, which others set, are all true.
+// readinessGatesPassed reports whether all conditions in spec.readinessGates are true. Other controllers set these conditions.
 func (w *worker) gatesOpen() bool {
 	for _, gate := range w.pod.Spec.ReadinessGates {
 		if c := findCondition(w.pod.Status.Conditions, gate.ConditionType); c == nil || c.Status != corev1.ConditionTrue {
@@ -40,7 +40,8 @@ func (w *worker) gatesOpen() bool {
 	return true
 }
 
-// condition keeps the transition time of an unchanged condition: minReadySeconds and our own "nothing changed" need it.
+// updateCondition records and returns a pod condition. An unchanged condition keeps its transition time, because minReadySeconds
+// counts from that time, and because the worker skips the update only if the status is identical.
 func (w *worker) condition(kind corev1.PodConditionType, ok bool) corev1.PodCondition {
 	c := corev1.PodCondition{Type: kind, Status: corev1.ConditionFalse}
 	if ok {
@@ -73,7 +74,8 @@ func dropCondition(list []corev1.PodCondition, kind corev1.PodConditionType) []c
 	return kept
 }
 
-// phase is Running while something runs or will run again; a pod that never restarts ends Succeeded or Failed.
+// phase returns Running while any container runs or is going to start. After that, it returns Failed if a container has exited with an
+// error, and Succeeded otherwise.
 func (w *worker) phase() corev1.PodPhase {
 	failed := false
 	for _, c := range w.containers {

@@ -13,15 +13,17 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// program is where an isolated container finds its executable.
+// programPath is the path of the executable inside the root directory of an isolated container. The test cluster simulates such a
+// container with a local process in a chroot.
 const program = "/program"
 
-// rootOf is the root folder of an isolated container.
+// containerRoot returns the directory that becomes the root of an isolated container.
 func rootOf(cfg Config, pod *corev1.Pod, c corev1.Container) string {
 	return filepath.Join(cfg.LogDir, string(pod.UID), c.Name)
 }
 
-// writeRoots gives each container its program and the files of its volumes. It fails while an object of a volume is missing.
+// writeContainerRoots fills each container's root directory with its program and the files of its volumes. It returns an error if a
+// volume's Secret or ConfigMap does not exist yet.
 func writeRoots(ctx context.Context, cfg Config, pod *corev1.Pod) (err error) {
 	volumes := map[string]map[string][]byte{}
 	for _, v := range pod.Spec.Volumes {
@@ -53,7 +55,7 @@ func writeRoots(ctx context.Context, cfg Config, pod *corev1.Pod) (err error) {
 	return nil
 }
 
-// volumeFiles gives the files of a Secret or ConfigMap volume by their paths. Other volumes are empty.
+// volumeFiles returns the files of a Secret or ConfigMap volume, keyed by path. Volumes of other types have no files.
 func volumeFiles(ctx context.Context, client kubernetes.Interface, namespace string, v corev1.Volume) (map[string][]byte, error) {
 	data := map[string][]byte{}
 	var items []corev1.KeyToPath
@@ -89,7 +91,7 @@ func volumeFiles(ctx context.Context, client kubernetes.Interface, namespace str
 	return files, nil
 }
 
-// install links an executable into a root folder, or copies it from another file system.
+// installProgram hard-links an executable into a root directory. If that fails, for example across file systems, it copies the file.
 func install(binary, root string) error {
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return err
@@ -102,7 +104,7 @@ func install(binary, root string) error {
 	if err != nil {
 		return err
 	}
-	// A child that is forked meanwhile would hold the file open for writing, and its exec would fail.
+	// Block forks during the write. A forked child would inherit the open file, and executing the program would then fail with ETXTBSY.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	return os.WriteFile(root+program, content, 0o755)

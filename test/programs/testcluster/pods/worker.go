@@ -20,26 +20,27 @@ import (
 )
 
 const (
-	retryDelay   = 250 * time.Millisecond // after an API request that did not work
-	restartDelay = time.Second            // constant: a kubelet's growing back-off would only slow tests down
+	retryDelay   = 250 * time.Millisecond // the pause after a failed API request
+	restartDelay = time.Second            // fixed, because the kubelet's growing backoff would only slow tests down
 )
 
-// worker is one pod's life, owned by its run goroutine: bind, start, report, end.
+// worker does the work of the scheduler and the kubelet for one pod of the test cluster. It binds the pod, runs its containers as
+// local processes, reports the status, and terminates the pod. Its state belongs to the goroutine that executes run.
 type worker struct {
 	cfg   Config
 	ips   *allocator
 	start starter
 
-	pods    chan *corev1.Pod // capacity 1, holds the newest object only
-	deleted chan struct{}    // closed when the object is gone
-	events  chan event       // unbuffered: ends and probes wait their turn
+	pods    chan *corev1.Pod // capacity 1; holds only the latest Pod object
+	deleted chan struct{}    // closed when the Pod object no longer exists
+	events  chan event       // process exits, probe results and restarts
 
 	pod        *corev1.Pod
 	ip         string
 	containers []*container
 	started    metav1.Time
-	conditions []corev1.PodCondition // as last computed, for their transition times
-	sent       string                // the last status the API server accepted, as a patch
+	conditions []corev1.PodCondition // the last computed conditions, kept for their transition times
+	sent       string                // the last status patch that the API server accepted
 	wg         sync.WaitGroup
 }
 
@@ -54,7 +55,7 @@ type container struct {
 	last     *corev1.ContainerStateTerminated
 }
 
-// event is something that happened to a container; exactly one field besides index is set.
+// event reports a change of the container at index in worker.containers. Exactly one of the other fields is set.
 type event struct {
 	index   int
 	ended   *exec.Cmd
@@ -73,7 +74,8 @@ func newWorker(cfg Config, ips *allocator, start starter, pod *corev1.Pod) *work
 	return w
 }
 
-// update hands over a newer object; the runner is the only caller of update and gone.
+// update passes a newer Pod object to the worker, and discards an unread older one. Only the runner's goroutine may call update and
+// markDeleted.
 func (w *worker) update(pod *corev1.Pod) {
 	select {
 	case <-w.pods:
@@ -102,7 +104,8 @@ func (w *worker) run(ctx context.Context) {
 	defer w.ips.release(w.ip)
 	w.started = metav1.Now()
 	if w.cfg.Isolate {
-		sandbox, leave := context.WithCancel(context.WithoutCancel(ctx)) // a starter must outlive its callers
+		// The thread that starts the pod's processes must outlive ctx, because a call to a stopped starter would block forever.
+		sandbox, leave := context.WithCancel(context.WithoutCancel(ctx))
 		defer leave()
 		var err error
 		if w.start, err = isolate(sandbox, w.ip, w.cfg.NodeIP); err != nil {
@@ -121,7 +124,8 @@ func (w *worker) run(ctx context.Context) {
 	w.loop(ctx)
 }
 
-// awaitVolumes waits until the containers have their files or the pod is being deleted; false means as for wait.
+// awaitVolumes retries until the containers' files are written or the pod starts terminating. It returns false if the Pod object is
+// gone or ctx is canceled.
 func (w *worker) awaitVolumes(ctx context.Context) bool {
 	for logged := ""; w.pod.DeletionTimestamp == nil; {
 		err := writeRoots(ctx, w.cfg, w.pod)
@@ -143,7 +147,7 @@ func (w *worker) awaitVolumes(ctx context.Context) bool {
 	return true
 }
 
-// loop follows processes and object until the pod has ended.
+// supervise handles container events and Pod updates, and keeps the status current, until the pod has terminated.
 func (w *worker) loop(ctx context.Context) {
 	retry := time.NewTicker(retryDelay)
 	defer retry.Stop()
@@ -226,7 +230,7 @@ func (w *worker) startContainer(ctx context.Context, index int) {
 	})
 }
 
-// send gives an event to the run goroutine, or drops it when nobody will ask any more.
+// sendEvent passes an event to the worker's goroutine. It drops the event if ctx is canceled.
 func (w *worker) send(ctx context.Context, e event) {
 	select {
 	case w.events <- e:
@@ -234,7 +238,7 @@ func (w *worker) send(ctx context.Context, e event) {
 	}
 }
 
-// bind assigns the pod to the node the way a scheduler does.
+// bind assigns the pod to the node, as a scheduler does. It returns false if the pod is gone or ctx is canceled.
 func (w *worker) bind(ctx context.Context) bool {
 	for w.pod.Spec.NodeName == "" {
 		err := w.cfg.Client.CoreV1().Pods(w.pod.Namespace).Bind(ctx, &corev1.Binding{
@@ -251,7 +255,7 @@ func (w *worker) bind(ctx context.Context) bool {
 	return true
 }
 
-// wait pauses before a retry; false means the pod or the runner has ended.
+// waitBeforeRetry sleeps for retryDelay. It returns false if the Pod object is gone or ctx is canceled.
 func (w *worker) wait(ctx context.Context) bool {
 	select {
 	case <-w.deleted:
@@ -261,7 +265,7 @@ func (w *worker) wait(ctx context.Context) bool {
 	}
 }
 
-// refuse leaves the pod Pending and says why.
+// markUnschedulable leaves the pod Pending, and writes the reason into its PodScheduled condition.
 func (w *worker) refuse(ctx context.Context, reason string) {
 	status := corev1.PodStatus{Conditions: []corev1.PodCondition{{
 		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: reason,
@@ -275,7 +279,7 @@ func (w *worker) refuse(ctx context.Context, reason string) {
 	}
 }
 
-// report brings the API server up to date. What it could not report now it reports at the next event or tick.
+// reportStatus writes the pod's status to the API server if it has changed. A failed write is repeated at the next call.
 func (w *worker) report(ctx context.Context) {
 	patch := w.statusPatch(w.status())
 	if patch == w.sent {
@@ -306,8 +310,9 @@ func (w *worker) patch(ctx context.Context, patch string) error {
 	return err
 }
 
-// terminate ends the pod as a kubelet does: pre-stop pause, SIGTERM, grace period, SIGKILL, and only then the object.
-// Until the process has ended it is probed and reported, so that endpoints can be "serving and terminating".
+// terminate stops the pod as a kubelet does: it waits for the preStop sleep, sends SIGTERM, sends SIGKILL after the grace period, and
+// finally deletes the Pod object. Probes and status updates continue until the processes have exited, so that an endpoint can be both
+// serving and terminating.
 func (w *worker) terminate(ctx context.Context) {
 	grace := 30 * time.Second
 	if s := w.pod.DeletionGracePeriodSeconds; s != nil {
@@ -315,7 +320,7 @@ func (w *worker) terminate(ctx context.Context) {
 	}
 	deadline := time.NewTimer(grace)
 	defer deadline.Stop()
-	terms := make(chan int) // unbuffered: the index of a container whose pre-stop pause is over
+	terms := make(chan int) // carries the index of a container whose preStop sleep is over
 	termCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for i, c := range w.containers {

@@ -1,4 +1,5 @@
-// Command dns stands in for the image of CoreDNS: the suite only needs an answer to its query.
+// Command dns replaces the CoreDNS image that the Gateway API conformance suite deploys as a backend. It sends an empty reply to every
+// query, because the suite only needs some response.
 package main
 
 import (
