@@ -9,8 +9,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
-
-	"headgate/internal/retry"
 )
 
 // createPodNetwork creates a network namespace for a simulated pod, and connects it to the node with a veth pair and a route on each
@@ -57,7 +55,7 @@ var socketInUse = regexp.MustCompile(`(TCP|UDP)6?: inuse [1-9]`)
 // awaitSocket waits until a TCP or UDP socket exists in the network namespace of a process, or until ctx is canceled. Without this
 // wait, a pod that declares no TCP port would be reported as ready before it listens.
 func awaitSocket(ctx context.Context, pid int) {
-	for retry.Sleep(ctx, probeFast) {
+	for sleep(ctx, probeFast) {
 		for _, name := range []string{"sockstat", "sockstat6"} {
 			if counts, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, name)); socketInUse.Match(counts) {
 				return

@@ -11,8 +11,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-
-	"headgate/internal/retry"
 )
 
 const (
@@ -31,7 +29,7 @@ func probe(ctx context.Context, c corev1.Container, ip string, changed func(read
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as a kubelet does
 	}
 	client := &http.Client{Transport: transport, Timeout: probeTimeout}
-	if p := c.ReadinessProbe; p != nil && p.InitialDelaySeconds > 0 && !retry.Sleep(ctx, time.Duration(p.InitialDelaySeconds)*time.Second) {
+	if p := c.ReadinessProbe; p != nil && p.InitialDelaySeconds > 0 && !sleep(ctx, time.Duration(p.InitialDelaySeconds)*time.Second) {
 		return
 	}
 	ready, period := false, probeFast
@@ -40,7 +38,7 @@ func probe(ctx context.Context, c corev1.Container, ip string, changed func(read
 			ready, period = now, probeSlow
 			changed(ready)
 		}
-		if !retry.Sleep(ctx, period) {
+		if !sleep(ctx, period) {
 			return
 		}
 	}
@@ -108,4 +106,16 @@ func portNumber(c corev1.Container, port intstr.IntOrString) int {
 		}
 	}
 	return port.IntValue()
+}
+
+// sleep waits for d and reports false if ctx ended first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return false
+	case <-timer.C:
+		return true
+	}
 }

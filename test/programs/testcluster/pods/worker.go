@@ -15,8 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
-
-	"headgate/internal/retry"
 )
 
 const (
@@ -190,7 +188,7 @@ func (w *worker) ended(ctx context.Context, index int) {
 	c.cmd, c.ready = nil, false
 	if w.pod.DeletionTimestamp == nil && w.restarts(code) {
 		w.wg.Go(func() {
-			if retry.Sleep(ctx, restartDelay) {
+			if sleep(ctx, restartDelay) {
 				w.send(ctx, event{index: index, restart: true})
 			}
 		})
@@ -261,7 +259,7 @@ func (w *worker) wait(ctx context.Context) bool {
 	case <-w.deleted:
 		return false
 	default:
-		return retry.Sleep(ctx, retryDelay)
+		return sleep(ctx, retryDelay)
 	}
 }
 
@@ -325,7 +323,7 @@ func (w *worker) terminate(ctx context.Context) {
 	defer cancel()
 	for i, c := range w.containers {
 		w.wg.Go(func() {
-			if retry.Sleep(termCtx, preStopPause(c.spec)) {
+			if sleep(termCtx, preStopPause(c.spec)) {
 				select {
 				case terms <- i:
 				case <-termCtx.Done():
