@@ -22,9 +22,11 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file tests session affinity and load balancing with a real nginx. An upstream is a set of backends, and a peer is one of its
+// endpoints. A push sends a changed configuration to the running workers, without a reload.
 const afUpstream = model.UpstreamID("d/a/80")
 
-// afBackends starts n backends, named by letters, and gives them sorted by address, as the model has its peers.
+// startBackends starts n backends named "a", "b" and so on. It sorts them by address, which is the order of peers in the model.
 func afBackends(t *testing.T, n int) []*dpBackend {
 	t.Helper()
 	var out []*dpBackend
@@ -35,7 +37,7 @@ func afBackends(t *testing.T, n int) []*dpBackend {
 	return out
 }
 
-// afServe serves a.test by an upstream of backends.
+// startProxyWithUpstream starts nginx with one upstream. If no hosts are given, it routes all of a.test to that upstream.
 func afServe(t *testing.T, u *model.Upstream, hosts ...*model.Host) *dpProxy {
 	t.Helper()
 	p := dpStart(t, dpSettings())
@@ -47,7 +49,7 @@ func afServe(t *testing.T, u *model.Upstream, hosts ...*model.Host) *dpProxy {
 	return p
 }
 
-// change pushes an upstream made of the present one.
+// editUpstream applies edit to a copy of the proxy's only upstream, and pushes the result.
 func (p *dpProxy) change(edit func(*model.Upstream)) {
 	p.t.Helper()
 	u := *p.model.Upstreams.Slice()[0]
@@ -58,15 +60,16 @@ func (p *dpProxy) change(edit func(*model.Upstream)) {
 
 func afPeers(backends []*dpBackend) []model.Peer { return dpUpstream("", backends...).Peers }
 
-// afClient is a browser: it keeps the cookie that it was given.
+// sessionClient acts like a browser: it stores the cookie that it receives, and sends it with later requests.
 type afClient struct {
 	cookie string
 	header map[string]string
 	tls    bool
-	// set is the Set-Cookie of the last answer, peer who gave it.
+	// lastSetCookie is the Set-Cookie header of the last response, and lastBackend names the backend that sent that response.
 	set, peer string
 }
 
+// get sends a request to a.test and returns the name of the backend that responded.
 func (c *afClient) get(p *dpProxy, path string) string {
 	p.t.Helper()
 	header := map[string]string{}
@@ -80,7 +83,7 @@ func (c *afClient) get(p *dpProxy, path string) string {
 	}
 	set := got.Header.Values("Set-Cookie")
 	if len(set) > 1 {
-		p.t.Fatalf("set %d times: %q", len(set), set)
+		p.t.Fatalf("got %d Set-Cookie headers: %q", len(set), set)
 	}
 	c.set = strings.Join(set, "")
 	if c.set != "" {
@@ -90,7 +93,8 @@ func (c *afClient) get(p *dpProxy, path string) string {
 	return c.peer
 }
 
-// afRound lets every client make a request: how many each peer got, and how many clients moved.
+// requestFromEach sends one request from each client. It returns the number of requests per backend, and the number of clients that
+// reached a different backend than last time.
 func afRound(p *dpProxy, clients []*afClient) (map[string]int, int) {
 	p.t.Helper()
 	count, moved := map[string]int{}, 0
@@ -112,12 +116,13 @@ func afClients(n int) []*afClient {
 	return out
 }
 
-// afNear reports whether n is what chance gives for want, within five standard deviations of it and slack.
+// isRoughly reports whether the random count n is close to want. It tolerates five standard deviations plus the fraction slack of want.
 func afNear(n int, want, slack float64) bool {
 	return math.Abs(float64(n)-want) <= 5*math.Sqrt(want)+slack*want
 }
 
-// TestStickyCookie: both modes over growth, draining and loss.
+// This test adds, drains and removes peers in both cookie modes. In balanced mode, new peers take over their share of the existing
+// sessions. In persistent mode, a session never moves while its peer exists.
 func TestStickyCookie(t *testing.T) {
 	t.Parallel()
 	for name, cookie := range map[string]model.Cookie{
@@ -166,7 +171,7 @@ func TestStickyCookie(t *testing.T) {
 	}
 }
 
-// afDrain makes a peer drain: its sessions stay, and no other comes.
+// drainAndCheck marks a peer as draining, and checks that it keeps its sessions but gets no new clients.
 func afDrain(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 	t.Helper()
 	p.change(func(u *model.Upstream) {
@@ -183,7 +188,7 @@ func afDrain(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 	}
 }
 
-// afLeave takes a peer away: its clients spread over the others, and nobody else moves.
+// removeAndCheck removes a peer, and checks that its clients spread over the other peers while no other client moves.
 func afLeave(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 	t.Helper()
 	own := 0
@@ -207,14 +212,13 @@ func afLeave(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 		}
 	}
 	if moved != own || heirs[first.Name] || len(heirs) < 3 {
-		t.Errorf("one of 5 leaves: %d clients moved, of %d that were its own, to %v", moved, own, heirs)
+		t.Errorf("after removing one of 5 peers, %d clients moved, want %d; their new backends are %v", moved, own, heirs)
 	}
 	if _, moved := afRound(p, clients); moved != 0 {
 		t.Errorf("afterwards %d moved again", moved)
 	}
 }
 
-// afNamed finds the backend of that name.
 func afNamed(t *testing.T, backends []*dpBackend, name string) *dpBackend {
 	t.Helper()
 	i := slices.IndexFunc(backends, func(b *dpBackend) bool { return b.Name == name })
@@ -236,6 +240,7 @@ func TestStickyCookieAttributes(t *testing.T) {
 	u := dpUpstream(afUpstream, b)
 	u.Cookie = &model.Cookie{}
 	p := afServe(t, u, dpHost("a.test", route, shop, odd))
+	// Safari on iOS 12 treats SameSite=None as Strict.
 	ios12 := map[string]string{"User-Agent": "Mozilla/5.0 (iPhone; CPU iPhone OS 12_4 like Mac OS X) AppleWebKit/605.1.15"}
 	expires := regexp.MustCompile(`; Expires=([^;]+)`)
 	for _, c := range []struct {
@@ -244,7 +249,7 @@ func TestStickyCookieAttributes(t *testing.T) {
 		path   string
 		tls    bool
 		header map[string]string
-		want   string
+		want   string // V stands for the cookie's value, and T for the expiry time
 	}{
 		{"plain", model.Cookie{}, "/", false, nil, "INGRESSCOOKIE=V; Path=/; HttpOnly"},
 		{"https", model.Cookie{}, "/", true, nil, "INGRESSCOOKIE=V; Path=/; Secure; HttpOnly"},
@@ -283,14 +288,14 @@ func TestStickyCookieAttributes(t *testing.T) {
 			}
 			if first := client.set; first != "" {
 				if client.get(p, c.path); client.set != "" {
-					t.Errorf("%s, persistent %t: %q is not taken again: %q", c.name, persistent, first, client.set)
+					t.Errorf("%s, persistent %t: the cookie %q was not accepted, but replaced with %q", c.name, persistent, first, client.set)
 				}
 			}
 		}
 	}
 }
 
-// TestStickyCookieBesideOthers: the cookies of the peer stay, and HSTS.
+// The affinity cookie must not replace the backend's own cookie or the HSTS header.
 func TestStickyCookieBesideOthers(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -316,14 +321,14 @@ func TestStickyCookieBesideOthers(t *testing.T) {
 			t.Errorf("%s: %d %v", path, got.Status, got.Header)
 		}
 	}
-	// What the proxy itself answers binds nobody.
+	// An error response from the proxy itself does not start a session.
 	p.change(func(u *model.Upstream) { u.Peers = nil })
 	if got := p.get("a.test", "/"); got.Status != 503 || got.Header.Get("Set-Cookie") != "" {
 		t.Errorf("%d %v", got.Status, got.Header)
 	}
 }
 
-// TestStickyCookieHostile: whatever stands in the cookie, the request is served, and nothing of it comes back.
+// A request with a malformed cookie is still served, and the cookie's content is never reflected in the response headers.
 func TestStickyCookieHostile(t *testing.T) {
 	t.Parallel()
 	backends := afBackends(t, 3)
@@ -349,7 +354,7 @@ func TestStickyCookieHostile(t *testing.T) {
 	}
 }
 
-// TestStickyCookieFailure: the peer of a session dies without leaving.
+// A backend dies but stays in the upstream. Its clients must reach another backend, and get a new cookie only with ChangeOnFailure.
 func TestStickyCookieFailure(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -386,7 +391,7 @@ func TestStickyCookieFailure(t *testing.T) {
 			if _, moved := afRound(p, clients); c.cookie.ChangeOnFailure && moved != 0 {
 				t.Errorf("%d clients moved again", moved)
 			}
-			// A session that begins at the dead peer ends up at one that answers, and stays there.
+			// A new session whose first choice is the dead peer must be bound to the peer that actually responded.
 			fresh := afClients(20)
 			afRound(p, fresh)
 			for _, client := range fresh {
@@ -400,7 +405,7 @@ func TestStickyCookieFailure(t *testing.T) {
 	}
 }
 
-// afRevive brings the dead peer back at its address: it gets the clients back that were not bound again.
+// restartAndCheck restarts the dead backend on its old address. Its clients must return to it, unless they have received a new cookie.
 func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, first map[*afClient]string) {
 	t.Helper()
 	l, err := net.Listen("tcp", dead.address.String())
@@ -424,7 +429,7 @@ func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, fi
 	}
 }
 
-// afAddresses are clients at addresses of the loopback network, or of a trusted proxy's telling.
+// clientsWithIPs returns n clients with distinct IP addresses in X-Forwarded-For. format is a pattern such as "192.0.2.%d".
 func afAddresses(n int, format string) []*afClient {
 	var out []*afClient
 	for i := range n {
@@ -441,7 +446,7 @@ func TestClientIPAffinity(t *testing.T) {
 	settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	p := dpStart(t, settings)
 	u := dpUpstream(afUpstream, backends[:2]...)
-	u.ClientIP = 3 * time.Hour
+	u.ClientIP = 3 * time.Hour // enables affinity by client IP, with this idle timeout
 	p.model.Upstreams = sorted.Of(u)
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
@@ -455,7 +460,7 @@ func TestClientIPAffinity(t *testing.T) {
 	if _, moved := afRound(p, clients); moved != 0 || clients[0].set != "" {
 		t.Errorf("%d moved, cookie %q", moved, clients[0].set)
 	}
-	// New peers take new clients, and no known ones: any worker knows them.
+	// New peers get only new clients. The existing bindings are shared by all workers, so none of them moves.
 	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
 	if _, moved := afRound(p, clients); moved != 0 {
 		t.Errorf("from 2 peers to 5: %d moved", moved)
@@ -476,7 +481,7 @@ func TestClientIPAffinity(t *testing.T) {
 	afLeave(t, p, first, clients)
 }
 
-// TestClientIPEnds: a client that was idle for the time may be bound again, and no other one is.
+// A client may move to another peer after it has been idle for the timeout, but not earlier.
 func TestClientIPEnds(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
@@ -493,11 +498,11 @@ func TestClientIPEnds(t *testing.T) {
 	clients := afAddresses(800, "2001:db8::%x")
 	last := make([]time.Time, len(clients))
 	for i, c := range clients {
-		last[i] = time.Now() // not later than the binding begins
+		last[i] = time.Now() // taken before the request, so that the idle time is never underestimated
 		c.get(p, "/")
 	}
 	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
-	// Each client is asked once: a request renews the binding. The last ones that came are asked first.
+	// A request renews its client's binding, so each poll uses another client, starting with the most recent.
 	next := len(clients)
 	p.eventually("some binding ends", func() error {
 		if next--; next < 0 {
@@ -514,7 +519,7 @@ func TestClientIPEnds(t *testing.T) {
 	})
 }
 
-// TestConsistentHash: requests with one key meet one peer, and a peer that comes or goes moves its share.
+// Requests with the same key reach the same peer, and removing a peer moves only the keys of that peer.
 func TestConsistentHash(t *testing.T) {
 	t.Parallel()
 	backends := afBackends(t, 5)
@@ -577,6 +582,7 @@ func TestConsistentHash(t *testing.T) {
 	if count, _ := afRound(p, afClients(80)); len(count) != 5 {
 		t.Errorf("requests without a key: %v", count)
 	}
+	// With Subset, one key is spread over that many peers.
 	p.change(func(u *model.Upstream) {
 		u.Hash, u.Subset = []model.HashPart{{Kind: model.HashVariable, Name: "request_uri"}}, 3
 	})
@@ -585,7 +591,7 @@ func TestConsistentHash(t *testing.T) {
 	}
 }
 
-// TestAlgorithms: each spreads, and changing from any to any is a push: no worker is replaced, no request fails.
+// Every algorithm spreads the requests, and switching between any two algorithms needs no reload and fails no request.
 func TestAlgorithms(t *testing.T) {
 	t.Parallel()
 	backends := afBackends(t, 4)
@@ -602,7 +608,7 @@ func TestAlgorithms(t *testing.T) {
 					}
 				})
 				count := map[string]int{}
-				// The better of two is seldom the third best of four: 32 requests may miss it.
+				// Algorithms that pick the better of two peers rarely choose the third best, so send up to 128 requests if 32 are not enough.
 				for i := 0; i < 32 || i < 128 && len(count) < 3; i++ {
 					count[p.get("a.test", fmt.Sprintf("/?n=%d", i)).MustEcho(t).Name]++
 				}
@@ -622,11 +628,11 @@ func TestAlgorithms(t *testing.T) {
 	}
 }
 
-// TestBindingsAndCountersSurvivePushes: with a push before every request, nobody moves and nobody is favoured.
+// The test pushes a changed peer list before every request. Sessions must stay on their peers, and round robin must stay even.
 func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
-	settings.WorkerProcesses = 1 // a round is one worker's
+	settings.WorkerProcesses = 1 // each worker has its own round-robin position
 	backends := afBackends(t, 3)
 	p := dpStart(t, settings)
 	u := dpUpstream(afUpstream, backends...)
@@ -664,7 +670,7 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	}
 }
 
-// TestEWMAPrefersTheFaster: what was learned survives a push.
+// EWMA chooses peers by the moving average of their latency. The averages must survive a push.
 func TestEWMAPrefersTheFaster(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -676,7 +682,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	slow := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-release:
-		case <-time.After(2 * time.Second): // how slow it is: slower than the other one on a busy machine
+		case <-time.After(2 * time.Second): // slower than the fast backend even on a busy machine
 		case <-r.Context().Done():
 		}
 		backend.Echo(w, backend.Read("slow", r))
@@ -692,7 +698,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 	p.model.Settings = settings
 	old := p.workerPIDs()
-	p.reload() // nginx.conf gets the log phase, which measures
+	p.reload() // adds the log phase, which measures the latency, to nginx.conf
 	p.settle(old)
 	p.push()
 	seen := map[string]int{}
@@ -712,7 +718,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	close(release)
 }
 
-// TestEWMAAvoidsWhoFailsFast: one peer refuses connections, one answers 503 at once. Neither looks fast.
+// A peer that refuses connections or returns 503 at once has a low latency, but EWMA must not prefer it.
 func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -738,7 +744,7 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 		p.model.Upstreams = sorted.Of(u)
 		p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 		old := p.workerPIDs()
-		p.reload() // nginx.conf gets the log phase, which measures
+		p.reload() // adds the log phase, which measures the latency, to nginx.conf
 		p.settle(old)
 		p.push()
 		average := func() map[string]float64 {
@@ -774,15 +780,15 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 		}
 	}
 	if failing.Load() == 0 {
-		t.Error("the failing peer was never asked")
+		t.Error("the failing peer never received a request")
 	}
 }
 
-// TestAffinityErrorsAreToldOf: an upstream that Lua cannot use is an error of its own, not of the worker.
+// If a pushed upstream is invalid, the worker reports an error for that upstream and keeps serving its last good version.
 func TestAffinityErrorsAreToldOf(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
-	settings.WorkerProcesses = 1 // only a worker that used the good version has it
+	settings.WorkerProcesses = 1 // a worker only keeps a good version that it has used
 	p := dpStart(t, settings)
 	p.model.Upstreams = sorted.Of(dpUpstream(afUpstream, dpNewBackend(t, "a")))
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", afUpstream))}
@@ -792,7 +798,7 @@ func TestAffinityErrorsAreToldOf(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("the last good version serves: %d", got.Status)
 	}
-	p.eventually("it is told of", func() error {
+	p.eventually("a worker reports the error", func() error {
 		for _, w := range p.state().Workers {
 			for _, e := range w.Errors {
 				if strings.Contains(e, "upstream/d/a/80: ") && strings.Contains(e, "unknown kind") {

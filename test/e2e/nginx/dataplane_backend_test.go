@@ -12,7 +12,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpBackend is a recording backend whose server a test can stop.
+// testBackend is an HTTP server behind the proxy under test. It records and echoes requests, and a test can stop it.
 type dpBackend struct {
 	*backend.Backend
 	address netip.AddrPort
@@ -26,7 +26,8 @@ func dpEcho(name string) *backend.Backend {
 
 func dpNewBackend(t *testing.T, name string) *dpBackend {
 	t.Helper()
-	b := &dpBackend{Backend: dpEcho(name), address: dpFreePort(t)} // nobody else gets the port while a test has the server closed
+	// The port stays reserved, so that a test can stop the server and later listen on the same address again.
+	b := &dpBackend{Backend: dpEcho(name), address: dpFreePort(t)}
 	l, err := net.Listen("tcp", b.address.String())
 	product.Must(t, err)
 	b.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: b, ReadHeaderTimeout: product.WaitTimeout}}
@@ -35,7 +36,7 @@ func dpNewBackend(t *testing.T, name string) *dpBackend {
 	return b
 }
 
-// upstream is an upstream of backends.
+// newUpstream returns a round-robin upstream with one endpoint (peer) for each backend. An ID has the form "namespace/service/port".
 func dpUpstream(id model.UpstreamID, backends ...*dpBackend) *model.Upstream {
 	u := &model.Upstream{ID: id, Algorithm: model.RoundRobin}
 	for _, b := range backends {
@@ -44,6 +45,7 @@ func dpUpstream(id model.UpstreamID, backends ...*dpBackend) *model.Upstream {
 	return u
 }
 
+// newRoute returns a route from a path to an upstream, with a body limit of 1 MiB and up to three attempts per request.
 func dpRoute(kind model.PathType, path string, upstream model.UpstreamID, filters ...model.Inline) *model.Route {
 	return &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},

@@ -15,13 +15,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpUpload is a request whose body comes in parts.
+// partialUpload is a POST request on a raw connection, so that a test can send its body in parts.
 type dpUpload struct {
 	t    *testing.T
 	conn net.Conn
 }
 
-// upload sends a head and the beginning of the body.
+// startUpload sends the request line, the given header lines and the start of the body.
 func (p *dpProxy) upload(host, path, head, begin string) *dpUpload {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
@@ -47,8 +47,8 @@ func (u *dpUpload) answer() *http.Response {
 	return res
 }
 
-// TestBodiesOnDiskAreBounded: where large bodies have taken the room, the next that must be buffered gets 507.
-// Other bodies are served, and when one ends there is room again.
+// BodySpaceBytes limits the disk space for buffered request bodies, and each host may use only a share of it. Here two large uploads
+// fill the share of a.test, so a third gets 507. Requests that do not need that space still succeed, and finished uploads free it.
 func TestBodiesOnDiskAreBounded(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -60,7 +60,7 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 	const size = 1000 << 10
 	length := fmt.Sprintf("Content-Length: %d", size)
 	rest := strings.Repeat("x", size-1)
-	// nginx asks for a body once it has its room, so no upload overtakes another.
+	// nginx sends 100 Continue only after it has reserved the space, so waiting for that response keeps the uploads in order.
 	begin := func(want int) *dpUpload {
 		u := p.upload("a.test", "/", length+"\r\nExpect: 100-continue", "")
 		if res := u.answer(); res.StatusCode != want || want == 507 && res.Header.Get("Retry-After") == "" {
@@ -85,10 +85,10 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 	for _, u := range []*dpUpload{first, second} {
 		u.send("x" + rest)
 		if res := u.answer(); res.StatusCode != 200 {
-			t.Errorf("one that had room gets %d", res.StatusCode)
+			t.Errorf("an upload with reserved space gets %d", res.StatusCode)
 		}
 	}
-	p.eventually("there is room again", func() error {
+	p.eventually("the disk space is free again", func() error {
 		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader(rest)}); got.Status != 200 {
 			return fmt.Errorf("%d", got.Status)
 		}
@@ -96,7 +96,7 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 	})
 }
 
-// TestABodyOfUnknownLengthIsBounded: on a path without a limit, a chunked body cannot grow beyond the space for all bodies.
+// Even on a route without a body size limit, a buffered chunked body cannot grow beyond BodySpaceBytes. A streamed body can.
 func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -111,7 +111,7 @@ func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 	chunk := fmt.Sprintf("%x\r\n%s\r\n", 1<<20, strings.Repeat("x", 1<<20))
 	for _, c := range []struct {
 		path string
-		mib  int // and one more byte
+		mib  int // the body has this many MiB, plus one byte
 		want int
 	}{{"/buffered", 2, 200}, {"/buffered", 3, 413}, {"/streamed", 3, 200}} {
 		body := strings.Repeat(chunk, c.mib) + "1\r\nx\r\n0\r\n\r\n"
@@ -121,7 +121,7 @@ func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 	}
 }
 
-// dpEndless is a body that never ends: a first part at once, and then a trickle.
+// endlessBody is a request body that never ends. It delivers fastBytes at once, and then 8 KiB every 20 ms.
 type dpEndless struct{ first int }
 
 func (e *dpEndless) Read(b []byte) (int, error) {
@@ -133,7 +133,7 @@ func (e *dpEndless) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestGrowingBodiesAreCounted: a body of unknown length that is within the limit of its path is stopped when the room is used up.
+// A body of unknown length gets 507 once it has used up the disk space, even though it is still below the route's size limit.
 func TestGrowingBodiesAreCounted(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -150,7 +150,7 @@ func TestGrowingBodiesAreCounted(t *testing.T) {
 		if got := p.do(r); got.Status != 507 {
 			t.Errorf("HTTP/2 %v: a body beyond the space gets %d", http2, got.Status)
 		}
-		p.eventually("there is room again", func() error {
+		p.eventually("the disk space is free again", func() error {
 			r.body = io.LimitReader(&dpEndless{first: 2 << 20}, 2<<20+100<<10)
 			if got := p.do(r); got.Status != 200 {
 				return fmt.Errorf("%d", got.Status)

@@ -12,11 +12,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestMoreCertificatesThanAreHeld: a worker frees parsed certificates as soon as it holds too many. Whoever asks for one of
-// them gets it anyway, connections that were made with it go on, and nothing is freed twice.
+// Each nginx worker caches a limited number of parsed certificates, and frees a certificate when it evicts it. With more certificates
+// than fit, every handshake must still get the right one, open connections must keep working, and the worker must not crash.
 func TestMoreCertificatesThanAreHeld_Integration(t *testing.T) {
 	t.Parallel()
-	const held, all = 1024, 1100 // CERTIFICATES of lua/headgate/init/parts/certificates.lua
+	const held, all = 1024, 1100 // cacheSize mirrors the limit in lua/headgate/init/parts/certificates.lua
 	settings := dpSettings()
 	settings.WorkerProcesses = 1
 	p := dpStart(t, settings)
@@ -30,7 +30,7 @@ func TestMoreCertificatesThanAreHeld_Integration(t *testing.T) {
 	before := p.state().Workers
 	shake := func(i int) *tls.Conn {
 		t.Helper()
-		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{InsecureSkipVerify: true, ServerName: name(i)}) //nolint:gosec // the test's own
+		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{InsecureSkipVerify: true, ServerName: name(i)}) //nolint:gosec // the test created the certificate
 		if err != nil {
 			t.Fatalf("%s: %v", name(i), err)
 		}
@@ -39,6 +39,7 @@ func TestMoreCertificatesThanAreHeld_Integration(t *testing.T) {
 		}
 		return conn
 	}
+	// This connection stays open while its certificate is evicted.
 	first := shake(0)
 	defer func() { _ = first.Close() }()
 	answers := bufio.NewReader(first)
@@ -57,28 +58,29 @@ func TestMoreCertificatesThanAreHeld_Integration(t *testing.T) {
 		t.Helper()
 		_ = shake(i).Close()
 		if i%50 == 0 {
-			useFirst() // on a busy machine, nginx would close it as idle
+			useFirst() // otherwise nginx could close the connection as idle on a busy machine
 		}
 	}
-	for range 2 { // in turn: each is one that is not held
+	for range 2 { // cycling through all certificates causes constant cache misses
 		for i := range all {
 			visit(i)
 		}
 	}
-	for range 2 { // a renewed one takes the place of another while it is held
+	for range 2 { // renew a certificate while its old version is in the cache
 		renewed := dpCertificate(t, p.model.Certificates[all-1].ID, name(all-1))
 		p.model.Certificates[all-1] = renewed
 		p.push()
 		conn := shake(all - 1)
 		if !bytes.Equal(conn.ConnectionState().PeerCertificates[0].Raw, renewed.Chain[0]) {
-			t.Error("the certificate before is still served")
+			t.Error("the old certificate is still served")
 		}
 		_ = conn.Close()
 	}
-	for i := all - held/2; i < all; i++ { // these are held
+	for i := all - held/2; i < all; i++ { // these certificates are cache hits
 		visit(i)
 	}
 	useFirst()
+	// A crash, for example from a double free, would change the worker's PID.
 	after := p.state().Workers
 	if len(before) != 1 || len(after) != 1 || before[0].PID != after[0].PID || len(after[0].Errors) > 0 {
 		t.Errorf("the workers were %+v and are %+v", before, after)

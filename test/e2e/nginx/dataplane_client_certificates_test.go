@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestClientCertificatesOverHTTP3: neither a connection nor a session of one host opens another.
+// The hosts a.test and b.test each require client certificates from their own CA. A client of a.test must not get access to b.test,
+// whether it changes the Host header or resumes its TLS session under the other name.
 func TestClientCertificatesOverHTTP3(t *testing.T) {
 	t.Parallel()
 	p := dpOverQUIC(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -21,6 +22,7 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 	for i, host := range []string{"a.test", "b.test"} {
 		ca, id, route := dpNewCA(t, "clients"), fmt.Sprintf("%032x", i), dpRoute(model.PathPrefix, "/", "d/a/80")
 		certificates[host] = []tls.Certificate{ca.keyPair("client")}
+		// Profile.Steps enables the Lua phases that run a route's filters.
 		route.Filters, route.Profile.Steps = []model.Filter{clientcertificate.Filter{Authority: id, Verify: model.VerifyAlways}}, true
 		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName(host), route))
 		p.model.HostTLS.Servers = append(p.model.HostTLS.Servers, &model.TLSServer{ID: id, CA: string(ca.pem)})
@@ -32,11 +34,11 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 	p.push()
 	sessions := dpOneSession{tls.NewLRUClientSessionCache(1)}
 	for _, c := range []struct {
-		sni, host, certificate string
-		want                   []int
+		sni, host, certificate string // certificate is the host whose CA signed the client's certificate, or "" for none
+		want                   []int  // acceptable status codes
 	}{
 		{"a.test", "a.test", "a.test", []int{200}}, {"a.test", "a.test", "a.test", []int{200}}, {"a.test", "b.test", "a.test", []int{421}},
-		// An nginx that resumes the session of a.test answers 421.
+		// The status is 421 if nginx resumes the session of a.test, and 400 after a full handshake.
 		{"b.test", "b.test", "", []int{400, 421}}, {"b.test", "b.test", "a.test", []int{400, 421}},
 	} {
 		client := p.quicClient()
@@ -48,7 +50,7 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 	}
 }
 
-// dpOneSession offers the last session to every server name.
+// sharedSessionCache ignores the server name, so that the client tries to resume its last session with every host.
 type dpOneSession struct{ cache tls.ClientSessionCache }
 
 func (s dpOneSession) Get(string) (*tls.ClientSessionState, bool)  { return s.cache.Get("") }

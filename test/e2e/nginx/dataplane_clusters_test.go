@@ -14,7 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// twoClusters returns an upstream whose peers are in the clusters blue and green. Blue has the weight that green leaves of 100.
+// twoClusters returns an upstream whose endpoints (peers) are spread over two Kubernetes clusters, blue and green. The weights of the
+// clusters add up to 100, so an empty greenShare sends all traffic to blue.
 func twoClusters(blue, green []model.Peer, greenShare model.ClusterShare) *model.Upstream {
 	greenShare.Name = "green"
 	u := &model.Upstream{ID: dpUpstreamID, Clusters: &model.Clusters{
@@ -23,13 +24,13 @@ func twoClusters(blue, green []model.Peer, greenShare model.ClusterShare) *model
 	}}
 	u.Peers = append(u.Peers, blue...)
 	for _, p := range green {
-		p.Cluster = 1
+		p.Cluster = 1 // the index of green in Shares
 		u.Peers = append(u.Peers, p)
 	}
 	return u
 }
 
-// podsOf starts backends with names such as "blue-0".
+// startClusterPods starts n backends with names such as "blue-0", and returns them as peers.
 func podsOf(t *testing.T, cluster string, n int) []model.Peer {
 	t.Helper()
 	var backends []*dpBackend
@@ -39,6 +40,7 @@ func podsOf(t *testing.T, cluster string, n int) []model.Peer {
 	return afPeers(backends)
 }
 
+// The weights apply per cluster, regardless of its number of pods: blue's only pod must get about 270 of 300 requests.
 func TestClustersShareRequests(t *testing.T) {
 	t.Parallel()
 	blue, green := podsOf(t, "blue", 1), podsOf(t, "green", 3)
@@ -58,6 +60,7 @@ func TestClustersShareRequests(t *testing.T) {
 	})
 }
 
+// A client in TestNetworks can select a cluster with a header, even a cluster with weight 0. An unknown or empty cluster gives 503.
 func TestClusterHeader(t *testing.T) {
 	t.Parallel()
 	blue, green := podsOf(t, "blue", 1), podsOf(t, "green", 1)
@@ -86,6 +89,7 @@ func TestClusterHeader(t *testing.T) {
 		t.Errorf("only a cluster at weight 0 has endpoints: status %d", got)
 	}
 
+	// For other clients, the header is ignored. A forged X-Forwarded-For does not put a client into TestNetworks.
 	u := twoClusters(blue, green, model.ClusterShare{})
 	u.Clusters.TestNetworks = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 	p.setUpstream(u)
@@ -93,7 +97,8 @@ func TestClusterHeader(t *testing.T) {
 	expect("gren", "blue-0")
 }
 
-// Ejection is off and the retry budget is tiny, so every request has to find the other cluster by itself.
+// All of blue's endpoints refuse connections or drop packets. Failing endpoints are not ejected and the retry budget is tiny, so each
+// request must fail over to green with its own retries.
 func TestRequestsLeaveADeadCluster(t *testing.T) {
 	t.Parallel()
 	green := podsOf(t, "green", 1)
@@ -150,7 +155,8 @@ func TestSessionsStayInTheirCluster(t *testing.T) {
 	}
 }
 
-// `headgate clusters wait` gets the sockets from the kernel, and learns from the workers which of them are idle.
+// `headgate clusters wait` waits until a cluster has no more traffic. It lists the backend connections from the kernel, and asks the
+// nginx workers which of them are only idle keep-alive connections. This test does the same.
 func TestWorkersReportTheirIdleConnections(t *testing.T) {
 	t.Parallel()
 	blue := podsOf(t, "blue", 1)
@@ -175,6 +181,7 @@ func TestWorkersReportTheirIdleConnections(t *testing.T) {
 			return nil
 		})
 	}
+	// A connection from the test's own process must not be counted.
 	probe, err := net.Dial("tcp", blue[0].Address.String())
 	product.Must(t, err)
 	defer probe.Close()

@@ -15,11 +15,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// watcher has LuaJIT write to a file where a trace began that it gave up, and why and where it did. Timers are left out: they are not
-// part of a request, and a trace begins in one by chance, because functions share LuaJIT's counters.
+// traceAbortLogger is Lua code that logs every trace that LuaJIT aborts, as "<start of the trace> <reason> at <location>". Its two
+// format arguments are the path of LuaJIT's vmdef.lua, which names the reasons, and the path of the log.
 //
-// It must call no Lua function that may be compiled, such as ngx.get_phase: if a trace exits while another one starts, LuaJIT takes the
-// new one for a side trace of that exit, and the function runs foreign code from then on.
+// It ignores traces that start in timers. Timers are not part of a request, and only become hot by accident, because unrelated
+// functions share LuaJIT's hotness counters.
+//
+// The callback must not call any Lua function that may be compiled, such as ngx.get_phase. If that function's trace exited while a new
+// trace is starting, LuaJIT would attach the new trace to that exit, and the function would run the wrong code from then on.
 const watcher = `do
     local reasons, info = dofile(%q).traceerr, require("jit.util").funcinfo
     local ffi, request, TIMER = require "ffi", require "thread.exdata", 0x80
@@ -38,9 +41,11 @@ const watcher = `do
 end
 `
 
-// TestHotPathIsCompiled: LuaJIT compiles all that a request runs. A function that ends in a call of a built-in cannot be
-// compiled when a trace starts in it; by chance that happens in some workers, often enough that it is given up for ever
-// ("blacklisted"), and with it whatever calls it. Those workers then need up to a third more CPU time for each request.
+// This test checks that LuaJIT can compile all the Lua code that handles a request.
+//
+// LuaJIT aborts a trace that starts in a function which ends with a call to a built-in. After repeated aborts, it blacklists the
+// function, and then cannot compile its callers either. Where traces start is random, so this affects only some workers. Those workers
+// need up to a third more CPU time per request.
 func TestHotPathIsCompiled_Integration(t *testing.T) {
 	t.Parallel()
 	names, err := filepath.Glob("/usr/*/luajit*/jit/vmdef.lua")
@@ -61,22 +66,23 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	}
 	bad := regexp.MustCompile(`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
 	hosts := []string{"a.test", "b.test"}
-	for round := range 6 { // LuaJIT draws lots: each start is another game
+	for round := range 6 { // restart nginx several times, because the compiled traces differ on each start
 		p.kill()
 		if round == 3 {
 			hosts = p.addHTTPRoutes()
 		}
-		if round == 1 { // a plugin with a loop is never compiled, and must not take what it calls with it
+		if round == 1 { // A plugin with a loop is never compiled, but the functions that it calls must stay compilable.
 			hosts = append(hosts, p.addPlugins()...)
 		}
 		p.run()
 		p.push()
-		// Functions share LuaJIT's counters, so a trace may begin in one that only runs at the start.
+		// Clear the log, because aborts in startup code do not matter.
 		product.Must(t, os.WriteFile(told, nil, 0o600))
 		p.ask(3000, hosts...)
 		aborts, err := os.ReadFile(told)
 		product.Must(t, err)
-		// So it may in one that only a worker's first request runs. LuaJIT tries a hot one about ten times before it gives up.
+		// Code that runs only for a worker's first request can also cause an abort. Hot code is retried about ten times, so only repeated
+		// aborts count.
 		const repeatedly = 4
 		seen := map[string]int{}
 		for line := range strings.SplitSeq(string(aborts), "\n") {
@@ -87,7 +93,8 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	}
 }
 
-// addPlugins returns a host for each way in which a plugin runs: compiled, and under its budget.
+// addPlugins adds two hosts with a Lua plugin each, and returns their names. The plugin without a loop is compiled. The plugin with a
+// loop is interpreted, so that the proxy can limit its execution.
 func (p *dpProxy) addPlugins() (hosts []string) {
 	const hook = `r:set_header("X-Org", r:header("X-Tenant") or r.client)`
 	for _, code := range []plugins.Code{
@@ -107,13 +114,14 @@ func (p *dpProxy) addPlugins() (hosts []string) {
 	return hosts
 }
 
-// addHTTPRoutes gives the listener to a Gateway as well, and returns a host for each common kind of rule.
+// addHTTPRoutes adds a Gateway on the HTTP port, with a host for each common kind of rule. It returns the hostnames to request.
 func (p *dpProxy) addHTTPRoutes() []string {
 	id := model.NewListenerID("Gateway", "d", "edge", "http")
 	p.model.Gateways = &model.Gateways{
 		Ports:     []*model.Port{{Address: p.http, Scheme: model.HTTP, Shared: true, Listeners: map[model.HostName]model.ListenerID{"": id}}},
 		Listeners: []*model.PortListener{{ID: id}},
 	}
+	// Rules with the same match and different variant numbers split the traffic by weight.
 	rule := func(path string, when *model.Conditions, variant uint16) *model.Route {
 		r := dpRoute(model.PathPrefix, path, "d/a/80")
 		r.Match.When, r.Variant = when, model.Variant{Number: variant, Weight: 1}
@@ -133,7 +141,7 @@ func (p *dpProxy) addHTTPRoutes() []string {
 	return []string{"any.test", "prefix.test", "weights.test", "when.test"}
 }
 
-// ask sends requests to hosts in turn over one kept connection. A third of them has a long path.
+// sendRequests sends n requests over one keep-alive connection, rotating through the hosts. A third of them have a long path.
 func (p *dpProxy) ask(n int, hosts ...string) {
 	p.t.Helper()
 	client := p.httpClient(httpclient.HTTP1)

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// A pod that has closed an idle keepalive connection is still healthy, and still holds the client's session.
+// When a pod drops an idle keep-alive connection, the proxy must retry on the same pod, with every kind of session affinity. The pod
+// is still healthy, and still holds the client's session.
 func TestSessionStaysAfterADroppedConnection(t *testing.T) {
 	t.Parallel()
 	for name, upstream := range map[string]*model.Upstream{
@@ -23,13 +24,15 @@ func TestSessionStaysAfterADroppedConnection(t *testing.T) {
 			pods := []*dpWirePeer{dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)}
 			upstream.Peers = dpWirePeers(pods...)
 			p := dpServeUpstream(t, upstream, dpPatient(3))
+			// Wait until the workers have detected how this nginx version retries on closed connections.
 			p.awaitRetryProbe()
+			// Use a single worker, so that the second request reuses the backend connection of the first.
 			p.only(p.workerPIDs()[0], func() {
 				request := dpRequest{host: "a.test", path: "/?user=1"}
 				cookie, _, _ := strings.Cut(p.do(request).Header.Get("Set-Cookie"), ";")
 				request.header = map[string]string{"Cookie": cookie}
 				for _, pod := range pods {
-					pod.forgotten.Add(1)
+					pod.forgotten.Add(1) // makes the pod reset its open connections on their next request
 				}
 				if got := p.do(request); got.Status != http.StatusOK || got.Header.Get("Set-Cookie") != "" {
 					t.Errorf("the second response has the status %d and the headers %v", got.Status, got.Header)

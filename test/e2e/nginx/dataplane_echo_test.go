@@ -10,7 +10,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A worker echoes only while the proxy can serve, and the connection keeps no worker alive.
+// An echo connection is a heartbeat between a health checker and one nginx worker, over the control socket. The worker must reply only
+// while it can serve traffic: not before its first configuration, not after a reload has replaced it, and not without free file
+// descriptors. An open echo connection must not keep an old worker from exiting.
 func TestEcho(t *testing.T) {
 	t.Parallel()
 	p := dpStart(t, dpSettings())
@@ -31,19 +33,19 @@ func TestEcho(t *testing.T) {
 		return e
 	}
 	if _, err := open(); err == nil || errors.Is(err, luapush.ErrNoEcho) {
-		t.Errorf("without a revision: %v, want a closed connection", err)
+		t.Errorf("before the first configuration: %v, want a closed connection", err)
 	}
 	p.push()
 
 	e, old := working(), p.workerPIDs()
-	p.model.Settings.WorkerConnections++
+	p.model.Settings.WorkerConnections++ // any change to nginx.conf will do
 	p.reload()
 	if echoes(e) {
 		t.Error("a retired worker echoes")
 	}
 	p.settle(old)
 
-	working() // and then it is left alone
+	working() // leave a connection open and idle; the old workers must still exit
 	old = p.workerPIDs()
 	p.model.Settings.WorkerConnections++
 	p.reload()

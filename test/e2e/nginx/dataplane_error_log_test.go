@@ -9,8 +9,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// TestErrorLogHoldsNoQueries: what nginx says about a request names client, path, host and peer, and no query, wherever that stood. Of bodies
-// that went to disk it says nothing.
+// Query strings can contain secrets, so nginx's error log must omit them from the request line, the upstream URL and the referrer,
+// while it keeps the other details. The log must also not warn about request bodies that are buffered in temporary files.
 func TestErrorLogHoldsNoQueries(t *testing.T) {
 	t.Parallel()
 	dead := dpFreePort(t)
@@ -26,7 +26,7 @@ func TestErrorLogHoldsNoQueries(t *testing.T) {
 	}
 	log := p.errorLog()
 	if strings.Contains(log, "s3cret") || strings.Contains(log, "temporary file") {
-		t.Errorf("the error log holds what it must not:\n%s", log)
+		t.Errorf("the error log contains a query string or a warning about a temporary file:\n%s", log)
 	}
 	want := fmt.Sprintf(`request: "POST /dead/x HTTP/1.1", upstream: "http://%s/dead/x", host: "a.test", referrer: "http://a.test/from"`, dead)
 	if !strings.Contains(log, "connect() failed") || !strings.Contains(log, want) {

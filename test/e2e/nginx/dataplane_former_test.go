@@ -13,8 +13,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestRoutesOfWorkersOfTheLoadBefore: a client has connected when the configuration is loaded again, and sends its request when the
-// new routes are pushed. The worker that has its connection goes the previous way, but never in the clear where TLS is wanted now.
+// A route's profile is the set of its settings that are fixed in nginx.conf, such as buffer sizes and the backend protocol. After a
+// reload, the old workers still receive the new routes, but their nginx.conf lacks the new profile.
+//
+// In this test, a client starts a request before such a reload and finishes it afterwards. The old worker must serve it with the
+// previous profile. The exception is a route that now requires TLS to the backend: it returns 503 instead of using cleartext.
 func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 	t.Parallel()
 	ca := dpNewCA(t, "former")
@@ -44,7 +47,7 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 				Identities: []*model.Identity{id}, Upstreams: sorted.Of(dpAddressed("d/a/80", peer.address)),
 				Hosts: []*model.Host{dpHost("a.test", route)},
 			})
-			for _, w := range p.workerPIDs() { // each knows the host
+			for _, w := range p.workerPIDs() { // make every worker load the old route
 				p.only(w, func() { p.do(dpGet()) })
 			}
 			conn, err := p.dial(t.Context(), p.http)
@@ -53,7 +56,7 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 			if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a.test\r\n"); err != nil {
 				t.Fatal(err)
 			}
-			p.do(dpGet()) // connections are taken in their order
+			p.do(dpGet()) // nginx accepts connections in order, so an old worker now has conn
 			seen := len(peer.seen())
 			next := *route
 			next.Profile = c.then
@@ -69,7 +72,7 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 			product.Must(t, err)
 			defer answer.Body.Close()
 			if answer.StatusCode != c.want {
-				t.Errorf("answered %d, want %d", answer.StatusCode, c.want)
+				t.Errorf("got status %d, want %d", answer.StatusCode, c.want)
 			}
 			if got := len(peer.seen()) - seen; (got == 1) != (c.want == http.StatusOK) {
 				t.Errorf("the peer got %d requests", got)

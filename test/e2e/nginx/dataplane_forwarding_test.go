@@ -10,7 +10,8 @@ import (
 	"headgate/internal/sorted"
 )
 
-// dpForged are headers by which backends take somebody for a proxy, in all spellings that one could try.
+// forgedProxyHeaders returns headers that backends trust because they expect only a proxy to set them. Each name appears with hyphens
+// and with underscores.
 func dpForged() map[string]string {
 	forged := map[string]string{}
 	for _, name := range []string{
@@ -18,7 +19,7 @@ func dpForged() map[string]string {
 		"X-Forwarded-Uri", "X-Forwarded-Method", "X-Original-Url", "X-Rewrite-Url", "X-Client-Ip", "True-Client-Ip", "X-Forwarded-Email",
 		"X-Forwarded-Groups", "Ssl-Client-Verify", "Cf-Connecting-Ip", "X-Forwarded-Path", "Client-Ip", "X-Original-Host",
 		"X-Ssl-Client-S-Dn", "X-Client-Verify", "X-Userinfo",
-		// No list has these: they belong to a family by their prefix.
+		// The proxy does not know these names. It must recognize them by their prefix.
 		"X-Forwarded-Roles", "X-Forwarded-Hostname", "X-Auth-Request-Tenant", "Ssl-Client-San", "X-Remote-Extra-Scopes", "X-Webauth-Fullname",
 	} {
 		forged[name] = "forged"
@@ -27,8 +28,7 @@ func dpForged() map[string]string {
 	return forged
 }
 
-// TestForwardingHeadersOfStrangers: a backend gets none of the family from a client that is no trusted proxy, over any
-// protocol, and all of it from one that is.
+// The proxy removes these headers over both HTTP/1.1 and HTTP/2, unless the client is a trusted proxy.
 func TestForwardingHeadersOfStrangers(t *testing.T) {
 	t.Parallel()
 	trust := dpSettings()
@@ -65,18 +65,18 @@ func TestForwardingHeadersOfStrangers(t *testing.T) {
 	}
 }
 
-// TestPortOfClients: peers are told of the port that the client used, also where something between leads from it to a
-// listener of another port, or a trusted proxy says only the scheme.
+// X-Forwarded-Port must name the port that the client used. That port differs from the listener's port if the configuration names
+// other public ports, as behind NAT, or if a trusted proxy reports a port or a scheme. The default public HTTPS port is 443.
 func TestPortOfClients(t *testing.T) {
 	t.Parallel()
 	trust := dpSettings()
 	trust.UseForwardedHeaders, trust.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	published := dpSettings()
-	published.HTTPPort, published.RedirectPort = 80, 8443
+	published.HTTPPort, published.RedirectPort = 80, 8443 // the public ports for HTTP and HTTPS
 	type asked struct {
 		tls    bool
 		header map[string]string
-		want   string // "" is the listener's
+		want   string // "" means the actual port of the HTTP listener
 	}
 	proto := func(scheme string) map[string]string { return map[string]string{"X-Forwarded-Proto": scheme} }
 	for _, c := range []struct {

@@ -16,8 +16,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestGoldensPassNginxT: every golden configuration is accepted by the nginx of this machine. Only
-// the folders differ: those of the goldens are moved below a folder of the test.
+// Every golden nginx.conf of package nginxconf must pass `nginx -t` with the installed nginx.
 func TestGoldensPassNginxT(t *testing.T) {
 	t.Parallel()
 	for name, text := range goldenconf.Read(t, "../../../gateway/nginxconf/testdata") {
@@ -43,10 +42,11 @@ func TestGoldensPassNginxT(t *testing.T) {
 	}
 }
 
-// dpWriteIdentities makes the PEM files in dir that conf names.
+// writeBackendTLSFiles creates the certificate, key and CA files in dir that conf refers to.
 func dpWriteIdentities(t *testing.T, conf, dir string) {
 	t.Helper()
 	product.Must(t, os.MkdirAll(dir, 0o755))
+	// A name can occur several times. Each pass overwrites both the certificate and its key, so they always match.
 	for _, m := range regexp.MustCompile(regexp.QuoteMeta(dir)+`/([0-9a-f]+)\.`).FindAllStringSubmatch(conf, -1) {
 		name := dir + "/" + m[1]
 		dpWriteCertificate(t, name+".pem", name+".key", "peer.invalid")
@@ -54,13 +54,12 @@ func dpWriteIdentities(t *testing.T, conf, dir string) {
 		if _, err := os.Stat(name + ".key"); err != nil {
 			t.Fatal(err)
 		}
-		// Written again for each mention: the pair that is there last fits together.
 	}
 }
 
-// dpAdapt moves a golden's folders below dir and gives it this machine's modules and Lua paths. It
-// takes out what this machine cannot check: a user that it does not have, and the http2 directive
-// and the directives of HTTP/3 where nginx is too old for them.
+// adaptGoldenConfig makes a golden nginx.conf usable with the installed nginx. It moves all paths below dir, and substitutes the local
+// modules and Lua paths. It also removes users and groups that are unavailable, and adjusts the HTTP/2 and HTTP/3 directives to the
+// nginx version.
 func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
 	t.Helper()
 	conf := regexp.MustCompile(`(?m)^load_module .*\n`).ReplaceAllString(text, "")
@@ -90,7 +89,8 @@ func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
 	return head.String() + conf
 }
 
-// TestNumbersAgree: Go, Lua and nginx.conf each hold the schema and the number of pools.
+// Some Go constants are repeated in the Lua code and in nginx.conf: the version of the state's schema, the number of connection pools
+// and the maximum size of a value. All copies must be equal.
 func TestNumbersAgree(t *testing.T) {
 	for file, want := range map[string]string{
 		"../../../lua/headgate/control/schema.lua":       fmt.Sprintf("NUMBER = %d ", luastate.Schema),

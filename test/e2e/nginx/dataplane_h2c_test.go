@@ -24,7 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpTrickle writes its first bytes one by one.
+// tricklingConn writes its first bytes one at a time, so that the server receives the HTTP/2 preface in pieces.
 type dpTrickle struct {
 	net.Conn
 	left int
@@ -41,7 +41,8 @@ func (c *dpTrickle) Write(b []byte) (n int, err error) {
 	return n + rest, err
 }
 
-// postOverH2C sends two bodies over a new connection that begins with header, and checks what the backend saw.
+// postOverH2C sends two POST requests over a new cleartext HTTP/2 (h2c) connection, and checks the body size and the client IP that
+// the backend saw. proxyHeader is an optional PROXY protocol header.
 func (p *dpProxy) postOverH2C(header, client string, trickle, size int) error {
 	h2c := httpclient.Client{Protocol: httpclient.HTTP2, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := p.dial(ctx, p.http)
@@ -65,6 +66,7 @@ func (p *dpProxy) postOverH2C(header, client string, trickle, size int) error {
 	return nil
 }
 
+// One cleartext port must serve both HTTP/1.1 and HTTP/2, which the proxy recognizes by the client's preface.
 func TestHTTP2WithoutTLS(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -80,6 +82,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		var all errgroup.Group
 		all.SetLimit(8)
 		for i := range connections {
+			// Every second connection trickles its first i bytes. The bodies range from 0 to about 200 KB.
 			all.Go(func() error { return p.postOverH2C(header, client, i%2*i, i*i*i) })
 		}
 		product.Must(t, all.Wait())
@@ -90,8 +93,9 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		t.Errorf("%s %d", got.Proto, got.Status)
 	}
 	post("", "127.0.0.1")
-	p.counted(1 + 2*connections) // a preface is no request
+	p.counted(1 + 2*connections) // the metrics must not count a preface as a request
 
+	// Malformed HTTP/1.1 still gets 400, as does a preface in the middle of a connection.
 	for _, bad := range []string{
 		"GET * HTTP/1.1\r\n\r\n", "GET / HTTP/1.1\r\nHost: a.test\r\nContent-Length: x\r\n\r\n",
 		"POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\nx\r\n", "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n" + http2.ClientPreface,
@@ -100,6 +104,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 			t.Errorf("%q: %q", bad, got)
 		}
 	}
+	// Disconnect after every possible prefix of the preface. No connection may leak.
 	const broken = http2.ClientPreface + "no frame of HTTP/2"
 	for n := range broken {
 		conn, err := p.dial(t.Context(), p.http)
@@ -107,7 +112,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		_, _ = io.WriteString(conn, broken[:n])
 		_ = conn.Close()
 	}
-	p.eventually("all connections are closed, and counted so", func() error {
+	p.eventually("the metrics show that the connections are closed", func() error {
 		if all := dpSeries(p.metrics()["headgate_proxy_connections"]); all["state=active"] < 1 || all["state=active"] > 8 {
 			return fmt.Errorf("%v", all)
 		}
@@ -160,7 +165,8 @@ func (p *dpProxy) firstResponseOverH2C(path string) string {
 	}
 }
 
-// A fast backend responds while the worker is still switching the connection to HTTP/2.
+// A fast backend can respond while the worker is still switching the connection to HTTP/2. The response must still end its stream
+// exactly once. This is a race, so each request is repeated 50 times.
 func TestTheFirstResponseOverH2CEndsOnce(t *testing.T) {
 	t.Parallel()
 	peer := dpNewPeer(t, nil, func(w http.ResponseWriter, r *http.Request) {
