@@ -22,7 +22,8 @@ import (
 	"headgate/vip/ndp"
 )
 
-// says repeats a command until it prints a text: a host may hear of a change later than the router.
+// awaitOutput repeats a headgate command on a host until its output contains want.
+// A single try is not enough, because a host may learn of a change later than the router.
 func says(t *testing.T, h *viplab.Host, want string, command ...string) {
 	t.Helper()
 	product.Mentions(t, want, func() string {
@@ -43,6 +44,9 @@ func healthy(t *testing.T, l *viplab.Lab) {
 	}
 }
 
+// testPlannedChanges checks that clients lose no request or connection during maintenance: a drain, a restart of the process that
+// manages the virtual IP addresses (VIPs), a manual move of a VIP, and an nginx upgrade.
+// All healthy hosts announce sharedVIP over BGP, while only one host, the owner, announces ownedVIP.
 func plannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.BIRD, Subnets: true,
@@ -50,6 +54,7 @@ func plannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
 	a.Upgradable = true
+	// awaitRoutes waits until the router sends ownedVIP to owner, and sharedVIP to all announcers.
 	routes := func(owner *viplab.Host, all ...*viplab.Host) {
 		t.Helper()
 		l.AwaitRoutes(t, shared.Addrs(), all...)
@@ -84,7 +89,7 @@ func plannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	load.unharmed(t, "a move and a release")
 
 	for _, f := range load.flows {
-		f.Close() // nginx's old workers close idle connections
+		f.Close() // the upgrade would break them, because nginx's old workers close idle connections
 	}
 	load.flows = nil
 	a.UpgradeProxy(t)
@@ -92,12 +97,15 @@ func plannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	load.unharmed(t, "an upgrade of nginx")
 }
 
+// testHostFailures makes host a fail in three ways. Each time, the router must send all traffic to host b, and the return of host a
+// must not disturb any client.
 func failures(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.FRR, Advertisements: "[" + advertisements + "]",
 	})
 	a, b := l.Hosts[0], l.Hosts[1]
 	both := slices.Concat(shared.Addrs(), owned.Addrs())
+	// The notify hook appends each state change to a file, as a line such as "shared MASTER".
 	calls := filepath.Join(a.Dir(), "calls")
 	a.Settings = append(a.Settings, `notify: [/bin/sh, -c, 'echo "$2 $3" >> "$0"', `+calls+`]`)
 	whole := func() {
@@ -114,7 +122,7 @@ func failures(t *testing.T, proxy *viplab.Proxy) {
 	}{
 		{"the proxy dies", a.KillProxy, a.StartProxy},
 		{"the VIP process is killed", a.KillVIP, a.StartVIP},
-		// The hold time is longer than the test's waitTimeout, so it is BFD that takes the host out.
+		// BGP's hold time is longer than the test waits, so this case passes only if BFD detects the failure.
 		{
 			"the host is cut off", func(t testing.TB) { l.LAN.Cut(t, a.Namespace, viplab.Interface) }, func(t testing.TB) {
 				l.LAN.Heal(t, a.Namespace, viplab.Interface)
@@ -136,11 +144,11 @@ func failures(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a.KillProxy(t)
 	b.KillProxy(t)
-	l.AwaitRoutes(t, both)
+	l.AwaitRoutes(t, both) // without hosts, this waits until the routes are gone
 	says(t, b, "no host announces shared", "vip", "status")
 }
 
-// answered reports whether a machine on the link answers ARP or NDP for an address.
+// hasNeighborReply reports whether a machine on the link replies to an ARP or NDP request for the address.
 func answered(t *testing.T, from *netns.Namespace, a netip.Addr) (is bool) {
 	t.Helper()
 	err := from.Do(func() (err error) {
@@ -166,13 +174,15 @@ func answered(t *testing.T, from *netns.Namespace, a netip.Addr) (is bool) {
 	return is
 }
 
+// testARPAndBGPSideBySide announces the VIP "web" with ARP, and sharedVIP and a pool of LoadBalancer addresses with BGP.
+// Each address must be announced only with its own protocol.
 func arpAndPools(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, VIPs: append(viplab.Web("preemptDelay: 1ms"), shared), Pool: true, Router: viplab.BIRD,
 		Advertisements: "[{vips: [shared], pools: [lab]}]",
 	})
 	a, b := l.Hosts[0], l.Hosts[1]
-	const pod = 50
+	const pod = 50 // the last part of the pod's address
 	pods, pooled := l.NewPods(t, pod), []netip.Addr{viplab.Address4(130), viplab.Address6(0x130)}
 	tcp, udp := viplab.Service(model.TCP, pooled[0], 5432, pod), viplab.Service(model.UDP, pooled[1], 53, pod)
 	forwards := func() {
@@ -206,16 +216,17 @@ func arpAndPools(t *testing.T, proxy *viplab.Proxy) {
 
 	a.KillProxy(t)
 	l.AwaitRoutes(t, shared.Addrs(), b)
-	l.AwaitRoutes(t, pooled, a, b) // the kernel needs no proxy
+	l.AwaitRoutes(t, pooled, a, b) // the kernel forwards these Services, so host a keeps announcing them
 	forwards()
 
-	l.Serve(t)
+	l.Serve(t) // removes all Services
 	l.AwaitRoutes(t, pooled)
 	product.Until(t, "the service addresses are removed", func() bool {
 		return !slices.ContainsFunc(b.Namespace.Addresses(t, "lo"), func(p netip.Prefix) bool { return slices.Contains(pooled, p.Addr()) })
 	})
 }
 
+// testSingleHostRestart restarts the VIP process of the only host. The router must keep the routes meanwhile, so that no client notices.
 func loneRestart(t *testing.T, proxy *viplab.Proxy, router viplab.Software) {
 	l := patientLab(t, proxy, viplab.Config{
 		Hosts: []string{"a"}, VIPs: []viplab.VIP{shared, owned}, Router: router, Advertisements: "[" + advertisements + "]",
@@ -233,15 +244,17 @@ func loneRestart(t *testing.T, proxy *viplab.Proxy, router viplab.Software) {
 	load.unharmed(t, "the start")
 	load.stop(t)
 	a.Order(t, "release", vipclient.Order{VIP: "shared"})
-	l.AwaitRoutes(t, shared.Addrs()) // the routes are those of the new process
+	l.AwaitRoutes(t, shared.Addrs()) // the withdrawal shows that the new process controls the routes
 }
 
+// testPoolWithARPAndBGP announces a LoadBalancer address with both protocols: the host that replies to ARP also announces the route.
+// The address must move to a host that has a BGP session, and must stay reachable by ARP if no host has one.
 func poolOfBoth(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true, Router: viplab.BIRD, Advertisements: "[{pools: [lab], from: arp-owner}]",
 	})
 	a, b := l.Hosts[0], l.Hosts[1]
-	const pod = 50
+	const pod = 50 // the last part of the pod's address
 	pods := l.NewPods(t, pod)
 	pooled := []netip.Addr{viplab.Address4(130)}
 	service := viplab.Service(model.TCP, pooled[0], 5432, pod)

@@ -19,10 +19,12 @@ import (
 type metalLBSite struct {
 	router *viplab.Router
 	host   *netns.Namespace
-	link   viplab.Subnet // of the host
+	link   viplab.Subnet // the subnet between the host and the router
 }
 
-// TestObjectsOfMetalLB follows MetalLB's objects through the daemon and the VIP process to a router, and a client's connection back.
+// TestMetalLBObjectsConfigureBGP configures headgate with MetalLB's custom resources, for several kinds of router. In each case, the
+// router must learn a route to a LoadBalancer Service, a client must reach the pod through it, and deleting the Service must withdraw
+// the route.
 func TestObjectsOfMetalLB(t *testing.T) {
 	netns.Require(t)
 	t.Parallel()
@@ -30,12 +32,12 @@ func TestObjectsOfMetalLB(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		router viplab.Software
-		more   string // a further object
-		// prepare returns the fields of the BGPPeer, and the host as the router expects it.
+		more   string // a manifest to apply in addition to metalLBObjects
+		// prepare returns both sides of the BGP session: YAML fields for the BGPPeer's spec, and the router's neighbor entry.
 		prepare func(*testing.T, metalLBSite) (string, viplab.Neighbor)
 		// settings are further keys of headgate.yaml.
 		settings string
-		// nextHop is a network that holds the router's next hop for the pool.
+		// wantNextHop is a prefix that must contain the next hop of the router's route to the Service.
 		nextHop string
 	}{{
 		name: "both advertisements, a link-local router, and a minimum hold time", router: viplab.OpenBGPD, more: layer2,
@@ -86,7 +88,7 @@ func TestObjectsOfMetalLB(t *testing.T) {
 			g := s.startHost(t, fmt.Sprintf(metalLBObjects, peerFields, c.more), service, c.settings)
 
 			address := netip.MustParseAddr("198.51.100.32")
-			if c.router == viplab.OpenBGPD { // it installs no routes
+			if c.router == viplab.OpenBGPD { // OpenBGPD does not install its routes in the kernel
 				s.router.Namespace.AddRoute(t, "port1", netip.PrefixFrom(address, 32), s.link.Host4)
 			}
 			product.Eventually(t, func() error {
@@ -102,6 +104,7 @@ func TestObjectsOfMetalLB(t *testing.T) {
 	}
 }
 
+// metalLBObjects is a format string. Its arguments are more fields for the BGPPeer's spec, and an optional extra manifest.
 const metalLBObjects = `---
 {apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {namespace: metallb, name: public}, spec: {addresses: [198.51.100.32/32]}}
 ---
@@ -112,7 +115,7 @@ const metalLBObjects = `---
 %s
 `
 
-// startHost runs the daemon and the VIP process until the test ends.
+// startHost runs two processes until the test ends: the daemon, which reads the manifests, and the VIP process, which speaks BGP.
 func (s metalLBSite) startHost(t *testing.T, objects, service, settings string) *product.Gateway {
 	g := product.NewGateway(t, `loadBalancer: {metallbNamespace: metallb, withoutClass: true}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}
@@ -133,7 +136,7 @@ gossip: {host: edge}
 
 const greeting = "hello from the pod"
 
-// greetAt answers each connection with the greeting, until the test ends.
+// serveGreeting sends the greeting on each connection to address, until the test ends.
 func greetAt(t *testing.T, n *netns.Namespace, at netip.AddrPort) {
 	var listener net.Listener
 	product.Must(t, n.Do(func() (err error) {

@@ -12,14 +12,18 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// servicesSurvive holds connections of services open while hosts join, drain, restart and die.
+// testServiceFlowsSurviveRehash keeps TCP and UDP flows to Services open while edge hosts drain, join, restart and die.
+// Each event changes the router's ECMP next hops, so the packets of an open flow can arrive at a different host. Every flow must keep
+// working, and the pod must keep seeing the same source address, which is the Service's own address.
+//
+// All healthy hosts announce the virtual IP address sharedVIP over BGP, while only one host, the owner, announces ownedVIP.
 func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Pool: true, Router: viplab.BIRD,
 		Advertisements: "[" + advertisements + "]",
 	})
 	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
-	const pod = 50
+	const pod = 50 // the last part of the pod's address
 	pods := l.NewPods(t, pod)
 	for _, key := range []string{"ipv4/conf/all", "ipv4/conf/" + viplab.Interface, "ipv6/conf/" + viplab.Interface} {
 		pods.Namespace.Sysctl(t, "net/"+key+"/accept_redirects", "0")
@@ -29,7 +33,7 @@ func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
 		services = append(services, viplab.Service(model.TCP, address, 5432, pod), viplab.Service(model.UDP, address, 53, pod))
 	}
 	var flows []*viplab.Flow
-	// survive checks the open flows once the router has acted.
+	// checkFlows waits until the router sends ownedVIP to owner and sharedVIP to all announcers. It then uses every open flow.
 	survive := func(after string, owner *viplab.Host, all ...*viplab.Host) {
 		t.Helper()
 		l.AwaitRoutes(t, shared.Addrs(), all...)
@@ -41,7 +45,7 @@ func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
 			}
 		}
 	}
-	// step also opens more.
+	// checkAndOpenFlows calls checkFlows, and then opens three more flows to each Service.
 	step := func(after string, owner *viplab.Host, all ...*viplab.Host) {
 		t.Helper()
 		survive(after, owner, all...)
@@ -58,8 +62,9 @@ func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
 	}
 	l.Start(t)
 	l.Serve(t, services...)
+	// The hosts use a tunnel to pass on packets whose flow belongs to another host.
 	for _, h := range l.Hosts {
-		product.Until(t, h.Name+" has a ring of three", func() bool {
+		product.Until(t, h.Name+" has all three hosts in its tunnel", func() bool {
 			s := h.Status(t).Tunnel
 			return s != nil && s.Hosts == 3
 		})
@@ -74,8 +79,9 @@ func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
 	a.StartVIP(t)
 	step("a restart", a, a, b, c)
 
+	// A flow survives the death of its host only if its connection tracking entry was copied to the other hosts.
 	product.Until(t, "the other hosts have all flows", func() bool {
-		for _, f := range flows { // UDP is copied once it has lasted
+		for _, f := range flows { // a UDP flow is copied only after it has been in use for a while
 			_ = f.Ask(t.Context())
 		}
 		return b.Tracks(t, flows) == len(flows) && c.Tracks(t, flows) == len(flows)
@@ -83,7 +89,8 @@ func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
 	l.LAN.Cut(t, a.Namespace, viplab.Interface)
 	a.KillBoth(t)
 	survive("a death", b, b, c)
-	// Heartbeats are so patient here that the tunnel misses the dead host first. Until they do, too, new flows get the address of their host.
+	// The heartbeat timeout is so long in this test that the tunnel detects the dead host first. Until the heartbeats time out too, the
+	// source of a new flow is the host's address instead of the Service's address.
 	l.Settled(t)
 	product.Until(t, "both hosts use the service address again", func() bool {
 		return !slices.ContainsFunc(slices.Repeat(services, 8), func(s forward.Service) bool {

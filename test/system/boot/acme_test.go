@@ -11,7 +11,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestCertificatesDuringAnUpgrade orders under the units' users and sandboxes, first beside a host of a release without ACME.
+// TestCertificatesDuringAnUpgrade orders ACME certificates with the real systemd units, including their users and sandboxing.
+// Two hosts start on an earlier release, without ACME, and are upgraded one after the other. The first host orders the certificate
+// from Pebble, a test CA, and the second host must get a copy. Finally, they renew it with a TLS-ALPN-01 challenge.
 func TestCertificatesDuringAnUpgrade(t *testing.T) {
 	variantOf(t, "the tests of test/system/acme")
 	if runApart(t) {
@@ -41,6 +43,7 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 			"acme: {email: ops@example.com, ca: %q, caFile: /etc/headgate/ca.pem, namespaces: [default], challenge: http-01}\n", directory))
 		h.must(t, "systemctl restart headgate")
 	}
+	// awaitNewCertificate waits until the host serves a valid certificate whose serial number differs from oldSerial.
 	served := func(h *host, old string) (serial string) {
 		eventually(t, 2*bootLimit, "a new certificate on "+h.name, func() bool {
 			dialer := tls.Dialer{Config: &tls.Config{ServerName: hostName, RootCAs: ca.Roots}}

@@ -30,14 +30,16 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This file sets up the pair of TestAHalfWorkingHostGivesWay, which has all features turned on.
+// This file sets up two edge hosts with all features turned on, together with a router, an API server, an ACME CA, an identity
+// provider and a pod. The test in half_working_test.go then breaks parts of one host, and checks that the other host takes over.
 
-// More addresses of that pair. sharedAddress, balancerAddress and gatewayAddress move by ARP, and both hosts announce the routed ones.
+// Both hosts announce the two routed addresses over BGP. The other virtual IP addresses (sharedAddress, balancerAddress and
+// gatewayAddress) are on one host at a time, which announces them with ARP.
 const (
 	routedAddress         = "203.0.113.10"
 	routedBalancerAddress = "203.0.113.20"
-	providerAddress       = "10.77.0.3"
-	// bannedAddress is a client that siteDirectives deny.
+	providerAddress       = "10.77.0.3" // the OpenID Connect identity provider
+	// bannedAddress is the client IP that customNginxConfig denies.
 	bannedAddress = "10.77.0.4"
 )
 
@@ -47,7 +49,8 @@ const (
 	ownLog         = "/var/log/headgate/own.log"
 )
 
-// allSettings need the host's address and the CA's URL. The failure detectors are slow, so that a busy machine moves no address.
+// allFeaturesConfig is the format string for headgate.yaml. Its arguments are the host's address, the CA's URL and the host's priority.
+// The failure detection timeouts are long, so that a busy machine does not cause a failover.
 const allSettings = `kubeconfig: ` + kubeconfigFile + `
 publish: {addresses: [` + sharedAddress + `]}
 gossip: {members: [10.77.0.41, 10.77.0.42]}
@@ -77,6 +80,7 @@ accessLog: {path: /var/log/headgate/access.log, format: json}
 limitScope: group
 `
 
+// customNginxConfig is a file of nginx directives such as an administrator might add.
 const siteDirectives = "access_log " + ownLog + ";\ndeny " + bannedAddress + ";\n"
 
 // greeterPlugin responds by itself, so only a host that has the plugin can give this response.
@@ -85,7 +89,7 @@ const (
 	greeterPlugin = `return { access = function(r) r:respond(200, "` + pluginWord + `") end }` + "\n"
 )
 
-// featurePolicies are EdgePolicies by name. Each applies to the host NAME.example.com.
+// featurePolicies maps the name of an EdgePolicy to its spec. Each policy applies to the hostname NAME.example.com.
 var featurePolicies = map[string]string{
 	"login":   `{authenticate: [{oidc: {issuer: "https://` + providerAddress + `", secret: sso, ca: provider}}]}`,
 	"quota":   `{limits: [{requests: 1000000, per: month, scope: group}]}`,
@@ -94,7 +98,7 @@ var featurePolicies = map[string]string{
 	"country": `{clients: {allow: [DE]}}`,
 }
 
-// featureIngress needs a name and annotations.
+// featureIngress is a format string. Its arguments are the name and the annotations.
 const featureIngress = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -104,7 +108,7 @@ spec:
   rules: [{host: %[1]s.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}}]
 `
 
-// featureObjects need the certificate of the identity provider.
+// featureObjects is a format string. Its argument is the CA certificate of the identity provider.
 const featureObjects = `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
@@ -152,7 +156,7 @@ metadata: {name: shop}
 spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: shop, port: 80}]}]}
 `
 
-// podSlice needs the name of a Service and the pod's address.
+// endpointSliceTemplate is a format string. Its arguments are the name of a Service and the pod's address.
 const podSlice = `
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
@@ -162,12 +166,12 @@ ports: [{name: "", port: 8080}]
 endpoints: [{addresses: [%[2]s], conditions: {ready: true}}]
 `
 
-// site is the pair and everything around it.
+// site holds the two edge hosts and the servers that they depend on.
 type site struct {
-	// test is the whole test. Servers and hosts that a stage starts must outlive that stage.
+	// test is the top-level test. A server or host that a subtest starts is tied to it, in order to outlive that subtest.
 	test *testing.T
 	lab  lab
-	// first has the higher priority, and gets all the faults.
+	// first has the higher priority. The test injects all faults into this host.
 	first, second *host
 	router        *viplab.Router
 	cluster       *apiserver.Cluster
@@ -175,7 +179,7 @@ type site struct {
 	apiServer *cuttableListener
 	caURL     string
 	caPEM     []byte
-	roots     *x509.CertPool // verify what the CA issues
+	roots     *x509.CertPool // the roots of the certificates that the CA issues
 	gossipKey string
 
 	pod      *http.Server
@@ -228,7 +232,7 @@ func addAddress(t *testing.T, address string) {
 	product.Must(t, shell(t.Context(), "", `ip address add "$1/24" dev "$2"`, address, bridge))
 }
 
-// mountStateDisk gives the state folder a file system of its own, which a test can fill, and which outlives a reboot of the host.
+// mountStateDisk mounts a separate file system on the state folder, so that a test can fill it. Its content survives a reboot of the host.
 func mountStateDisk(t *testing.T, h *host) {
 	product.Must(t, os.MkdirAll(h.path(stateFolder), 0o750))
 	product.Must(t, syscall.Mount("state", h.path(stateFolder), "tmpfs", 0, "size=4g"))
@@ -242,12 +246,12 @@ func (s *site) movePod(t *testing.T) {
 	addAddress(t, address)
 	old := s.pod
 	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)    // a client that has left needs no response
-		_, _ = io.WriteString(w, backendWord) // likewise
+		_, _ = io.Copy(io.Discard, r.Body) // an error only means that the client has left
+		_, _ = io.WriteString(w, backendWord)
 	})}
 	s.pod = pod
 	listener := listen(t, address+":8080")
-	go func() { _ = pod.Serve(listener) }() // until it is closed
+	go func() { _ = pod.Serve(listener) }() // returns when the pod is closed
 	s.test.Cleanup(func() { _ = pod.Close() })
 	for _, service := range []string{"shop", "near", "routed"} {
 		s.cluster.Apply(t, fmt.Sprintf(podSlice, service, address))
@@ -257,7 +261,8 @@ func (s *site) movePod(t *testing.T) {
 	}
 }
 
-// startProvider serves the discovery document and the keys of an identity provider, and returns its certificate. Nobody logs in.
+// startIdentityProvider serves an OpenID Connect discovery document and keys, and returns the server's CA certificate.
+// That is enough for redirects to the login page. The test never completes a login.
 func startProvider(t *testing.T) (certificatePEM []byte) {
 	const issuer = "https://" + providerAddress
 	key, _, err := ed25519.GenerateKey(nil)
@@ -274,7 +279,7 @@ func startProvider(t *testing.T) (certificatePEM []byte) {
 		Listener: listen(t, providerAddress+":443"),
 		TLS:      &tls.Config{Certificates: []tls.Certificate{*own}},
 		Config: &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			_ = json.NewEncoder(w).Encode(documents[r.URL.Path]) // the daemon fetches it again
+			_ = json.NewEncoder(w).Encode(documents[r.URL.Path]) // after an error, the daemon fetches the document again
 		})},
 	}
 	server.StartTLS()
@@ -282,7 +287,7 @@ func startProvider(t *testing.T) (certificatePEM []byte) {
 	return product.CertificatePEM(root)
 }
 
-// cuttableListener remembers its connections, so that a test can end those of one host.
+// trackingListener remembers its connections, so that a test can close all connections from one host.
 type cuttableListener struct {
 	net.Listener
 	accepted sync.Map // the keys are net.Conn
@@ -304,7 +309,7 @@ func (l *cuttableListener) cut(h *host) {
 	}
 }
 
-// install puts the package and the configuration on a host, but no credential for the cluster and none of the administrator's files.
+// install puts the package and the configuration on a host. The host still needs grantAccess and installLocalFiles.
 func (s *site) install(t *testing.T, h *host) {
 	t.Helper()
 	h.apt(t, "install headgate="+newVersion)
@@ -323,7 +328,7 @@ func (s *site) install(t *testing.T, h *host) {
 	h.must(t, "cd /etc/headgate && chgrp headgate gossip.key bgp.password kubeconfig && chmod 0640 gossip.key bgp.password kubeconfig")
 }
 
-// installFiles adds what never travels between hosts.
+// installLocalFiles adds the files that an administrator must put on each host, because headgate does not replicate them.
 func installFiles(t *testing.T, h *host) {
 	t.Helper()
 	h.write(t, "/etc/headgate/plugins/greeter.lua", greeterPlugin)
@@ -332,7 +337,7 @@ func installFiles(t *testing.T, h *host) {
 	h.must(t, "install -o headgate-proxy -g headgate-proxy -m 0660 /dev/null "+ownLog)
 }
 
-// tokenAnchor is the Secret to which a host's token is bound. Deleting it revokes the token.
+// tokenSecret returns the manifest of the Secret to which a host's token is bound. Deleting the Secret revokes the token.
 func tokenAnchor(h *host) string {
 	return "{apiVersion: v1, kind: Secret, metadata: {namespace: headgate-system, name: " + h.name + "}}"
 }
@@ -354,7 +359,7 @@ func (s *site) grantAccess(t *testing.T, h *host) {
 	}
 	for _, c := range config.Clusters {
 		c.Server = "https://" + s.apiServer.Addr().String()
-		c.TLSServerName = "127.0.0.1" // the name in its certificate
+		c.TLSServerName = "127.0.0.1" // the name in the API server's certificate
 	}
 	text, err := clientcmd.Write(*config)
 	product.Must(t, err)

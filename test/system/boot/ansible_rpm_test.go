@@ -13,10 +13,11 @@ import (
 	"testing"
 )
 
-// signedVersion is above those of the other packages.
+// signedVersion is the version of the signed package. It is higher than all others, so installing that package is an upgrade.
 const signedVersion = "999.0.0"
 
-// TestAnsibleInstallsTheRPM runs the tasks of the RHEL family with a file and with a URL, unsigned and signed.
+// TestAnsibleInstallsTheRPM runs the Ansible role's installation tasks for RHEL-like systems on a booted host.
+// It covers an unsigned package from a local file, and a signed package from a URL.
 func TestAnsibleInstallsTheRPM(t *testing.T) {
 	variantOf(t, "TestAnsibleSetsUpAndUpgradesTwoHosts")
 	if runApart(t) {
@@ -32,6 +33,7 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 		c.write(t, "variables.json", variables)
 		return []string{"install.json", "-e", "@variables.json"}
 	}
+	// installAndCheck runs the tasks, checks the installed version, and returns the number of tasks that changed something.
 	installs := func(t *testing.T, version string, variables map[string]any) (changed string) {
 		t.Helper()
 		changed = c.changed(t, c.play(t, with(t, variables)...))[r.name]
@@ -61,7 +63,8 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 	})
 }
 
-// sign builds this tree with a new key that has a passphrase, verifies the deb, and returns the packages and the public key.
+// buildSignedPackages builds the working tree and signs the packages with a new, passphrase-protected GPG key. It also verifies the
+// signature of the deb. It returns a lab (a working folder) whose repository holds the packages, and the public key.
 func (l lab) sign(t *testing.T) (signed lab, key string) {
 	t.Helper()
 	home := t.TempDir()
@@ -85,7 +88,7 @@ func (l lab) sign(t *testing.T) (signed lab, key string) {
 	return signed, string(public)
 }
 
-// offer serves a file by HTTPS, under a name and a certificate that the host knows.
+// serveFileOverHTTPS starts an HTTPS server for a file, and makes the host resolve the server's name and trust its certificate.
 func (h *host) offer(t *testing.T, file string) (url, checksum string) {
 	t.Helper()
 	content, err := os.ReadFile(file)
@@ -93,13 +96,13 @@ func (h *host) offer(t *testing.T, file string) (url, checksum string) {
 		t.Fatal(err)
 	}
 	s := httptest.NewUnstartedServer(http.FileServer(http.Dir(filepath.Dir(file))))
-	_ = s.Listener.Close() // it is on loopback
+	_ = s.Listener.Close() // the default listener is on loopback, which the host cannot reach
 	if s.Listener, err = net.Listen("tcp", net.JoinHostPort(serverAddress, "443")); err != nil {
 		t.Fatal(err)
 	}
 	s.StartTLS()
 	t.Cleanup(s.Close)
-	h.write(t, "/etc/hosts", "127.0.0.1 localhost\n"+serverAddress+" example.com\n") // whom its certificate names
+	h.write(t, "/etc/hosts", "127.0.0.1 localhost\n"+serverAddress+" example.com\n") // httptest's certificate is for example.com
 	h.write(t, "/etc/ssl/certs/ca-certificates.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})))
 	return "https://example.com/" + filepath.Base(file), fmt.Sprintf("sha256:%x", sha256.Sum256(content))
 }

@@ -19,13 +19,13 @@ import (
 	"headgate/test/system/ansible/newest"
 )
 
-// control is the machine that Ansible runs on, and all it has of the hosts is ssh to their root.
+// controlNode is the folder from which Ansible runs. As in production, Ansible reaches the booted hosts only over SSH, as root.
 type control struct {
 	lab      lab
 	hosts    []*host
 	dir      string
-	programs string            // the folder of ansible-playbook; "" is one on PATH
-	secrets  map[string]string // by their names; nothing may tell one
+	programs string            // the folder of ansible-playbook; if empty, PATH is searched
+	secrets  map[string]string // by description; no output or log may contain these values
 	said     strings.Builder   // the output of all runs
 }
 
@@ -48,8 +48,8 @@ func TestAnsibleSetsUpAndUpgradesTwoHosts(t *testing.T) {
 	})
 }
 
-// newControl writes an inventory and the keys of ssh. Hosts of Debian 12 get the oldest ansible-core that is supported, and those of
-// Debian 13 the newest: the oldest does not support their Python.
+// newControlNode writes an inventory and creates an SSH key. For Debian 12 hosts, it uses the oldest supported ansible-core.
+// For Debian 13 hosts, it uses the newest, because the oldest does not support their Python version.
 func newControl(t *testing.T, l lab, hosts ...*host) *control {
 	t.Helper()
 	c := &control{lab: l, hosts: hosts, dir: filepath.Join(l.dir, "control")}
@@ -66,7 +66,7 @@ func newControl(t *testing.T, l lab, hosts ...*host) *control {
 	c.write(t, "inventory.json", map[string]any{"edge": map[string]any{
 		"hosts": addresses, "vars": map[string]any{"ansible_user": "root", "ansible_python_interpreter": "/usr/bin/python3"},
 	}})
-	// By default Ansible polls its workers each millisecond, and compresses each module that it sends.
+	// ansible.cfg saves CPU time. By default, Ansible polls its workers every millisecond and compresses every module that it sends.
 	if err := shell(t.Context(), c.dir, `printf '[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n' > ansible.cfg
 		echo open-sesame > password && ssh-keygen -q -t ed25519 -N '' -f id`); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,8 @@ func newControl(t *testing.T, l lab, hosts ...*host) *control {
 	return c
 }
 
-// describePair writes the variables and the vault of two hosts with a VIP. The first gets the release, and the second this tree.
+// writePairVariables writes the variables and the Ansible vault for two hosts that share a virtual IP address (VIP).
+// The first host gets the package of an earlier release, and the second host gets the package of the working tree.
 func (c *control) describePair(t *testing.T, kubeconfig string) {
 	t.Helper()
 	key := make([]byte, 32)
@@ -92,7 +93,7 @@ func (c *control) describePair(t *testing.T, kubeconfig string) {
 	}
 }
 
-// settled waits until the VIP is at the first host.
+// awaitVIPOnFirstHost waits until the host with the higher priority holds the VIP.
 func (c *control) settled(t *testing.T) {
 	t.Helper()
 	(&pair{hosts: [2]*host(c.hosts)}).settled(t, c.hosts[0])
@@ -128,7 +129,7 @@ func (c *control) write(t *testing.T, name string, content any) {
 	}
 }
 
-// trust makes the hosts known here, and this machine's key known to them.
+// exchangeSSHKeys authorizes the control node's key on each host, and writes the hosts' keys to a known-hosts file.
 func (c *control) trust(t *testing.T) {
 	t.Helper()
 	key, err := os.ReadFile(filepath.Join(c.dir, "id.pub"))
@@ -145,7 +146,7 @@ func (c *control) trust(t *testing.T) {
 	}
 }
 
-// play runs a playbook that must succeed, and gives its output.
+// mustRunPlaybook runs a playbook that must succeed, and returns its output.
 func (c *control) play(t *testing.T, arguments ...string) string {
 	t.Helper()
 	out, err := c.try(t, arguments...)
@@ -155,14 +156,15 @@ func (c *control) play(t *testing.T, arguments ...string) string {
 	return out
 }
 
-// try runs a playbook as loud as it can be.
+// runPlaybook runs a playbook with --diff and -vvv, so that a leaked secret would appear in the output.
 func (c *control) try(t *testing.T, arguments ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), filepath.Join(c.programs, "ansible-playbook"), append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...) //nolint:gosec // a test's own
+	cmd := exec.CommandContext(t.Context(), filepath.Join(c.programs, "ansible-playbook"), append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...) //nolint:gosec // the test chooses the arguments
 	cmd.Dir = c.dir
 	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+c.dir, "ANSIBLE_HOME="+filepath.Join(c.dir, "home"), "HOME="+c.dir, "ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "PATH="+c.programs+":"+os.Getenv("PATH"),
 		"ANSIBLE_SSH_ARGS=-F none -i "+filepath.Join(c.dir, "id")+" -o UserKnownHostsFile="+filepath.Join(c.dir, "known")+" -o ControlMaster=auto -o ControlPersist=20s")
-	// Where the kernel divides the CPU by session, all tests together get the share of one service of a booted host.
+	// Run Ansible in its own session. If the kernel shares the CPU by session (autogroup), all tests together would otherwise get only as
+	// much CPU time as a single service of a booted host.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -178,7 +180,7 @@ func lastLines(text string, n int) string {
 
 var recap = regexp.MustCompile(`(?m)^(\S+)\s+: ok=\d+\s+changed=(\d+)\s+unreachable=0\s+failed=0\s`)
 
-// changed gives how many tasks changed something, by host.
+// changedTaskCounts returns the number of changed tasks by host. The test fails unless the playbook succeeded on all hosts.
 func (c *control) changed(t *testing.T, output string) map[string]string {
 	t.Helper()
 	counts := map[string]string{}
@@ -191,7 +193,7 @@ func (c *control) changed(t *testing.T, output string) map[string]string {
 	return counts
 }
 
-// dryRun: nothing fails where there is nothing yet, and nothing comes there.
+// testDryRun checks that --check succeeds on hosts without headgate, and installs nothing.
 func (c *control) dryRun(t *testing.T) {
 	c.changed(t, c.play(t, "headgate.edge.site", "--check"))
 	for _, h := range c.hosts {
@@ -232,7 +234,7 @@ func (c *control) secondRun(t *testing.T) {
 	})
 }
 
-// rollingUpgrade drains, upgrades and lets back one host after the other; the address goes there and back.
+// testRollingUpgrade runs the playbook that drains, upgrades and undrains one host at a time. No request may fail while the VIP moves.
 func (c *control) rollingUpgrade(t *testing.T) {
 	during(t, sharedAddress, "rolling upgrade by Ansible", func() {
 		c.changed(t, c.play(t, "headgate.edge.upgrade", "-e", "edge_package="+c.lab.deb(newVersion)))
@@ -247,7 +249,7 @@ func (c *control) rollingUpgrade(t *testing.T) {
 	}
 }
 
-// tellsNoSecret looks at everything that was said and logged so far.
+// testNoSecretLeaked searches Ansible's output and the hosts' logs for the secrets.
 func (c *control) tellsNoSecret(t *testing.T) {
 	for what, secret := range c.secrets {
 		if strings.Contains(c.said.String(), secret) {

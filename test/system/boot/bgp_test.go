@@ -23,25 +23,34 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// The routers on the hosts' Ethernet. Only the objects of MetalLB name the second one.
 const (
-	routerAddress      = "10.77.0.254"
-	otherRouterAddress = "10.77.0.253"
-	metalLBAddress     = "198.51.100.17"
+	routerAddress      = "10.77.0.254"   // the BGP peer in headgate.yaml
+	otherRouterAddress = "10.77.0.253"   // the BGP peer in metalLBObjects
+	metalLBAddress     = "198.51.100.17" // the LoadBalancer Service in metalLBObjects
 )
 
-// bgpSettings take no host for dead that a busy machine only delays.
+// bgpSettings is appended to headgate.yaml. Its timeouts are long, so that a busy machine does not make a host look dead.
 const bgpSettings = `bgp:
   asn: 64512
-  peers: [{name: tor, address: ` + routerAddress + `, asn: 64500, passwordFile: /etc/headgate/bgp.password, holdTime: 90s, bfd: true, bfdInterval: 200ms, bfdMultiplier: 50}]
+  peers:
+  - name: tor
+    address: ` + routerAddress + `
+    asn: 64500
+    passwordFile: /etc/headgate/bgp.password
+    holdTime: 90s
+    bfd: true
+    bfdInterval: 200ms
+    bfdMultiplier: 50
   advertisements: [{from: all, communities: ["64512:100"]}]
 `
 
-// TestBGP takes two hosts from a release and ARP to this tree and BGP. The clients are behind a router from the start.
+// TestBGP starts two booted hosts on an earlier release, which announces their virtual IP addresses (VIPs) with ARP. It upgrades them
+// to the working tree, switches them to BGP, and then tests restarts, reloads and failures. Clients connect through a router
+// throughout.
 func TestBGP(t *testing.T) {
 	variantOf(t, "the tests of test/system/bgp")
 	if *release == "0.1" || *release == "0.2" && !kernelSince(t, 6, 5) {
-		t.Skip("it begins with TCP services: 0.1 has none, and 0.2 has none on Linux before 6.5")
+		t.Skip("the test needs TCP Services: release 0.1 has none, and 0.2 has none on Linux before 6.5")
 	}
 	if runApart(t) {
 		return
@@ -70,11 +79,12 @@ func TestBGP(t *testing.T) {
 	})
 }
 
-// startRouter puts a router on the bridge, and sends the test's packets for these addresses through it. It expects both hosts.
+// startRouter starts a BGP router on the hosts' network, with both hosts as neighbors.
+// The test process sends its packets for routedAddresses through that router.
 func (p *pair) startRouter(t *testing.T, software viplab.Software, address string, behind ...string) *viplab.Router {
 	r, port := viplab.NewRouter(t, software), "to-"+string(software)
 	netns.Veth(t, netns.End{Namespace: r.Namespace, Interface: "eth0"}, netns.End{Namespace: r.Namespace, Interface: port})
-	here, err := os.Open("/proc/thread-self/ns/net") // the main thread may be in another one
+	here, err := os.Open("/proc/thread-self/ns/net") // not /proc/self: the main thread may be in another network namespace
 	product.Must(t, err)
 	product.Must(t, errors.Join(r.Namespace.Netlink().LinkSetNsFd(r.Namespace.Link(t, port), int(here.Fd())), here.Close()))
 	r.Namespace.AddAddress(t, "eth0", netip.MustParsePrefix(address+"/24"))
@@ -90,7 +100,8 @@ func (p *pair) startRouter(t *testing.T, software viplab.Software, address strin
 	return r
 }
 
-// routes waits until a router sends an address to exactly these hosts.
+// awaitNextHops waits until the router's next hops for an address are exactly these hosts. Without hosts, it waits until there is no
+// route.
 func routes(t *testing.T, r *viplab.Router, address string, hosts ...*host) {
 	t.Helper()
 	product.Within(t, bootLimit, func() error {
@@ -102,7 +113,7 @@ func routes(t *testing.T, r *viplab.Router, address string, hosts ...*host) {
 	})
 }
 
-// announcedBy is routes for the VIP and the pool.
+// awaitAnnouncedBy waits until exactly these hosts announce the addresses of the Ingresses, the LoadBalancer Service and the Gateway.
 func (p *pair) announcedBy(t *testing.T, hosts ...*host) {
 	t.Helper()
 	for _, address := range []string{sharedAddress, balancerAddress, gatewayAddress} {
@@ -110,7 +121,7 @@ func (p *pair) announcedBy(t *testing.T, hosts ...*host) {
 	}
 }
 
-// allAnnounce is what settled means with BGP.
+// awaitAllAnnounce waits until both hosts have a BGP session and announce all addresses.
 func (p *pair) allAnnounce(t *testing.T) {
 	t.Helper()
 	for _, h := range p.hosts {
@@ -119,19 +130,19 @@ func (p *pair) allAnnounce(t *testing.T) {
 	p.announcedBy(t, p.hosts[:]...)
 }
 
-// says repeats a script until it succeeds and prints a text.
+// awaitOutput repeats a shell script on the host until it succeeds and its output contains want.
 func (h *host) says(t *testing.T, script, want string) {
 	t.Helper()
 	product.Within(t, bootLimit, func() error {
 		if out, err := h.run(t.Context(), "sh", "-c", script); err != nil || !strings.Contains(out, want) {
-			time.Sleep(100 * time.Millisecond) // as in eventually
+			time.Sleep(100 * time.Millisecond) // leaves CPU time for the host
 			return fmt.Errorf("%s: %s: want %q, got %w\n%s", h.name, script, want, err, out)
 		}
 		return nil
 	})
 }
 
-// turnOnBGP upgrades a host, and does what docs/howto/bgp.md says.
+// upgradeAndEnableBGP upgrades a host, and then follows the steps in docs/howto/bgp.md.
 func (h *host) turnOnBGP(t *testing.T) {
 	h.must(t, "export DEBIAN_FRONTEND=noninteractive; "+installNew()+" </dev/null 2>&1")
 	h.runsOnly(t, newVersion)
@@ -140,7 +151,8 @@ func (h *host) turnOnBGP(t *testing.T) {
 	h.must(t, "systemctl restart headgate-vip headgate")
 }
 
-// besideTheRelease: the router prefers the route, and the older host keeps the addresses by ARP. Its connections are cut, so there is no load.
+// testBGPOnOneHost switches one host to BGP, while the host with the earlier release keeps using ARP. The router prefers the BGP route.
+// That breaks the connections to the older host, so the switch itself runs without client load.
 func (p *pair) besideTheRelease(t *testing.T, router *viplab.Router) {
 	older, newer := p.hosts[0], p.hosts[1]
 	newer.turnOnBGP(t)
@@ -166,7 +178,7 @@ func (p *pair) secondHost(t *testing.T) {
 	}
 }
 
-// restartUnits drains no host.
+// testUnitRestarts restarts each systemd unit under load, without draining the host first. No request may fail.
 func (p *pair) restartUnits(t *testing.T) {
 	for _, h := range p.hosts {
 		done := p.underTCPLoad(t)
@@ -184,7 +196,8 @@ func (p *pair) restartUnits(t *testing.T) {
 	})
 }
 
-// rehash opens connections of each kind at one host, and then has the router send all their packets to the other one.
+// testConnectionsSurviveRehash opens connections of each protocol to one host, and then makes the router send their packets to the
+// other host. The connections must keep working, because that host forwards the packets.
 func (p *pair) rehash(t *testing.T) {
 	first, second := p.hosts[0], p.hosts[1]
 	uses := map[string]func() error{}
@@ -221,13 +234,13 @@ func (p *pair) rehash(t *testing.T) {
 	use("after a drain")
 	second.must(t, "systemctl restart headgate-vip")
 	p.announcedBy(t, second)
-	use("after a restart of the host that passes it on")
+	use("after a restart of the host that forwards the packets")
 	p.finish(t, open)
 	first.must(t, "headgate undrain")
 	p.allAnnounce(t)
 }
 
-// bulk fills several packets.
+// payloadBytes is large enough to need several packets.
 const bulk = 20_000
 
 func openWebSocket(t *testing.T) (use func() error) {
@@ -238,7 +251,7 @@ func openWebSocket(t *testing.T) (use func() error) {
 	return func() error { return load.Echo(conn, make([]byte, bulk)) }
 }
 
-// openHTTP3 has one connection, and opens no other when that fails.
+// openHTTP3 opens a QUIC connection. The returned function sends a request over it, and never reconnects.
 func openHTTP3(t *testing.T) (use func() error) {
 	config := &tls.Config{ServerName: hostName, NextProtos: []string{http3.NextProtoH3}, InsecureSkipVerify: true} //nolint:gosec // the default certificate
 	conn, err := quic.DialAddr(t.Context(), net.JoinHostPort(sharedAddress, "443"), config, &quic.Config{KeepAlivePeriod: time.Second})
@@ -256,13 +269,13 @@ func openHTTP3(t *testing.T) (use func() error) {
 	}
 }
 
-// shows waits until a router's routes to a prefix have a text.
+// awaitRouteDetail waits until the router's listing of its routes to prefix contains want, for example a community.
 func shows(t *testing.T, r *viplab.Router, prefix, want string) {
 	t.Helper()
 	product.Mentions(t, want, func() string { return r.Show(t, netip.MustParsePrefix(prefix)) })
 }
 
-// reloadBGP changes the key bgp of one host, whose VIP process goes on.
+// testBGPReload makes valid and invalid changes to the BGP settings of one host, and reloads them. headgate-vip must not restart.
 func (p *pair) reloadBGP(t *testing.T) {
 	h := p.hosts[0]
 	process, written := h.mainPID(t, "headgate-vip"), h.read(t, configFile)
@@ -283,7 +296,7 @@ func (p *pair) reloadBGP(t *testing.T) {
 		h.says(t, "! headgate bgp status", "restart headgate-vip")
 		p.announcedBy(t, p.hosts[:]...)
 
-		edit("", "")
+		edit("", "") // restores the original configuration
 		p.allAnnounce(t)
 		if out := h.must(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {
 			t.Errorf("the reload does not name the new password: %s", out)
@@ -303,7 +316,8 @@ func (p *pair) reloadBGP(t *testing.T) {
 	}
 }
 
-// killAndReboot: the kernel of a killed process serves on. A reboot cuts only the connections that were open through the host.
+// testKillAndReboot checks that the kernel keeps serving the VIPs when headgate-vip is killed.
+// It then reboots the host, which may break only the connections that were open through that host.
 func (p *pair) killAndReboot(t *testing.T) {
 	h := p.hosts[0]
 	during(t, sharedAddress, "kill -9 of a VIP process", func() {
@@ -315,6 +329,7 @@ func (p *pair) killAndReboot(t *testing.T) {
 	p.rebootOwner(t)
 }
 
+// metalLBObjects is a format string. Its argument is the BGP community of the routes.
 const metalLBObjects = `
 apiVersion: v1
 kind: Secret
@@ -330,7 +345,13 @@ spec: {receiveInterval: 200, transmitInterval: 200, detectMultiplier: 60}
 apiVersion: metallb.io/v1beta2
 kind: BGPPeer
 metadata: {namespace: metallb-system, name: spine}
-spec: {myASN: 64512, peerASN: 64500, peerAddress: ` + otherRouterAddress + `, holdTime: 90s, bfdProfile: patient, passwordSecret: {name: spine}}
+spec:
+  myASN: 64512
+  peerASN: 64500
+  peerAddress: ` + otherRouterAddress + `
+  holdTime: 90s
+  bfdProfile: patient
+  passwordSecret: {name: spine}
 ---
 apiVersion: metallb.io/v1beta1
 kind: Community
@@ -360,7 +381,8 @@ ports: [{name: t, port: 8080}]
 endpoints: [{addresses: [` + backendAddress + `]}]
 `
 
-// metalLB: the objects alone bring a session with a password and BFD, and a route with a community. All of it ends with them.
+// testMetalLBObjects configures a second router only through MetalLB's custom resources. The hosts must open a session with a password
+// and BFD, and announce a route with a community. Deleting the resources must end the session and withdraw the route.
 func (p *pair) metalLB(t *testing.T) {
 	const file = "/etc/headgate/manifests/metallb.yaml"
 	spine := p.startRouter(t, viplab.FRR, otherRouterAddress, metalLBAddress)
@@ -373,7 +395,7 @@ func (p *pair) metalLB(t *testing.T) {
 	routes(t, p.router, metalLBAddress)
 	shows(t, spine, metalLBAddress+"/32", "64512:7")
 	for _, h := range p.hosts {
-		h.says(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`)
+		h.says(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`) // the BFDProfile's 60 × 200 ms
 	}
 	serves(t, metalLBAddress, bootLimit)
 	during(t, metalLBAddress, "a new community, and a restart without the daemon", func() {
@@ -382,8 +404,9 @@ func (p *pair) metalLB(t *testing.T) {
 		}
 		shows(t, spine, metalLBAddress+"/32", "64512:8")
 		p.hosts[0].must(t, "systemctl stop headgate && systemctl restart headgate-vip")
-		p.hosts[0].says(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`) // the session of the stored objects
-		routes(t, spine, metalLBAddress, p.hosts[1])                                     // a host without its daemon stands by
+		// headgate-vip restores the session from the objects that it has stored.
+		p.hosts[0].says(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`)
+		routes(t, spine, metalLBAddress, p.hosts[1]) // a host without its daemon announces nothing
 		p.hosts[0].must(t, "systemctl start headgate")
 		routes(t, spine, metalLBAddress, p.hosts[:]...)
 	})

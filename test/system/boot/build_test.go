@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// releases are those that people have installed, with the version that their packages got without a tag.
+// releases lists the earlier releases from which the tests can upgrade; the flag -release selects one.
+// version is the package version that a build of the untagged commit got.
 var releases = map[string]struct{ commit, version string }{
 	"0.1": {"db51b5235537a4ff5668c662ad70ac027d20f75a", "0.0.0+85.gdb51b5235537"},
 	"0.2": {"b0fddf53fa6caa53278034b58bcf822bc6efd429", "0.0.0+670.gb0fddf53fa6c"},
@@ -16,9 +17,10 @@ var releases = map[string]struct{ commit, version string }{
 	"0.4": {"a82aa044fea0012c72f7a8571683eddbc4bef510", "0.4.0+1628.ga82aa044fea0"},
 }
 
-// buildPackages puts those of this tree and those of the release into the repository.
+// buildPackages builds the deb and rpm packages of the working tree and of the selected earlier release.
+// It puts them into the package repository of the lab, the working folder from which the test hosts install.
 func (l lab) buildPackages(ctx context.Context) error {
-	// The files that git does not know yet are copied, too.
+	// Copy the working tree, including untracked files that are not ignored, and link the packaging tool nfpm into the lab.
 	err := shell(ctx, "../../..", `mkdir "$1" && git ls-files -coz --exclude-standard |
 		while IFS= read -r -d '' f; do [ ! -f "$f" ] || printf '%s\0' "$f"; done |
 		tar --null -T - -cf - | tar -C "$1" -xf -
@@ -36,13 +38,14 @@ func (l lab) buildPackages(ctx context.Context) error {
 	return shell(ctx, l.dir, `cp "$1"/* repo && mv source/dist/* repo && rm -r source/build`, old)
 }
 
-// shareBuildCache makes the script of a release use today's compiler flags, so that Go finds most packages in its build cache. Up to
-// 0.4, that script sets GOFLAGS itself, so its go build is wrapped. Release 0.1 names no toolchain, and gets today's.
+// shareBuildCache is a shell snippet that makes an earlier release build with the working tree's compiler flags and toolchain, so that
+// Go finds most packages in its build cache. The build scripts up to release 0.4 overwrite GOFLAGS, so the snippet patches their `go
+// build` command. It sets GOTOOLCHAIN because release 0.1 specifies no toolchain.
 const shareBuildCache = `cp ../source/scripts/go-env.sh scripts/
 	sed -i 's| go build | scripts/go-env.sh go build |' packaging/build.sh
 	export GOTOOLCHAIN=$(sed -n 's/^toolchain //p' ../source/go.mod)`
 
-// buildRelease builds the packages of the release from the history, with the release's own script.
+// buildRelease extracts the selected release from the git history, builds it with its own build script, and copies the packages to outDir.
 func (l lab) buildRelease(ctx context.Context, to string) error {
 	commit := releases[*release].commit
 	if err := shell(ctx, "../../..", `git cat-file -e "$1"`, commit); err != nil {
@@ -61,12 +64,12 @@ func (l lab) buildRelease(ctx context.Context, to string) error {
 	return shell(ctx, dir, `cp dist/* "$1"`, to)
 }
 
-// build makes the packages in dir/dist. setting is for the shell that builds.
+// build builds the source in dir, and writes the packages to dir/dist. setupScript runs first in the same shell, for example "umask 022".
 func (l lab) build(ctx context.Context, dir, version, setting string) error {
 	return shell(ctx, dir, setting+`; PACKAGE_VERSION=$1 SOURCE_DATE_EPOCH=1700000000 ARCHES=$2 NFPM=$3 packaging/build.sh`, version, runtime.GOARCH, l.nfpm())
 }
 
-// rebuild builds this tree once more in another folder, and returns a lab whose repository holds the packages.
+// rebuild builds the working tree again in another folder, and returns a lab whose repository holds the new packages.
 func (l lab) rebuild(t *testing.T, version, setting string) lab {
 	t.Helper()
 	other := lab{t.TempDir()}

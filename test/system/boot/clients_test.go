@@ -18,22 +18,23 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This file has the clients of TestAHalfWorkingHostGivesWay.
+// This file has the HTTP clients for half_working_test.go. That test breaks parts of one of two edge hosts.
+// The clients keep using every feature meanwhile, and measure how long requests fail until the other host has taken over.
 
-// visit is a request, and the response that a healthy host gives.
+// featureProbe is a request that uses one feature, and the response that a healthy host returns.
 type visit struct {
-	// via is the address and port that the client connects to.
+	// target is the address and port that the client connects to, whatever the URL's hostname is.
 	via, url string
-	// from is the client's address; "" for the usual one.
+	// clientIP is the source address. If it is empty, the kernel chooses one.
 	from      string
 	upload    bool
 	keepAlive bool
 
 	status int
-	body   string // "" accepts any
+	body   string // if empty, the body is not checked
 }
 
-// visitsOf returns a visit for each feature of the Ingresses at one address.
+// ingressProbes returns a probe for each feature of the Ingresses at one address.
 func visitsOf(address string) []visit {
 	via := address + ":443"
 	return []visit{
@@ -49,7 +50,7 @@ func visitsOf(address string) []visit {
 	}
 }
 
-// groupVisits cover all addresses that the pair shares.
+// allProbes returns probes for all virtual IP addresses: those of the Ingresses, the LoadBalancer Services and the Gateway.
 func groupVisits() []visit {
 	visits := append(visitsOf(sharedAddress), visitsOf(routedAddress)...)
 	for _, via := range []string{balancerAddress + ":80", routedBalancerAddress + ":80", gatewayAddress + ":81"} {
@@ -58,7 +59,7 @@ func groupVisits() []visit {
 	return visits
 }
 
-// errBanLifted is the one wrong response that is never tolerated, not even during a handover.
+// errBannedClientServed reports the only wrong response that is never tolerated, not even during a failover.
 var errBanLifted = errors.New("the banned client was served")
 
 func (s *site) transportFor(v visit) *http.Transport {
@@ -67,9 +68,9 @@ func (s *site) transportFor(v visit) *http.Transport {
 	return transport
 }
 
-// try sends the request once.
+// send sends the request once, and returns an error unless the response is the expected one.
 func (v visit) try(ctx context.Context, transport *http.Transport) error {
-	// Only browsers are redirected to the login.
+	// The Accept header imitates a browser, because only browsers are redirected to the login page.
 	request := httpclient.Request{URL: v.url, Header: []string{"Accept: text/html"}, Via: transport}
 	if v.upload {
 		request.Method = http.MethodPost
@@ -89,7 +90,7 @@ func (v visit) try(ctx context.Context, transport *http.Transport) error {
 	return nil
 }
 
-// awaitServed waits until each visit gets the right response.
+// awaitServed waits until each probe gets the expected response.
 func (s *site) awaitServed(t *testing.T, visits []visit) {
 	t.Helper()
 	for _, v := range visits {
@@ -99,25 +100,25 @@ func (s *site) awaitServed(t *testing.T, visits []visit) {
 	}
 }
 
-// patiently repeats a check until it passes. It pauses in between, because a check on a host takes CPU time from what it waits for.
+// pollUntilOK repeats a check until it returns nil.
 func patiently(t *testing.T, check func() error) {
 	t.Helper()
 	product.Within(t, 2*bootLimit, func() error {
 		err := check()
 		if err != nil {
-			time.Sleep(250 * time.Millisecond) // see above
+			time.Sleep(250 * time.Millisecond) // tight polling would take CPU time from the hosts
 		}
 		return err
 	})
 }
 
-// crowd repeats all groupVisits, each in a goroutine of its own, and records the failures.
+// probeRunner sends all probes repeatedly, each in its own goroutine, and records the failures.
 type crowd struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	mu       sync.Mutex // guards the rest
-	streaks  []int      // for each visit, the number of right responses since its last failure or since awaitStreaks began
+	mu       sync.Mutex // guards the fields below
+	streaks  []int      // for each probe, the number of successes since its last failure or since awaitStreaks began
 	requests int
 	failures []failedVisit
 }
@@ -136,7 +137,7 @@ func (s *site) startCrowd(t *testing.T) *crowd {
 		c.running.Go(func() {
 			transport := s.transportFor(v)
 			defer transport.CloseIdleConnections()
-			for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) { // the pace of a client
+			for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) { // four requests a second
 				sent := thisMoment()
 				if err := v.try(ctx, transport); ctx.Err() == nil {
 					c.record(i, failedVisit{sent, err})
@@ -159,7 +160,7 @@ func (c *crowd) record(visit int, result failedVisit) {
 	}
 }
 
-// awaitStreaks waits until each visit has got n right responses in a row, counted from now.
+// awaitStreaks waits until each probe has succeeded n times in a row, counted from now.
 func (c *crowd) awaitStreaks(t *testing.T, n int) {
 	t.Helper()
 	c.mu.Lock()
@@ -215,7 +216,7 @@ func (c *crowd) finish(t *testing.T, fault moment) {
 		len(c.failures), c.requests, last.sent.wall.Sub(fault.wall).Round(100*time.Millisecond), last.err)
 }
 
-// moment is a point in time, together with how long processes of this machine had waited for a CPU by then.
+// timestamp is a point in time, together with the total time that this machine's processes had spent waiting for a CPU by then.
 type moment struct {
 	wall    time.Time
 	starved time.Duration
@@ -225,7 +226,7 @@ var cpuPressure = regexp.MustCompile(`^some .* total=(\d+)`)
 
 func thisMoment() moment {
 	m := moment{wall: time.Now()}
-	text, _ := os.ReadFile("/proc/pressure/cpu") // a kernel without it gets no allowance
+	text, _ := os.ReadFile("/proc/pressure/cpu") // if the kernel lacks this file, cpuWait stays 0
 	if match := cpuPressure.FindStringSubmatch(strings.TrimSpace(string(text))); match != nil {
 		microseconds, _ := strconv.ParseInt(match[1], 10, 64) // the pattern admits only digits
 		m.starved = time.Duration(microseconds) * time.Microsecond
@@ -233,8 +234,8 @@ func thisMoment() moment {
 	return m
 }
 
-// after returns the time since an earlier moment, less the time in which the machine was short of CPUs. So a limit holds exactly on an
-// idle machine, and an overloaded one does not fail the test.
+// since returns the time since an earlier timestamp, minus the time in which processes waited for a CPU.
+// A time limit is therefore exact on an idle machine, but does not fail the test on an overloaded machine.
 func (m moment) after(earlier moment) time.Duration {
 	return m.wall.Sub(earlier.wall) - (m.starved - earlier.starved)
 }

@@ -11,10 +11,12 @@ import (
 	"time"
 )
 
-// openRequest is one whose answer has begun.
+// openRequest is a request whose response headers have arrived, while the backend still holds back the end of the body.
+// The drain test uses such requests to keep connections open.
 type openRequest struct{ response *http.Response }
 
-// open begins n requests, each over a connection of its own that ends with its answer.
+// openHeldRequests starts n such requests to the hosts' virtual IP address (VIP).
+// Each request has its own connection, which closes after the response.
 func (p *pair) open(t *testing.T, n int) []openRequest {
 	t.Helper()
 	all := make([]openRequest, n)
@@ -26,7 +28,7 @@ func (p *pair) open(t *testing.T, n int) []openRequest {
 		if err != nil {
 			t.Fatal(err)
 		}
-		response, err := client.Do(request) // the head has arrived then
+		response, err := client.Do(request) // returns as soon as the headers have arrived
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +38,7 @@ func (p *pair) open(t *testing.T, n int) []openRequest {
 	return all
 }
 
-// ends reads the rest of the answer, which must be whole.
+// assertCompletes reads the rest of the response, and checks that nothing is missing.
 func (o openRequest) ends(t *testing.T) {
 	t.Helper()
 	word, err := readHeld(o.response)
@@ -45,7 +47,7 @@ func (o openRequest) ends(t *testing.T) {
 	}
 }
 
-// printed is what a command on a host has printed so far.
+// commandOutput collects the output of a command. It can be read while the command is still running.
 type printed struct {
 	mu   sync.Mutex // guards text
 	text bytes.Buffer
@@ -64,7 +66,7 @@ func (p *printed) String() string {
 	return p.text.String()
 }
 
-// begin starts a command on the host.
+// startCommand runs a command on the host in the background. The channel receives the command's result.
 func (h *host) begin(ctx context.Context, command ...string) (out *printed, ended <-chan error) {
 	out = &printed{}
 	result := make(chan error, 1)
@@ -72,8 +74,8 @@ func (h *host) begin(ctx context.Context, command ...string) (out *printed, ende
 	return out, result
 }
 
-// drainOpen: the VIP moves first, while connections are open through the old host; they go on to their end; drain counts
-// them down, and returns when there are none.
+// testDrainWithOpenConnections runs `headgate drain` on the host that holds the VIP. The VIP must move to the other host at once,
+// while the open connections keep working. The command must print how many connections remain, and exit when the last one has closed.
 func (p *pair) drainOpen(t *testing.T) {
 	from, to := p.hosts[0], p.hosts[1]
 	const connections = 3
@@ -114,7 +116,8 @@ func (p *pair) drainOpen(t *testing.T) {
 	p.settled(t, from)
 }
 
-// mistake: a VIP process with an invalid configuration file starts from the last accepted one, says so, and can be drained.
+// testRestartWithInvalidConfig restarts headgate-vip while headgate.yaml is invalid.
+// The process must start with the last valid configuration and report the error. Draining must still work.
 func (p *pair) mistake(t *testing.T) {
 	owner := p.hosts[0]
 	good := owner.read(t, "/etc/headgate/headgate.yaml")
