@@ -8,28 +8,30 @@ import (
 
 type set = map[string]string
 
-// feature is a set of annotations, and the directives with which static nginx does the same.
+// feature is a headgate feature whose CPU cost the benchmark measures, such as CORS. It holds the annotations or the policy that
+// enable the feature, and optionally the equivalent directives for a hand-configured ("static") nginx.
 type feature struct {
-	key, what   string
+	key, what   string // names in the JSON result and in the printed table
 	annotations set
-	// canary puts the annotations on a second Ingress.
+	// canary puts the annotations on a second Ingress. tls makes the clients use HTTPS with a client certificate.
 	canary, tls bool
-	// config are further lines of headgate.yaml.
+	// config holds additional lines for headgate.yaml.
 	config []string
-	// calls says that each request causes a second one at the backend.
+	// makesSubrequest is set if each request causes a second backend request, as with mirroring or external authentication.
 	calls bool
 	nginx directives
-	// budget is that against nginx; 0 is none.
+	// budget is the highest acceptable ratio of CPU time to the baseline. 0 means no target.
 	budget float64
 
-	// policy is the spec of an EdgePolicy in JSON, and objects are what it names. See policyFeatures.
+	// policy is the spec of an EdgePolicy in JSON, and objects holds the objects that it references. See policyFeatures.
 	policy  string
 	objects []object
-	// plugin is the source of the plugin "bench".
+	// plugin is the Lua source code of a plugin, which is installed under the name "bench".
 	plugin string
-	// headers are sent with each request, as "Name: value". The policy may change them, and those that differs names.
+	// headers are sent with each request, as "Name: value". changedHeaders names other headers that the policy adds or changes.
+	// The check that both proxies do the same work ignores both lists.
 	headers, differs []string
-	// providerDown says that the policy has a problem on purpose.
+	// providerDown is set if the policy's identity provider is unreachable on purpose, so that headgate is expected to report a problem.
 	providerDown bool
 }
 
@@ -38,9 +40,9 @@ func (f feature) hasDirectives() bool { return f.nginx != directives{} }
 
 const (
 	// The user "bench" with the password "password".
-	passwordFile  = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n" //nolint:gosec // of the benchmark
+	passwordFile  = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n" //nolint:gosec // a dummy password
 	secondService = "http://s1.default.svc"
-	// modSecurityModule is where Debian installs it.
+	// modSecurityModule is the path at which Debian installs the module.
 	modSecurityModule = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so"
 )
 
@@ -49,10 +51,12 @@ const corsDirectives = `if ($request_method = OPTIONS) { return 204; }
         add_header Access-Control-Allow-Origin $allowed_origin always;
         add_header Access-Control-Allow-Credentials true always;
         add_header Access-Control-Allow-Methods "GET, PUT, POST, DELETE, PATCH, OPTIONS" always;
-        add_header Access-Control-Allow-Headers "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization" always;
+        add_header Access-Control-Allow-Headers "DNT,Keep-Alive,User-Agent,X-Requested-With,` +
+	`If-Modified-Since,Cache-Control,Content-Type,Range,Authorization" always;
         add_header Access-Control-Max-Age 1728000 always;`
 
-// authLocation keeps its connections, because the answers of /auth have no body.
+// authLocation is the nginx equivalent of the annotation auth-url. %s takes extra directives.
+// nginx can reuse the connections to the auth server, because its responses have no body.
 const authLocation = `location = /ask {
         internal;
         proxy_pass_request_body off;
@@ -130,12 +134,12 @@ func features() []feature {
 	return list
 }
 
-// siteWith sends the same request headers for every feature.
+// siteWith returns a workload with the feature, which may be nil. The request headers are the same for all features.
 func siteWith(f *feature) site {
 	return sending(f, "Origin: https://app.test", "Authorization: Basic YmVuY2g6cGFzc3dvcmQ=")
 }
 
-// directiveRows compare features with nginx's own directives.
+// directiveRows returns the table rows that compare each headgate feature with the equivalent nginx directives.
 func directiveRows() (rows []row) {
 	for _, f := range features() {
 		if f.hasDirectives() {
@@ -145,7 +149,8 @@ func directiveRows() (rows []row) {
 	return rows
 }
 
-// featureRows are the table of -features. A gateway that reports a problem does not start, so the annotations are in effect.
+// featureRows returns the table rows for the flag -features, which compare headgate with and without each feature.
+// An annotation cannot be ignored silently, because the benchmark fails if headgate reports a problem.
 func featureRows(id *identity) (rows []row) {
 	for _, f := range features() {
 		r := row{key: f.key, what: f.what, site: siteWith(nil), base: packaged, load: keptConnections(), quick: true}
@@ -164,7 +169,8 @@ func featureRows(id *identity) (rows []row) {
 	return rows
 }
 
-// besideFeatures starts headgate with a further host for each feature that nginx has, too. Nobody asks for those hosts.
+// startWithUnusedFeatures starts headgate with an extra hostname for each feature that has nginx directives.
+// Those hostnames get no requests, so the result shows whether features slow down unrelated routes.
 func besideFeatures(ctx context.Context, a side) (worker, error) {
 	a.site.upstreams = 2
 	a.site.unused = slices.DeleteFunc(features(), func(f feature) bool { return !f.hasDirectives() })

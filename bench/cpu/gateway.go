@@ -7,7 +7,8 @@ import (
 
 const gatewayVersion = "gateway.networking.k8s.io/v1"
 
-// gatewayRows are the table of -gateway: the same site as Ingresses and as HTTPRoutes.
+// gatewayRows returns the comparisons for the flag -gateway. Each runs headgate twice with the same routes: configured by Ingresses
+// (base) and by HTTPRoutes (candidate). The budget of 1.03 allows HTTPRoutes 3% more CPU time per request.
 func gatewayRows() []row {
 	routes := func(ctx context.Context, a side) (worker, error) {
 		a.site.gatewayPort = a.port()
@@ -19,7 +20,7 @@ func gatewayRows() []row {
 	}
 }
 
-// httpRoutes writes the hosts of a site for Gateway API.
+// httpRoutes returns the Gateway API manifests of the site: a GatewayClass, a Gateway, and one HTTPRoute for each hostname.
 func (s site) httpRoutes() []object {
 	items := []object{
 		{"apiVersion": gatewayVersion, "kind": "GatewayClass", "metadata": object{"name": "headgate"}, "spec": object{"controllerName": "headgate.io/ingress"}},

@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/debian"
 )
 
-// One thread; the headers that headgate and static nginx set, too.
+// haproxyConf is the configuration of the HAProxy that headgate is compared with. It uses one thread, and sets the same request
+// headers as headgate. The format arguments are extra global settings, the URL scheme, and the listeners, routes and backends.
 const haproxyConf = `global
     nbthread 1
     maxconn 4096
@@ -39,11 +40,11 @@ frontend in
     http-request del-header Proxy
 %[3]s`
 
-// haproxyTLSTuning takes the client's cipher, AES-128.
+// haproxyTLSTuning lets the client choose the cipher, which results in AES-128.
 const haproxyTLSTuning = "    ssl-default-bind-options ssl-min-ver TLSv1.2 prefer-client-ciphers\n"
 
-// haproxyTuning is for the web site. It also sends the log in batches through a ring.
-// The buffers keep their 16 KiB, because 32, 64 and 256 KiB all cost this load more.
+// haproxyTuning holds the tuning for the web site workload. It also batches the access log through a ring buffer.
+// The buffer size stays at the default of 16 KiB, because 32, 64 and 256 KiB all used more CPU with this workload.
 const haproxyTuning = haproxyTLSTuning + `ring access
     format raw
     maxlen 4096
@@ -53,20 +54,21 @@ const haproxyTuning = haproxyTLSTuning + `ring access
 // logReceiver is a TCP address, because newer releases of HAProxy refuse a Unix socket for a ring.
 const logReceiver = "127.0.0.1:5140"
 
-// haproxyLog has the fields of headgate's default format.
+// haproxyLog logs the same fields as headgate's default access log format.
 const haproxyLog = `    log ring@access len 4096 format raw local0 info
     http-request capture req.fhdr(Referer) len 256
     http-request capture req.fhdr(User-Agent) len 256
     http-request capture req.fhdr(X-Request-ID) len 64
-    log-format '%ci - - [%trl] "%HM %HPO %HV" %ST %B "%[capture.req.hdr(0)]" "%[capture.req.hdr(1)]" %U %Ta [%b] [] %si:%sp %B %Tr %ST %[capture.req.hdr(2)]'
+    log-format '%ci - - [%trl] "%HM %HPO %HV" %ST %B "%[capture.req.hdr(0)]" "%[capture.req.hdr(1)]" ` +
+	`%U %Ta [%b] [] %si:%sp %B %Tr %ST %[capture.req.hdr(2)]'
 `
 
-// haproxy starts HAProxy with its default buffers, a backend for each upstream and a rule for each prefix.
+// startHAProxy starts HAProxy without any tuning.
 func haproxy(ctx context.Context, a side) (worker, error) {
 	return haproxyWith(ctx, a, "", "haproxy")
 }
 
-// tunedHAProxy starts the HAProxy of this machine, which is 2.6 on Debian 12.
+// startTunedHAProxy starts the installed HAProxy, which is version 2.6 on Debian 12.
 func tunedHAProxy(ctx context.Context, a side) (worker, error) {
 	return haproxyWith(ctx, a, haproxyTuning, "haproxy")
 }
@@ -88,7 +90,7 @@ func haproxy3Command(ctx context.Context) ([]string, error) {
 	return debian.Command(tree, "usr/sbin/haproxy")
 }
 
-// downloadHAProxy3 fills the cache while there is still a network, if the plan needs that HAProxy.
+// downloadHAProxy3 downloads Debian 13's HAProxy if this run needs it. It must be called before the benchmark isolates its network.
 func downloadHAProxy3(ctx context.Context, p plan) error {
 	if !p.runs(haproxy3Row) {
 		return nil
@@ -97,6 +99,7 @@ func downloadHAProxy3(ctx context.Context, p plan) error {
 	return err
 }
 
+// startHAProxyWith writes a configuration that serves the target's site, and runs the command. settings goes into the section "global".
 func haproxyWith(ctx context.Context, a side, settings string, command ...string) (worker, error) {
 	var b strings.Builder
 	files := set{}
@@ -159,8 +162,8 @@ func haproxyRouting(s site, files set) string {
 	return b.String()
 }
 
-// receiveLog stands in for a syslog daemon, because HAProxy opens no files. Its work is not charged to HAProxy. It ends when HAProxy
-// does; if it fails before, the check of the access log reports that.
+// receiveLog acts as a syslog daemon and writes HAProxy's access log to a file, which HAProxy cannot do itself. Its CPU time is not
+// counted. It stops when HAProxy exits. Errors while copying are ignored, because the benchmark checks the access log later.
 func receiveLog(ctx context.Context, path string) error {
 	file, err := os.Create(path) //nolint:gosec // in the benchmark's own folder
 	if err != nil {
@@ -172,7 +175,7 @@ func receiveLog(ctx context.Context, path string) error {
 	}
 	go func() {
 		conn, err := listener.Accept()
-		_ = listener.Close() // the next row needs the port
+		_ = listener.Close() // The next comparison needs the port.
 		if err == nil {
 			_, _ = io.Copy(file, conn)
 			_ = conn.Close()

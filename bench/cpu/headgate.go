@@ -11,17 +11,18 @@ import (
 	"headgate/bench/edge"
 )
 
-// packaged starts headgate as it is installed, with metrics and passive health checks.
+// startHeadgate starts headgate with its default settings, which include request metrics and passive health checks.
+// target describes one of the two proxies in a comparison: its address, and the site that it serves.
 func packaged(ctx context.Context, a side) (worker, error) {
 	return headgate(ctx, a, edge.Config{})
 }
 
-// bare starts headgate without what static nginx does not do either: it counts no requests and ejects no peers.
+// startBareHeadgate starts headgate without request metrics and passive health checks, so that it does no more than plain nginx.
 func bare(ctx context.Context, a side) (worker, error) {
 	return headgate(ctx, a, edge.Config{MetricsOfRequests: edge.Off, More: []string{"upstreams: {eject: false}"}})
 }
 
-// headgate starts the product with a folder of manifests.
+// startHeadgateWith writes the site's manifests to a folder, starts headgate on it, and waits until all hostnames are served.
 func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	text, err := a.site.manifests()
 	if err != nil {
@@ -80,7 +81,7 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	return w, err
 }
 
-// replaceManifest changes a file of a running headgate in one step, so that the daemon never reads half of it.
+// replaceManifest atomically replaces a manifest of a running headgate, so that the daemon never reads a partial file.
 func (a side) replaceManifest(name string, text []byte) error {
 	dir, err := a.write(set{name: string(text)})
 	if err != nil {
@@ -89,10 +90,11 @@ func (a side) replaceManifest(name string, text []byte) error {
 	return os.Rename(filepath.Join(dir, name), filepath.Join(dir, "manifests", name))
 }
 
-// listeners returns those for HTTP and HTTPS. One that the site does not use stands aside.
+// listeners returns the addresses of headgate's HTTP and HTTPS listeners for Ingresses. A listener that the site does not use gets a
+// spare address.
 func (a side) listeners() (http, https string) {
 	switch aside := fmt.Sprint("127.0.0.2:", a.port()); {
-	case a.site.gatewayPort != 0: // the Gateway has the port
+	case a.site.gatewayPort != 0: // The Gateway's own listener uses the measured port.
 		return fmt.Sprint("127.0.0.1:", a.port()+10000), fmt.Sprint("127.0.0.1:", a.port()+20000)
 	case a.site.tls != nil:
 		return aside, a.address
@@ -101,7 +103,8 @@ func (a side) listeners() (http, https string) {
 	}
 }
 
-// recount starts the proxy again under callgrind. It serves the stored state, and no daemon asks it anything.
+// restartUnderCallgrind stops headgate, and restarts only its nginx under callgrind to count instructions.
+// nginx serves the stored state. The daemon stays off, so that its control requests are not counted.
 func recount(ctx context.Context, a side, g *edge.Gateway, w worker) (worker, error) {
 	w.collector = fmt.Sprint("127.0.0.4:", a.port())
 	conf, err := g.Conf()

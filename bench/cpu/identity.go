@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// identity is a certificate and its key in PEM.
+// tlsIdentity is a certificate and its private key, both in PEM. The benchmarked proxies use it to serve HTTPS.
 type identity struct{ certificate, key []byte }
 
 // newIdentity makes a self-signed ECDSA certificate (P-256).

@@ -9,13 +9,14 @@ import (
 	"headgate/bench/stage"
 )
 
-// fixedRate is far below what a core serves, so that latency is the proxy's and not the queue's.
+// fixedRate is in requests per second. It is far below the capacity of one core, so that queueing does not distort the latency.
 const fixedRate = 1500
 
-// latency compares two sides at a fixed rate, counted from when a request was due.
+// latencyComparison holds the latencies of the baseline proxy and of the proxy under test. They are measured from the time at which a
+// request was scheduled, so a late start counts too.
 type latency struct{ base, candidate *headload.Segment }
 
-// atFixedRate loads both sides at the same time, each at the same rate.
+// measureLatency sends requests to both proxies simultaneously, each at fixedRate.
 func atFixedRate(ctx context.Context, sides [2]side, d time.Duration) (*latency, error) {
 	var generators [2]*headload.Generator
 	for i, a := range sides {
@@ -26,7 +27,7 @@ func atFixedRate(ctx context.Context, sides [2]side, d time.Duration) (*latency,
 	err := stage.Wait(ctx, d)
 	l := &latency{base: generators[0].Stop(), candidate: generators[1].Stop()}
 	if err != nil {
-		return nil, err //nolint:wrapcheck // Ctrl-C
+		return nil, err //nolint:wrapcheck // only fails when interrupted
 	}
 	for _, s := range []*headload.Segment{l.base, l.candidate} {
 		if s.Failed > 0 {
@@ -36,7 +37,7 @@ func atFixedRate(ctx context.Context, sides [2]side, d time.Duration) (*latency,
 	return l, nil
 }
 
-// at gives a percentile of both sides and their ratio.
+// quantile returns a latency quantile, such as 0.99, for both proxies, and the ratio candidate/base.
 func (l *latency) at(q float64) (base, candidate time.Duration, ratio float64) {
 	base, candidate = l.base.Latency(q), l.candidate.Latency(q)
 	if base > 0 {

@@ -15,30 +15,31 @@ import (
 	"headgate/bench/stage"
 )
 
-// load is a kind of client, which repeats one step.
+// loadPattern describes how clients load a proxy. A client repeats one "step", such as a request or a TLS handshake.
+// A side is one of the two proxies in a comparison.
 type load struct {
-	// connect returns a step, and what closes its connections.
-	connect func(side) (step func(context.Context) error, done func())
-	// requests is how many one step makes.
+	// connect creates a client. It returns a function that performs one step, and a function that closes the client's connections.
+	connect  func(side) (step func(context.Context) error, done func())
 	requests int
-	// warm steps come before a measurement, and callgrind sees counted steps.
+	// warmUpSteps run before any measurement. countedSteps run while callgrind counts instructions.
 	warm, counted int
-	// during loads a side for a time, as fast as it answers.
+	// runFor loads a proxy at full speed for the given duration.
 	during func(context.Context, side, time.Duration) (served, error)
 }
 
-// served is what the clients saw; the percentiles are those of a step.
+// loadResult holds the number of completed requests, and percentiles of the duration of a step.
 type served struct {
 	requests int
 	p50, p99 time.Duration
 }
 
-// keptConnections sends requests over HTTP/1.1. nginx closes a connection after 1,000, so multiples of that see as many of its closes.
+// keepAliveLoad sends requests over HTTP/1.1 keep-alive connections. nginx closes a connection after 1,000 requests.
+// The step counts are multiples of that, so that every run includes the same number of reconnects.
 func keptConnections() load {
 	return load{connect: inTurn(http1), requests: 1, warm: 3000, counted: 2000, during: wrk}
 }
 
-// keptForLonger takes three times as long, unless the plan is quick, so that opening the connections of a pair hardly counts.
+// longKeepAliveLoad is like keepAliveLoad, but runs three times as long (except in a quick run), so that connection setup hardly counts.
 func keptForLonger() load {
 	l := keptConnections()
 	l.during = func(ctx context.Context, a side, d time.Duration) (served, error) {
@@ -50,12 +51,12 @@ func keptForLonger() load {
 	return l
 }
 
-// http2Streams sends requests over kept connections of HTTP/2.
+// http2Load sends requests over 4 HTTP/2 connections with 8 concurrent streams each.
 func http2Streams() load {
 	return load{connect: inTurn(http2), requests: 1, warm: 3000, counted: 2000}.inParallel(4, 8)
 }
 
-// handshakes makes full TLS 1.3 handshakes and nothing else: no session is resumed, no request sent.
+// handshakeLoad only performs full TLS 1.3 handshakes. It resumes no sessions and sends no requests.
 func handshakes() load {
 	connect := func(a side) (func(context.Context) error, func()) {
 		return func(ctx context.Context) error { return handshake(ctx, a) }, func() {}
@@ -63,7 +64,7 @@ func handshakes() load {
 	return load{connect: connect, requests: 1, warm: 200, counted: 100}.inParallel(4, 1)
 }
 
-// inTurn makes a step of the site's next request.
+// cycleThroughRequests returns a connect function whose steps send the site's requests round-robin.
 func inTurn(p protocol) func(side) (func(context.Context) error, func()) {
 	return func(a side) (func(context.Context) error, func()) {
 		c, requests := newClient(a, p, nil), a.site.asked()
@@ -74,7 +75,7 @@ func inTurn(p protocol) func(side) (func(context.Context) error, func()) {
 	}
 }
 
-// exactly takes a number of steps, one after the other.
+// runSteps performs the given number of steps sequentially.
 func (l load) exactly(ctx context.Context, a side, steps int) error {
 	step, done := l.connect(a)
 	defer done()
@@ -86,7 +87,7 @@ func (l load) exactly(ctx context.Context, a side, steps int) error {
 	return nil
 }
 
-// inParallel returns the load for which some clients each have some steps under way at a time.
+// inParallel returns a copy whose runFor uses several clients, each with stepsPerClient concurrent steps.
 func (l load) inParallel(clients, steps int) load {
 	l.during = func(ctx context.Context, a side, d time.Duration) (served, error) {
 		end := time.Now().Add(d)
@@ -108,10 +109,10 @@ func (l load) inParallel(clients, steps int) load {
 			}
 		}
 		if err := g.Wait(); err != nil {
-			return served{}, err //nolint:wrapcheck // the step did
+			return served{}, err //nolint:wrapcheck // the error already has context
 		}
 		all := slices.Concat(times...)
-		// The server ends the last handshakes after their clients did.
+		// Wait briefly, because the server finishes its part of the last handshakes after the clients do.
 		return served{len(all) * l.requests, figure.Percentile(all, 0.5), figure.Percentile(all, 0.99)}, stage.Wait(ctx, 10*time.Millisecond)
 	}
 	return l
@@ -134,6 +135,6 @@ func handshake(ctx context.Context, a side) error {
 	if state.DidResume {
 		return errors.New("a session was resumed")
 	}
-	_ = conn.Close() // the server may have been faster
+	_ = conn.Close() // The server may already have closed the connection.
 	return nil
 }

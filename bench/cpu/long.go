@@ -2,16 +2,18 @@ package main
 
 import "strings"
 
-// The two values of the rows about long strings. LuaJIT hashes only some bytes of a long string, so strings that differ elsewhere
-// collide. The long value has 200 bytes and differs in such a place.
+// shortValue returns a template for a short string that is unique per request. The client replaces serial with the request's number.
 func shortValue() string { return "/files/" + serial }
 
+// longValue is like shortValue, but gives 200 bytes. LuaJIT hashes only a few bytes of a long string. The number is placed outside of
+// those bytes, so that all values collide in LuaJIT's string table, which is the worst case.
 func longValue() string {
 	padding := strings.Repeat("/files", 25)
 	return padding + serial + padding[:34]
 }
 
-// longRows put a value that is new in each request into a path, a header or a cookie. Each has a twin with a short value.
+// longStringRows returns comparisons of headgate with static nginx in which each request has a unique path, header or cookie.
+// Each case runs with short and with long values. The long variant's CPU ratio may be at most 0.05 above that of its short "twin".
 func longRows() (rows []row) {
 	for _, c := range []struct {
 		key, what string
@@ -44,7 +46,11 @@ func longRows() (rows []row) {
 			base: static, candidate: packaged, load: keptConnections(), quick: c.key == "path",
 		}
 		long := short
-		long.key, long.what, long.site, long.twin, long.budget = "long_"+c.key, "long "+c.what, c.site(longValue()), short.key, 0.05
+		long.key = "long_" + c.key
+		long.what = "long " + c.what
+		long.site = c.site(longValue())
+		long.twin = short.key
+		long.budget = 0.05
 		rows = append(rows, short, long)
 	}
 	return rows
@@ -58,6 +64,7 @@ func sending(f *feature, headers ...string) site {
 	return asking(f, nil, request{path: "/", headers: headers})
 }
 
+// canaryBy returns a canary that is selected by a "header" or a "cookie". nginxVariable reads the same value in static nginx.
 func canaryBy(kind, name, variable string) *feature {
 	return &feature{
 		annotations: set{"canary": "true", "canary-by-" + kind: name}, canary: true,
@@ -65,7 +72,8 @@ func canaryBy(kind, name, variable string) *feature {
 	}
 }
 
-// affinity takes a short cookie as it is, and replaces a long one with a new one.
+// cookieAffinity returns the session affinity feature. headgate accepts a short cookie, but replaces a long cookie with a new value.
+// The directives make static nginx do the same.
 func affinity(cookie string) *feature {
 	f := &feature{annotations: set{"affinity": "cookie", "session-cookie-name": "route"}, nginx: directives{upstream: "hash $cookie_route consistent;"}}
 	if cookie == longValue() {

@@ -1,11 +1,11 @@
-// Command cpu is `make bench-cpu`: what a request costs the proxy's worker, through headgate and, side by side, through static nginx or
-// HAProxy doing the same work. See docs/performance.md; rows.go has the table.
+// Command cpu implements `make bench-cpu`. It compares headgate's CPU time per request with that of a hand-configured ("static") nginx
+// or HAProxy that does the same work. Each comparison is a row of the table in rows.go. See docs/performance.md.
 //
-// A pair is two workers on one core under load at the same time, so that both meet the same noise; the figure is the ratio of their CPU
-// times per request. Load, backend and daemons have the other cores. With -instructions, callgrind counts instead, which no other work
-// of the machine can disturb.
+// In one measurement, called a pair, both proxies ("sides") run under load on the same core at the same time, so that noise affects
+// them equally. The result is the ratio of their CPU times per request. Clients, backend and daemons use the other cores.
+// With -instructions, callgrind counts instructions instead, which is independent of other load on the machine.
 //
-// With -scenario, the same proxies and sites serve three more benchmarks; see scenario.go.
+// The flag -scenario runs one of three other benchmarks with the same proxies; see scenario.go.
 package main
 
 import (
@@ -18,34 +18,33 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the command-line settings of a run.
 type plan struct {
-	binary, nginx string
+	binary, nginx string // paths of the headgate and nginx binaries
 	only          string // keys of rows, separated by commas; "" for all
 	quick         bool
 	// scenario names a benchmark that runs in place of the table, or is "".
 	scenario string
-	// release is the binary that the scenario "scrape" compares with.
+	// release is the path of an older headgate binary, the baseline of the scenario "scrape".
 	release string
 	// workers is the number of nginx workers in the scenario "failover-storm".
 	workers int
-	// starts says how often the proxies of a row are started anew. Where a process lies in memory, and what LuaJIT happens to compile, makes
-	// it up to 3 % faster or slower for its whole life: no number of pairs averages that out.
+	// starts is how many times the proxies are started for each row. Memory layout and LuaJIT's choice of traces can make a process up to
+	// 3% faster or slower for its whole lifetime, so only restarts can average that out.
 	starts int
-	pairs  int // after each start
+	pairs  int // measurements after each start
 	// features compares headgate with and without annotations, instead of with other proxies.
 	features bool
 	// gateway compares HTTPRoutes with Ingresses.
 	gateway bool
-	// instructions counts instructions in every row, instead of taking CPU time.
+	// instructions makes every row count instructions instead of measuring CPU time.
 	instructions bool
 	keep         string // a folder for the profiles of callgrind, or ""
-	// connections of one side. Few leave the clients and the backend asleep between two requests, and each write
-	// of the worker then pays for waking a process on another core: a cost of this arrangement that falls on the
-	// slower side more often, not a cost of the proxy.
+	// connections is the number of client connections per proxy. With too few, clients and backend sleep between requests, and the proxy
+	// pays for waking them up on every write. That cost comes from the setup, and hits the slower proxy harder.
 	connections int
-	seconds     int           // of a pair
-	fixed       time.Duration // at a fixed rate, after the pairs
+	seconds     int           // duration of one pair
+	fixed       time.Duration // duration of the final latency test at a fixed request rate
 }
 
 func main() {

@@ -9,7 +9,8 @@ type object = map[string]any
 
 func meta(name string) object { return object{"name": name, "namespace": "default"} }
 
-// manifests writes the site as a Kubernetes List in JSON, one Ingress a host.
+// manifests returns the Kubernetes objects that make headgate serve the benchmark's site, as a List in JSON.
+// Each hostname gets its own Ingress or HTTPRoute.
 func (s site) manifests() ([]byte, error) {
 	items := []object{{
 		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": "headgate"},
@@ -25,6 +26,7 @@ func (s site) manifests() ([]byte, error) {
 			items = append(items, s.ingresses(i, s.feature)...)
 		}
 	}
+	// These extra hostnames have features, but receive no requests.
 	for i, f := range s.unused {
 		items = append(items, s.ingresses(s.hosts+i, &f)...)
 	}
@@ -45,7 +47,8 @@ func (s site) manifests() ([]byte, error) {
 	if s.tls != nil {
 		items = append(items, object{
 			"apiVersion": "v1", "kind": "Secret", "metadata": meta("tls"), "type": "kubernetes.io/tls",
-			"data": object{"tls.crt": s.tls.certificate, "tls.key": s.tls.key, "ca.crt": s.tls.certificate}, // base64, as []byte is in JSON
+			// json.Marshal encodes []byte as base64, as a Secret requires.
+			"data": object{"tls.crt": s.tls.certificate, "tls.key": s.tls.key, "ca.crt": s.tls.certificate},
 		})
 	}
 	b, err := json.Marshal(object{"apiVersion": "v1", "kind": "List", "items": items})
@@ -55,7 +58,7 @@ func (s site) manifests() ([]byte, error) {
 	return b, nil
 }
 
-// secretOf names the TLS Secret of a host.
+// tlsSecretName returns the name of a host's TLS Secret. All hosts share one Secret unless the site has a chain for each host.
 func (s site) secretOf(host int) string {
 	if s.chains == nil {
 		return "tls"
@@ -63,6 +66,7 @@ func (s site) secretOf(host int) string {
 	return fmt.Sprint("tls-", host)
 }
 
+// serviceObjects returns the Service and the EndpointSlice of the upstream with the given index.
 func (s site) service(u int) []object {
 	name := fmt.Sprintf("s%d", u)
 	endpoints := make([]object, s.peers)
@@ -83,7 +87,8 @@ func (s site) service(u int) []object {
 	}
 }
 
-// ingresses returns the Ingress of a host, and its canary if the feature is one. The feature may be nil.
+// ingresses returns the Ingress of a host with the feature's annotations. For a canary, it returns a plain Ingress and a canary Ingress.
+// f may be nil.
 func (s site) ingresses(host int, f *feature) []object {
 	name := fmt.Sprintf("h%d", host)
 	switch {

@@ -9,22 +9,23 @@ import (
 	"headgate/bench/stage"
 )
 
-// firstPort is that of a row's base; its candidate has the next one.
+// firstPort is the port of the baseline proxy. The candidate proxy listens on the next port.
 const firstPort = 8000
 
-// outcome is what was measured in a row.
+// rowResult holds the measurements for one row of the benchmark. A row compares two proxies ("sides"): a base and a candidate.
+// In all arrays of two elements, the base comes first.
 type outcome struct {
 	row
-	samples []sample     // of CPU time
+	samples []sample     // CPU times from loading both sides simultaneously
 	counts  [][2]float64 // instructions per request of base and candidate, for each start
 	latency *latency     // may be nil
-	// dropped is the share of a feature's calls that the candidate did not make, as a mirror may when it falls behind.
+	// dropped is the fraction of subrequests that the candidate skipped. For example, a mirror may drop requests when it falls behind.
 	dropped float64
-	// memory is that of all processes of base and candidate after the last pair, in bytes.
+	// memory is the memory use of all processes of each side after the last sample, in bytes.
 	memory [2]int64
 }
 
-// measure runs one row at a time, so that no idle proxy of another row takes part.
+// measure runs the selected rows one at a time, so that the proxies of other rows cannot disturb a measurement.
 func measure(ctx context.Context, p plan) ([]outcome, error) {
 	if p.starts < 1 || p.pairs < 1 || p.seconds < 1 {
 		return nil, errors.New("-starts, -pairs and -seconds must be at least 1")
@@ -49,7 +50,7 @@ func measure(ctx context.Context, p plan) ([]outcome, error) {
 	return outcomes, nil
 }
 
-// add starts the backend and both sides, and measures them.
+// startAndMeasure starts the backend and both proxies, warms them up, and adds their measurements to the result.
 func (o *outcome) add(ctx context.Context, s *stage.Stage, p plan) error {
 	sides, err := o.start(ctx, s, p)
 	if err != nil {
@@ -57,17 +58,18 @@ func (o *outcome) add(ctx context.Context, s *stage.Stage, p plan) error {
 	}
 	warm := o.load.warm
 	if !p.counts(o.row) {
-		warm /= 3 // a pair has so many requests that the last traces to be compiled do not show
+		warm /= 3 // A timed run has so many requests that late JIT compilation does not matter.
 	}
 	for _, a := range sides {
-		if err := o.load.exactly(ctx, a, warm+a.site.hosts-1); err != nil { // the first request for a host decodes it
+		// Add a request for each further hostname, because headgate decodes a hostname's routes on first use.
+		if err := o.load.exactly(ctx, a, warm+a.site.hosts-1); err != nil {
 			return fmt.Errorf("warm up the %s: %w", a.name, err)
 		}
 	}
 	if p.counts(o.row) {
 		return o.addCounts(ctx, sides)
 	}
-	if o.site.workers > 1 { // the requests above have warmed up only one of them
+	if o.site.workers > 1 { // The single connection above has only warmed up one worker.
 		if _, err := pair(ctx, o.row, sides); err != nil {
 			return err
 		}
@@ -125,12 +127,14 @@ func (o *outcome) addPairs(ctx context.Context, sides [2]side, pairs int) error 
 	if f := o.site.feature; f == nil || !f.calls {
 		return nil
 	}
-	// Static nginx drops nothing, so what the backend misses is the candidate's.
+	// The backend should have received two requests for each client request. Static nginx never drops a subrequest, so any missing
+	// requests were dropped by the candidate.
 	after, err := backendRequests(ctx)
 	o.dropped = max(o.dropped, float64(2*(requests[0]+requests[1])-(after-before))/float64(requests[1]))
 	return err
 }
 
+// startSides starts the backend and both proxies, and checks that the proxies do the same work.
 func (r row) start(ctx context.Context, s *stage.Stage, p plan) (sides [2]side, err error) {
 	if err := startBackend(ctx, side{name: "backend", site: r.site, plan: p, stage: s}); err != nil {
 		return sides, err
@@ -145,7 +149,7 @@ func (r row) start(ctx context.Context, s *stage.Stage, p plan) (sides [2]side, 
 		}
 	}
 	if p.features {
-		return sides, nil // they are meant to differ
+		return sides, nil // Only one side has the feature, so their work differs on purpose.
 	}
 	return sides, equal(ctx, r, sides)
 }

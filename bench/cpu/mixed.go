@@ -6,13 +6,15 @@ import (
 	"slices"
 )
 
-// mixedRow spreads the requests of the web site over twelve kinds of routes, so that one worker runs many different filters.
-// The base is the plain web site, which gets the same requests.
+// mixedRow returns a comparison that measures the cost of using many features in one worker. The candidate divides a web site into
+// twelve sections (/section0, /section1, …), each with different annotations. The base serves the same requests without annotations.
+// The budget allows the candidate 15% more CPU time per request.
 func mixedRow(id *identity) row {
 	kinds := routeKinds()
 	mixed := webSite(id)
 	for i, r := range mixed.requests {
 		mixed.requests[i].path = sectionPath(i%len(kinds)) + r.path
+		// Add the headers Origin and Authorization, which CORS and authentication need.
 		mixed.requests[i].headers = slices.Concat(r.headers, siteWith(nil).requests[0].headers)
 	}
 	return row{
@@ -22,6 +24,7 @@ func mixedRow(id *identity) row {
 			a.site.sections = kinds
 			return packaged(ctx, a)
 		},
+		// The check that both proxies do the same work must ignore these differences.
 		differs: []string{
 			"authorization", "set-cookie", "vary", "x-frame-options", "referrer-policy", "access-control-allow-origin",
 			"access-control-allow-credentials", "access-control-allow-methods", "access-control-allow-headers", "access-control-max-age",
@@ -30,7 +33,8 @@ func mixedRow(id *identity) row {
 	}
 }
 
-// routeKinds has only features that cause no second request to a backend, because the base would not do that work.
+// sectionFeatures returns the feature of each section. It omits features that send a second backend request, such as mirroring,
+// because the base would not do that work.
 func routeKinds() []feature {
 	keys := []string{"none", "cors", "headers", "cookies", "errors", "basic_auth", "auth_cached", "limit_rps", "limit_connections", "canary"}
 	return append(

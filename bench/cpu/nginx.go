@@ -11,8 +11,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// The directives are those that headgate's own nginx.conf has for the same work; what a request looks like at
-// the backend is compared before anything is measured.
+// staticConf configures the "static" nginx that headgate is compared with: a plain nginx whose routes are written in nginx.conf.
+// It uses the same directives as headgate does. Before measuring, the benchmark checks that both send the same requests to the backend.
 const staticConf = `daemon off;
 user root;
 worker_processes %d;
@@ -57,7 +57,7 @@ http {
 %s}
 `
 
-// likeHeadgate are headgate's defaults of what can be tuned.
+// headgateDefaults gives the tunable directives the values that headgate uses by default.
 const likeHeadgate = `    keepalive_requests 1000;
     proxy_buffering off;
     proxy_buffer_size 32k;
@@ -67,8 +67,9 @@ const likeHeadgate = `    keepalive_requests 1000;
     ssl_prefer_server_ciphers on;
 `
 
-// nginxTuning is for the web site: few system calls for large answers, headers that fit the first buffer, and the client's cipher, AES-128.
-// Buffers of 256 KiB, proxy_buffering and a larger ssl_buffer_size gain nothing more.
+// nginxTuning replaces headgateDefaults for the web site workload. Large responses need fewer system calls, request headers fit into
+// the first buffer, and the client chooses the cipher (AES-128). Buffers of 256 KiB, proxy_buffering and a larger ssl_buffer_size
+// brought no further gain.
 const nginxTuning = `    keepalive_requests 100000;
     proxy_buffering off;
     proxy_buffer_size 64k;
@@ -91,21 +92,22 @@ const staticTLS = `    ssl_protocols TLSv1.2 TLSv1.3;
     ssl_certificate_key tls.key;
 `
 
-// staticLog has the fields of headgate's default format. It takes the path from $uri, where headgate cuts off the query.
-const staticLog = `    log_format site '$remote_addr - $remote_user [$time_local] "$request_method $uri $server_protocol" $status $body_bytes_sent '
+// staticLog logs the same fields as headgate's default format. It uses $uri, because headgate logs the path without the query.
+const staticLog = `    log_format site '$remote_addr - $remote_user [$time_local] "$request_method $uri $server_protocol" ` +
+	`$status $body_bytes_sent '
         '"$http_referer" "$http_user_agent" $request_length $request_time [$proxy_host] [] $upstream_addr '
         '$upstream_response_length $upstream_response_time $upstream_status $kept_request_id';
     access_log access.log site buffer=64k flush=1s;
 `
 
-// directives are what a feature adds to the blocks of static nginx.
+// directives holds the lines that a feature adds to static nginx's configuration, by the block that they go into.
 type directives struct {
 	http, upstream, server, location string
-	header                           string // the arguments of a further proxy_set_header
-	upstreamName                     string // a variable, in place of the route's upstream
+	header                           string // arguments of an additional proxy_set_header
+	upstreamName                     string // a variable that proxy_pass uses instead of the route's upstream
 }
 
-// static starts plain nginx with a server block for each host.
+// startStaticNginx starts plain nginx with headgate's default settings.
 func static(ctx context.Context, a side) (worker, error) { return staticWith(ctx, a, likeHeadgate) }
 
 func tunedNginx(ctx context.Context, a side) (worker, error) { return staticWith(ctx, a, nginxTuning) }
@@ -125,14 +127,13 @@ func staticWith(ctx context.Context, a side, settings string) (worker, error) {
 	}
 	multiAccept := "on"
 	if a.site.workers > 1 {
-		multiAccept = "off" // or the first worker would take all connections
+		multiAccept = "off" // Otherwise the first worker would accept all connections.
 	}
 	files["nginx.conf"] = fmt.Sprintf(staticConf, a.site.workerCount(), multiAccept, settings+log+a.site.nginxServers(listen))
 	return startNginx(ctx, a, files)
 }
 
-// nginxServers writes the site as static nginx has it: an upstream block for each upstream and a server block
-// for each host.
+// nginxServers returns the site's nginx configuration: an upstream block for each upstream, and a server block for each hostname.
 func (s site) nginxServers(listen string) string {
 	var b strings.Builder
 	d := cmp.Or(s.feature, &feature{}).nginx
@@ -159,7 +160,7 @@ func (s site) nginxServers(listen string) string {
 	return b.String()
 }
 
-// startNginx starts an nginx in a folder with the files.
+// startNginx writes the files, which must include nginx.conf, and starts nginx in their folder.
 func startNginx(ctx context.Context, a side, files set) (worker, error) {
 	dir, err := a.write(files)
 	if err != nil {
@@ -170,7 +171,7 @@ func startNginx(ctx context.Context, a side, files set) (worker, error) {
 	return w, err
 }
 
-// runNginx runs a counted nginx without a master, so that callgrind has one process to watch.
+// runNginx starts nginx. When instructions are counted, nginx runs without a master, so that callgrind only has one process to watch.
 func runNginx(ctx context.Context, a side, dir, conf string) (worker, error) {
 	argv := []string{a.plan.nginx, "-p", dir, "-c", conf, "-e", "stderr"}
 	if a.counted {
@@ -186,7 +187,8 @@ func runNginx(ctx context.Context, a side, dir, conf string) (worker, error) {
 	}}, nil
 }
 
+// isCacheProcess reports whether a child of the nginx master is the cache manager or cache loader, and not a worker.
 func managesCache(pid int) bool {
-	title, _ := process.ByPID(pid).CommandLine() // the cache loader ends by itself
+	title, _ := process.ByPID(pid).CommandLine() // This can fail, because the cache loader exits on its own.
 	return strings.HasPrefix(title, "nginx: cache ")
 }

@@ -12,7 +12,8 @@ import (
 	"headgate/bench/stage"
 )
 
-// optionalPrograms are proxies that Debian 12 lacks or has only in an old version. Their rows run if they are on the PATH.
+// optionalPrograms lists the proxies that headgate is only compared with if they are on the PATH.
+// Debian 12 has no package for them, or only an old version.
 func optionalPrograms() []string { return []string{"traefik", "caddy"} }
 
 func installed(program string) bool {
@@ -20,13 +21,14 @@ func installed(program string) bool {
 	return err == nil
 }
 
-// idleConnections is what nginx keeps open to an upstream. With Caddy's default of 32 it would reconnect all the time.
+// idleConnections is the size of the keep-alive pool per upstream, the same as in nginx. With its default of 32, Caddy would keep
+// reconnecting.
 const idleConnections = 320
 
 const hsts = "max-age=31536000; includeSubDomains"
 
-// traefik starts Traefik with a router for each route, from a file. It uses the faster, experimental proxy implementation, and contacts
-// nobody. Traefik cannot add a request ID without a plugin.
+// startTraefik starts Traefik with the file provider, its faster experimental proxy implementation, and no telemetry or update checks.
+// Unlike the other proxies, Traefik adds no request ID, because that needs a plugin.
 func traefik(ctx context.Context, a side) (worker, error) {
 	routes, err := writeJSON(a, "routes.yaml", traefikRoutes(a.site))
 	if err != nil {
@@ -43,7 +45,7 @@ func traefik(ctx context.Context, a side) (worker, error) {
 		headers := object{"names": object{"User-Agent": "keep", "Referer": "keep"}}
 		config["accessLog"] = object{"filePath": a.accessLogFile(), "bufferingSize": 256, "fields": object{"headers": headers}}
 	}
-	// A file, not flags: Traefik ignores flags if it finds a file in one of its default places.
+	// Use a file, because Traefik ignores configuration flags if it finds a file in one of its default locations.
 	file, err := writeJSON(a, "traefik.yaml", config)
 	if err != nil {
 		return worker{}, err
@@ -135,7 +137,7 @@ func caddyRoutes(s site) (routes []object) {
 
 func (a side) accessLogFile() string { return filepath.Join(a.stage.Dir, a.name+"-access.log") }
 
-// servers lists the peers of an upstream as {field: prefix + address}.
+// servers returns one JSON object per endpoint of an upstream, such as {"url": "http://10.244.0.1:9000"} for "url" and "http://".
 func (s site) servers(upstream int, field, prefix string) []object {
 	list := make([]object, s.peers)
 	for i := range list {
@@ -144,7 +146,7 @@ func (s site) servers(upstream int, field, prefix string) []object {
 	return list
 }
 
-// writeJSON writes a configuration file of a side and returns its path. JSON is valid YAML.
+// writeJSON writes a configuration file for a proxy, and returns its path. It also works for .yaml files, because JSON is valid YAML.
 func writeJSON(a side, name string, content object) (string, error) {
 	text, err := json.Marshal(content)
 	if err != nil {
@@ -154,8 +156,9 @@ func writeJSON(a side, name string, content object) (string, error) {
 	return file, os.WriteFile(file, text, 0o600)
 }
 
-// startOnOneCore starts a Go program on the measured core, so that all its threads stay there and its runtime plans for
-// one core. It waits for an answer, because Traefik listens before it has routes. GOGC trades some memory for less CPU time.
+// startOnOneCore starts a Go program pinned to the measured core, so that all of its threads stay there and GOMAXPROCS is 1.
+// GOGC=400 trades some memory for less CPU time. The function waits for a successful response, because Traefik accepts connections
+// before it has loaded its routes.
 func startOnOneCore(ctx context.Context, a side, argv ...string) (worker, error) {
 	core, _, err := stage.Cores()
 	if err != nil {

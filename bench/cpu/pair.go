@@ -12,21 +12,21 @@ import (
 	"headgate/bench/stage"
 )
 
-// sample is one pair: the costs of base and candidate.
+// sample is one simultaneous measurement of the two compared proxies ("sides"): first the baseline, then the candidate.
 type sample [2]cost
 
-// cost is what one side's requests (or handshakes) cost.
+// cost is the result of loading one proxy with requests or TLS handshakes.
 type cost struct {
 	served
-	cpu time.Duration // of a request
-	// busyWorkers have done at least a quarter of an equal share of the work.
+	cpu time.Duration // CPU time per request
+	// busyWorkers counts the workers that used at least a quarter of the average CPU time per worker.
 	busyWorkers int
 }
 
-// errStarved is of a pair in which a side was not served at all: other work had the cores.
+// errStarved means that a proxy served no request during a measurement, because other processes occupied the cores.
 var errStarved = errors.New("no request was served")
 
-// pair loads both sides at the same time; one that says nothing is repeated, for a while.
+// measurePair loads both proxies at the same time. It retries if a proxy was starved.
 func pair(ctx context.Context, r row, sides [2]side) (sample, error) {
 	const tries = 5
 	for n := 1; ; n++ {
@@ -51,6 +51,7 @@ func loadBoth(ctx context.Context, r row, sides [2]side) (s sample, err error) {
 	return s, err
 }
 
+// measureCost pins a proxy's workers to the measured core, applies the load, and returns the CPU time that they used.
 func costOf(ctx context.Context, l load, a side) (cost, error) {
 	pids, err := a.worker.pids(ctx)
 	if err != nil {
@@ -99,7 +100,7 @@ func cpuTimes(pids []int) ([]time.Duration, error) {
 	return times, nil
 }
 
-// costBetween adds up what the workers have spent between two readings of their CPU times.
+// costBetween computes the cost from each worker's CPU time before and after the load.
 func costBetween(s served, before, after []time.Duration) cost {
 	var total time.Duration
 	for i := range before {

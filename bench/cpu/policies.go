@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// policyFeatures are measured against a route without a policy, which gets the same requests.
+// policyFeatures returns the EdgePolicy features whose CPU cost is measured. The baseline gets the same requests on a route without a
+// policy. budget is the highest acceptable ratio of the CPU times.
 func policyFeatures() []feature {
 	publicKey, token := signedToken()
 	return []feature{
@@ -20,7 +21,9 @@ func policyFeatures() []feature {
 			objects: []object{secret("consumers", consumers(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
 		},
 		sessionFeature(),
-		{ // Echo is in the key, so that the request that shows what arrives at the backend is no hit.
+		// The benchmark sends a request with the header Echo to see what reaches the backend. That header is part of the cache key, so that
+		// this request misses the cache.
+		{
 			key: "cache_hit", what: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
 			differs: []string{"X-Cache-Status", "Age"}, budget: 0.80,
 		},
@@ -43,8 +46,8 @@ func policyFeatures() []feature {
 	}
 }
 
-// networksFeature does for each request what the CrowdSec example does. The first request fills the set, because no task runs while
-// instructions are counted.
+// networksFeature looks up the client IP in a set of banned networks, as the example plugin for CrowdSec does.
+// The first request fills the set, because background tasks are disabled while instructions are counted.
 func networksFeature() feature {
 	return feature{
 		key: "plugin_networks", what: "a plugin that matches a set of networks", policy: `{"plugins": [{"name": "bench"}]}`,
@@ -77,10 +80,10 @@ func secret(name string, entries set) object {
 	return object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(name), "type": "Opaque", "stringData": entries}
 }
 
-// policyName is that of the EdgePolicy of a feature.
+// policyName is the name of the EdgePolicy under test.
 const policyName = "bench"
 
-// policyObjects returns the EdgePolicy of a feature, which may be nil, and what it names.
+// policyObjects returns the manifests of the feature's EdgePolicy and of the objects that it references. f may be nil.
 func (f *feature) policyObjects() []object {
 	if f == nil || f.policy == "" {
 		return nil
@@ -89,6 +92,7 @@ func (f *feature) policyObjects() []object {
 	return append([]object{policy}, f.objects...)
 }
 
+// policyRows returns one comparison per feature: headgate with the policy (candidate) against headgate without it (base).
 func policyRows() (rows []row) {
 	for _, f := range policyFeatures() {
 		r := row{key: "policy_" + f.key, what: f.what + " / no policy", site: sending(nil, f.headers...), base: packaged, load: keptConnections(), budget: f.budget}
@@ -96,6 +100,7 @@ func policyRows() (rows []row) {
 			a.site.feature = &f
 			return packaged(ctx, a)
 		}
+		// The policy may change these headers, so the check that both proxies do the same work must ignore them.
 		for _, header := range append(f.differs, f.headers...) {
 			name, _, _ := strings.Cut(header, ":")
 			r.differs = append(r.differs, strings.ToLower(name))

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// protectedRow measures the usual internal application: the web site behind a login, with a rate limit and two response headers.
-// Neither static nginx nor HAProxy has a login, so the base is headgate with the same site and no protection.
+// protectedRow returns the comparison for a typical internal application: a web site with a login, a rate limit and two extra response
+// headers. Plain nginx and HAProxy have no such login, so the baseline is headgate with the same site and no protection.
+// The budget allows the protection to add 25% to the CPU time per request.
 func protectedRow(id *identity) row {
 	protection := sessionFeature()
 	protection.annotations = set{"limit-rps": "1000000", "custom-headers": "headers"}
@@ -24,7 +25,8 @@ func protectedRow(id *identity) row {
 			a.site.feature = &protection
 			return packaged(ctx, a)
 		},
-		differs: []string{"cookie", "x-frame-options", "referrer-policy"}, // the login removes its own cookie
+		// These headers are expected to differ from the baseline. The login removes its session cookie from the request.
+		differs: []string{"cookie", "x-frame-options", "referrer-policy"},
 	}
 }
 

@@ -13,26 +13,29 @@ import (
 	"headgate/bench/stage"
 )
 
-// startNoise is by how many instructions the medians of three starts of one headgate may differ: LuaJIT seeds its hashes at random.
+// instructionNoise is the expected variation in instructions per request between runs of the same headgate (median of three starts).
+// It comes from LuaJIT's random hash seeds.
 const startNoise = 200
 
-// inFlight is the share of calls that may still be under way when the backend is asked how many it had.
+// dropTolerance is the fraction of subrequests that may be missing at the backend, because they were still in flight when it was queried.
 const inFlight = 0.01
 
-// latencyRatios are those of headgate to static nginx at a fixed rate.
+// latencyRatios holds headgate's latency percentiles divided by plain nginx's, at a fixed request rate.
 type latencyRatios struct {
 	P50  float64 `json:"p50"`
 	P99  float64 `json:"p99"`
 	P999 float64 `json:"p999"`
 }
 
-// instructions are the medians of a request over all starts.
+// instructionCounts holds the instructions per request, as medians over all starts of the proxies.
 type instructions struct {
 	Base      float64 `json:"base"`
 	Candidate float64 `json:"candidate"`
 	Ratio     float64 `json:"ratio"`
 }
 
+// report prints up to three tables (CPU time, instructions, latency) and a JSON summary. Each row compares a candidate proxy with a
+// baseline. In the column titles, "its" refers to the candidate, and "budget" is the highest acceptable median.
 func report(ctx context.Context, out io.Writer, p plan, outcomes []outcome) error {
 	base := "base"
 	if p.features {
@@ -44,7 +47,7 @@ func report(ctx context.Context, out io.Writer, p plan, outcomes []outcome) erro
 	timed.Row("key", "CPU time", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms",
 		base+" MiB", "its MiB")
 	counted.Row("key", "instructions", "min", "median", "max", "budget", base, "its")
-	var tables []*figure.Table
+	var tables []*figure.Table // Only tables that have rows are printed.
 	add := func(t *figure.Table, cells ...string) {
 		if t.Row(cells...); !slices.Contains(tables, t) {
 			tables = append(tables, t)
@@ -73,13 +76,13 @@ func report(ctx context.Context, out io.Writer, p plan, outcomes []outcome) erro
 	err := heading(ctx, p).Write(out)
 	for _, t := range tables {
 		err = errors.Join(err, t.Write(out))
-		_, _ = fmt.Fprintln(out) // the next write fails, too
+		_, _ = fmt.Fprintln(out) // If this fails, the next write reports the error.
 	}
 	return errors.Join(err, figure.Result(out, result(p, outcomes)))
 }
 
-// result is the last line. A row of the table that did not run is null, or left out if it needs an optional program. The rows of
-// -features and -gateway are under "features", and all counts under "instructions".
+// jsonSummary returns the report's last line. A row that did not run is null, or is omitted if it needs an optional program.
+// The rows of -features and -gateway are under "features", and all instruction counts are under "instructions".
 func result(p plan, outcomes []outcome) object {
 	r := object{"latency_1": nil}
 	for _, row := range table(nil) {
@@ -96,7 +99,7 @@ func result(p plan, outcomes []outcome) object {
 			counts[o.key], r["instructions"] = o.instructions(), counts
 		}
 		switch {
-		case p.instructions && o.unit == ratioOfCPU: // its key means CPU time
+		case p.instructions && o.unit == ratioOfCPU: // The row's key is reserved for CPU time, which was not measured.
 		case p.features || p.gateway:
 			features[o.key], r["features"] = o.spread(), features
 		default:
@@ -141,7 +144,7 @@ func heading(ctx context.Context, p plan) figure.Heading {
 		h.Notes = append(h.Notes, fmt.Sprintf("instructions of the worker in user space per request, after each of %d starts; one request at a time, no periodic timers", p.starts))
 		return h
 	}
-	measured, others, _ := stage.Cores() // the pairs have read them already
+	measured, others, _ := stage.Cores() // This has already succeeded during the measurement.
 	h.Notes = append(h.Notes,
 		fmt.Sprintf("ratio: CPU time of the worker a request, of the pair that ran at the same time on core %d; load, backend and daemons on cores %v", measured, others),
 		fmt.Sprintf("%d × %d pairs of %d s, %d connections a side; TLS 1.3 with ECDSA P-256", p.starts, p.pairs, p.seconds, p.connections),
@@ -159,7 +162,7 @@ func heading(ctx context.Context, p plan) figure.Heading {
 	return h
 }
 
-// spread is that of the row's figure.
+// spread returns the minimum, median and maximum of the row's metric: candidate/base, or the difference in instructions.
 func (o outcome) spread() figure.Spread {
 	var values []float64
 	for _, s := range o.samples {
@@ -175,7 +178,7 @@ func (o outcome) spread() figure.Spread {
 	return figure.SpreadOf(values).Rounded(3)
 }
 
-// fewestBusy is the lowest number of workers that shared the load of one side in any pair.
+// minBusyWorkers returns the lowest number of busy workers in any sample. side is 0 for the base and 1 for the candidate.
 func (o outcome) fewestBusy(side int) int {
 	fewest := o.site.workers
 	for _, s := range o.samples {
@@ -191,7 +194,8 @@ func (o outcome) format(value float64) string {
 	return fmt.Sprintf("%.3f", value)
 }
 
-// verdict shows the budget, and whether the median misses it.
+// budgetCell formats the row's budget, with "MISSED" if the median exceeds it.
+// If the row names another row as its twin, the budget is added to that row's median.
 func (o outcome) verdict(p plan, all []outcome) string {
 	limit := o.budget
 	if i := slices.IndexFunc(all, func(twin outcome) bool { return twin.key == o.twin }); i >= 0 {
@@ -225,7 +229,7 @@ func (o outcome) instructions() instructions {
 	return instructions{figure.Round(medians[0], 0), figure.Round(medians[1], 0), figure.Round(medians[1]/medians[0], 3)}
 }
 
-// times returns the cells with the medians of both sides: CPU times, then latencies.
+// timeCells returns four table cells: the median CPU times of base and candidate, and then their median latencies.
 func (o outcome) times() []string {
 	var cpu, delays []string
 	for i := range len(sample{}) {
