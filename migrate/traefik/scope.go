@@ -9,12 +9,15 @@ import (
 	"headgate/migrate/framework"
 )
 
-// register describes an installation to the frame. Its scope is that of the provider for Ingresses.
+// This file determines which Traefik installation serves an object. It also records how an installation would treat Ingresses that are
+// created later, so that an in-place migration, which keeps the existing Ingress classes, does not expose them by accident.
+
+// register adds an installation to the migration framework, with the classes, namespaces and labels that its Ingress provider watches.
 func (t *translation) register(in *installation) {
 	scope := in.scopeOf("kubernetesingress")
 	class := cmp.Or(in.get("providers.kubernetesingress.ingressclass").value, in.get("ingressclass.name").value)
 	scope.Classes = strings.Fields(class)
-	if class == "" { // such a Traefik serves every IngressClass of its controller
+	if class == "" { // Without a class, Traefik serves every IngressClass that names it as the controller.
 		for _, o := range t.Objects("IngressClass") {
 			if controller, _ := o.Get("spec.controller").Peek().(string); strings.HasPrefix(controller, "traefik.io/") {
 				scope.Classes = append(scope.Classes, o.Name)
@@ -24,7 +27,7 @@ func (t *translation) register(in *installation) {
 	if len(scope.Classes) == 0 {
 		scope.Classes = []string{"traefik"}
 	}
-	in.scopeOf("kubernetescrd") // its options are converted even if the input has no such object
+	in.scopeOf("kubernetescrd") // Reading these options marks them as converted, even if the input has no Traefik custom resources.
 	in.model = t.AddInstallation(&framework.Installation{Name: in.name, From: in.from, Scope: scope})
 	in.model.PrivateDefault = in.privateDefault()
 	in.model.RisksInPlace = in.misleadingEntryPoints()
@@ -33,7 +36,8 @@ func (t *translation) register(in *installation) {
 // onMainAddress reports whether clients reach the entry point through the main Service of its installation.
 func (e *entryPoint) onMainAddress() bool { return e.port != 0 && e.service == "" }
 
-// privateDefault returns "" unless asDefault keeps an Ingress that names no entry point off the ports 80 and 443 of the main address.
+// privateDefaultReason explains why an Ingress that names no entry point is private, or returns "" if it is public. It is private if
+// some entry points are marked asDefault, and none of them is port 80 or 443 of the main Service.
 func (in *installation) privateDefault() string {
 	var defaults []string
 	for _, e := range in.entryPoints {
@@ -52,7 +56,7 @@ func (in *installation) privateDefault() string {
 		strings.Join(defaults, " and "))
 }
 
-// misleadingEntryPoints describes the private entry points whose names headgate takes for those of public ones.
+// misleadingEntryPoints returns a warning for each private entry point with a name, such as "web", that headgate treats as public.
 func (in *installation) misleadingEntryPoints() (risks []string) {
 	for _, e := range in.entryPoints {
 		if slices.Contains([]string{"web", "websecure", "http", "https"}, e.name) && !e.onMainAddress() {
@@ -67,15 +71,17 @@ func (in *installation) misleadingEntryPoints() (risks []string) {
 func (in *installation) scopeOf(provider string) framework.Scope {
 	namespaces := in.get("providers." + provider + ".namespaces")
 	scope := framework.Scope{Namespaces: framework.Setting{Value: namespaces.value, From: namespaces.from}.Namespaces()}
-	if provider != "kubernetesgateway" { // there it selects GatewayClasses, which is reported as an unknown option
+	// This provider's selector applies to GatewayClasses. It stays unread, and so is reported as an unknown option.
+	if provider != "kubernetesgateway" {
 		selector := in.get("providers." + provider + ".labelselector")
 		scope.Labels = framework.Selector(selector.from, selector.value)
 	}
 	return scope
 }
 
-// lacksProvider reports whether a provider such as kubernetescrd is off, so that the installation ignores the objects of that provider.
-// Any option of a provider turns it on. If the input names no provider for Kubernetes at all, it is incomplete, and all count as on.
+// lacksProvider reports whether a provider such as kubernetescrd is off, so that the installation ignores that provider's objects.
+// Setting any option of a provider turns it on. If no Kubernetes provider is configured at all, the input must be incomplete, so every
+// provider is assumed to be on.
 func (in *installation) lacksProvider(provider string) bool {
 	for _, key := range []string{"providers." + provider, "providers." + provider + ".enabled"} {
 		if o := in.options[key]; o != nil && strings.EqualFold(o.value, "false") {
@@ -93,6 +99,7 @@ func (t *translation) installationFor(o *framework.Object, provider string) (_ *
 	byName := o.Get("spec.ingressClassName").Text()
 	class := cmp.Or(byName, o.Annotation("kubernetes.io/ingress.class").Text())
 	isIngress := provider == "kubernetesingress"
+	// An installation that is configured for the object's class is preferred over one that has no class.
 	var named, fallbacks []*installation
 	for _, in := range t.installations {
 		switch own := in.get("providers." + provider + ".ingressclass").value; {
@@ -119,20 +126,20 @@ func (t *translation) installationFor(o *framework.Object, provider string) (_ *
 	return t.assume(class), false
 }
 
-// guardGateways makes gateway-wide checks of those middlewares of an entry point that may refuse requests.
+// addGatewayChecks turns the entry point's access control middlewares into checks for every route on its port.
 func (t *translation) guardGateways(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, st := range t.named(e.installation, middlewares.value, middlewares.from) {
-		// A middleware that is not converted closes its routes, unless the person who migrates has accepted it as harmless.
+		// A middleware that cannot be converted makes its routes fail closed, unless the user has accepted it as harmless.
 		if st.guards && (st.policy != nil || st.from.Closes()) || len(st.only) > 0 {
 			e.model.Guard(&framework.Check{From: st.from, Policy: st.policy, Ports: []int{e.port, e.inner}})
 		}
 	}
 }
 
-// noteDefaultTLSOptions records the TLS options that a new Ingress would get. An Ingress class cannot ask for client certificates, so the
-// class is not served in place if those options do.
+// noteDefaultTLSOptions records the TLS options that a new Ingress would get. If they ask for client certificates, the class cannot be
+// migrated in place, because headgate cannot require client certificates for a whole Ingress class.
 func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 	if !e.onMainAddress() || e.port != 443 {
 		return

@@ -14,20 +14,29 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// target is what happens to the requests of a claim. clients and refused are the networks of ClientIP, with commas between them.
+// This file turns the routers of a Traefik entry point into Gateway API routes. Each router is first expanded into claims, which are
+// pairs of a request match and a target. rule.Order then adjusts the claims so that Gateway API's precedence gives the same result as
+// Traefik's priorities. Calling Close on an input field makes the rules that come from it reject all requests.
+
+// target describes how matching requests are handled: by which router, and with which rewrite or redirect.
 type target struct {
 	*router
 	effect
+	// The comma-separated networks of the rule's ClientIP and !ClientIP matchers.
 	clients, refused string
 }
 
-func (x target) guarded() bool { return guarded(x.steps) || x.clients+x.refused != "" }
+func (x target) guarded() bool {
+	return guarded(x.steps) || x.clients+x.refused != ""
+}
 
-// alike is true where Traefik does not say which of two routers wins, unless only one of them has checks.
+// interchangeable reports whether second may receive requests that also match first. That holds for routers of equal priority, whose
+// order Traefik leaves undefined, unless it would bypass the access checks of first.
 func alike(first, second target) bool {
 	return first == second || first.router != second.router && first.priority == second.priority && (!first.guarded() || second.guarded())
 }
 
+// sortByPriority puts the highest priority first. On a tie, routers with access checks come first.
 func byPriority(routers []*router) {
 	slices.SortStableFunc(routers, func(a, b *router) int {
 		switch {
@@ -40,7 +49,7 @@ func byPriority(routers []*router) {
 	})
 }
 
-// redirection returns the router that an entry point adds, or nil.
+// newRedirectRouter returns the catch-all router that implements an entry point's redirection, usually to HTTPS, or nil if there is none.
 func (e *entryPoint) redirection() *router {
 	const prefix = "http.redirections.entrypoint."
 	to := e.option(prefix + "to")
@@ -55,17 +64,20 @@ func (e *entryPoint) redirection() *router {
 	}
 	priority, _ := strconv.Atoi(e.option(prefix + "priority").value)
 	move := toScheme(cmp.Or(e.option(prefix+"scheme").value, "https"), port, redirectStatus(e.option(prefix+"permanent").value != "false"))
-	to.from.Object().Use() // it is the source of a route, but the rest of it is about running Traefik
+	// Traefik's workload or Helm release becomes the route's source. Mark all of it as read, so that its other fields are not reported.
+	to.from.Object().Use()
 	return &router{source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt), steps: []*step{{move: move}}, service: &service{}}
 }
 
-// takenByStream reports whether a TCP router gets all connections. On the ports of the web that is taken for a mistake.
+// hasCatchAllTCPRouter reports whether a TCP router takes all connections. On ports 80 and 443, such a router is assumed to be a mistake.
 func (e *entryPoint) takenByStream() bool {
 	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streams, func(r *router) bool {
 		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
 	})
 }
 
+// convertHTTPRouters creates the routes for an entry point's HTTP routers. The entry point becomes either an HTTP or an HTTPS
+// listener, and routers for the other scheme are left out.
 func (t *translation) serveRequests(e *entryPoint) {
 	if e.takenByStream() {
 		for _, r := range e.routers {
@@ -112,7 +124,9 @@ func (t *translation) serveRequests(e *entryPoint) {
 	}
 }
 
-// kindFor makes a GRPCRoute of a rule for the Content-Type of gRPC. That speaks HTTP/2 to a port on which other rules speak HTTP/1.
+// chooseRouteKind returns "GRPCRoute" for a rule that selects gRPC requests by Content-Type and has an h2c backend. A GRPCRoute uses
+// HTTP/2 even if other rules use HTTP/1 for the same port. Otherwise it returns "" (an HTTPRoute), and sets the appProtocol of h2c
+// backends.
 func (t *translation) kindFor(c rule.Claim[target]) string {
 	to := c.Target
 	if len(to.service.h2c) > 0 && (rule.Match{Path: c.Path}).Covers(rule.Match{}) && c.Method == "" && len(c.Query) == 0 &&
@@ -128,7 +142,7 @@ func (t *translation) kindFor(c rule.Claim[target]) string {
 	return ""
 }
 
-// claimsOf lists what the routers ask for, the highest priority first.
+// claimsOf expands routers, which are sorted by descending priority, into claims in the same order.
 func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[target]) {
 	var hosts []rule.Host
 	for _, r := range routers {
@@ -149,7 +163,8 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 	return claims
 }
 
-// review says in what Gateway API reads a match otherwise. It returns a wider one where that must be closed.
+// reviewMatch reports how Gateway API would interpret a match differently than Traefik. If a negated method would let requests bypass
+// an access check, it makes the rule fail closed and returns the match widened to all methods.
 func (r *router) review(m rule.Match, lower []*router) rule.Match {
 	if m.NotMethod {
 		all := m
@@ -180,7 +195,8 @@ func (r *router) chain(m rule.Match) chain {
 	return chain{r.steps, r.from, r.restricts() || m.Clients != "" || len(m.Refused) > 0}
 }
 
-// clientsOf joins the alternatives of a rule that differ only in ClientIP.
+// clientsOf returns the comma-separated networks that may use a match, or "" for all clients. It merges the alternatives of a rule
+// such as ClientIP(a) || ClientIP(b).
 func (r *router) clientsOf(m rule.Match) string {
 	var all []string
 	for _, other := range r.matches {
@@ -194,7 +210,8 @@ func (r *router) clientsOf(m rule.Match) string {
 	return cmp.Or(strings.Join(slices.Compact(all), ","), m.Clients)
 }
 
-// claimsFor repeats a claim for the hosts below it, which may have listeners of their own. Only GET is redirected with 301 and 302.
+// claimsFor returns the claims for one match. A wildcard match is repeated for each of the hosts that it includes, because such a host
+// may get its own HTTPS listener. A redirect is split by method: GET gets 301 or 302, and other methods get 308 or 307.
 func claimsFor(to target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
 	for _, host := range hosts {
 		if part, found := m.Meet(rule.Match{Host: host}); found && !m.Host.IsExact() {
@@ -210,6 +227,7 @@ func claimsFor(to target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[
 	return append(claims, rule.Claim[target]{Match: m, Target: to})
 }
 
+// convertStreamRouters creates the TCPRoutes, TLSRoutes and UDPRoutes of an entry point.
 func (t *translation) serveStreams(e *entryPoint) {
 	byPriority(e.streams)
 	var claims []rule.Claim[target]
@@ -248,7 +266,7 @@ func (t *translation) serveStreams(e *entryPoint) {
 	}
 }
 
-// routeFor returns the route of a source for one host on one listener.
+// routeFor finds or creates the route of a source object for one host on one listener.
 func (t *translation) routeFor(source *framework.Object, kind, host string, l framework.Listener, from []framework.Field) *framework.Route {
 	for _, r := range t.routes {
 		if r.Source == source && r.Kind == kind && r.On[0] == l && cmp.Or(r.Hostnames...) == host {
@@ -259,7 +277,8 @@ func (t *translation) routeFor(source *framework.Object, kind, host string, l fr
 	return t.routes[len(t.routes)-1]
 }
 
-// followTLS gives a Gateway that asks for client certificates the plain routes of its hosts, too, because a name has one address.
+// copyHTTPRoutesToMTLSGateways handles hosts that were moved to a separate Gateway because they require client certificates. A
+// hostname resolves to only one Gateway, so that Gateway must serve the host's plain HTTP routes too.
 func (t *translation) followTLS() {
 	for _, plain := range slices.Clone(t.routes) {
 		for _, secure := range slices.Clone(t.routes) {
@@ -278,7 +297,8 @@ func (t *translation) followTLS() {
 	}
 }
 
-// addRoutes joins the routes of a source that differ only in their listeners, and then those that differ only in their hosts.
+// addRoutes adds the routes to the output. It first merges the routes of a source object that differ only in their listeners, and then
+// the routes that differ only in their hostnames.
 func (t *translation) addRoutes() {
 	t.followTLS()
 	join := func(try func(into, r *framework.Route) bool) {

@@ -11,18 +11,20 @@ import (
 	"headgate/migrate/framework"
 )
 
-// service is where a router sends its requests.
+// service is the converted destination of a Traefik router: its backends, with nested TraefikServices flattened.
+// Problems are reported on the input field: with Close if the route must reject all requests, and otherwise with Differs or Note.
 type service struct {
 	backends []gatewayv1.HTTPBackendRef
-	// shares has a fraction for each backend.
+	// shares holds each backend's fraction of the traffic.
 	shares  []float64
 	mirrors []gatewayv1.HTTPRouteFilter
 	session *gatewayv1.SessionPersistence
-	// steps are its middlewares, and stand for the objects that it was read from.
+	// steps are the service's converted middlewares. There is also a step for each TraefikService and ServersTransport in use, so that
+	// findings about these objects apply to the rule.
 	steps []*step
 	// h2c are the backends that speak HTTP/2 without TLS.
 	h2c []servicePort
-	// internal is set for Traefik's own pages.
+	// internal is true for Traefik's built-in services, such as its dashboard.
 	internal bool
 }
 
@@ -31,7 +33,7 @@ type servicePort struct {
 	port int
 }
 
-// readServices flattens a weighted list. depth counts the TraefikServices that lead to it.
+// readServices flattens a list of weighted services into one. depth is the nesting level of TraefikServices.
 func (t *translation) readServices(s scope, items []framework.Field, depth int) *service {
 	all := &service{}
 	total := 0.0
@@ -59,12 +61,14 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 			f.Differs("its middlewares and its Host apply to all backends of the rule")
 		}
 	}
+	// With several backends, express the shares in thousandths. Round up, so that a small share does not become 0.
 	for i := 0; i < len(all.backends) && len(all.backends) > 1; i++ {
 		all.backends[i].Weight = new(int32(all.shares[i]*1000 + 0.999))
 	}
 	return all
 }
 
+// readService converts a reference to a Kubernetes Service or a TraefikService.
 func (t *translation) readService(s scope, f framework.Field, depth int) *service {
 	name := f.Get("name").Text()
 	namespace := cmp.Or(f.Get("namespace").Text(), s.namespace)
@@ -94,7 +98,7 @@ func (t *translation) readService(s scope, f framework.Field, depth int) *servic
 	}
 	if o := t.Find("Service", namespace, name); o != nil {
 		for _, key := range o.Annotations(annotationPrefix) {
-			o.Annotation(key).Use() // they count only for Ingresses
+			o.Annotation(key).Use() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
 	if strategy := f.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
@@ -134,6 +138,7 @@ func (t *translation) readTraefikService(s scope, o *framework.Object, depth int
 	return out
 }
 
+// convertStickyCookie returns nil if sticky sessions are off.
 func sticky(on, name framework.Field) *gatewayv1.SessionPersistence {
 	if !on.Exists() || on.Peek() == "false" {
 		return nil
@@ -155,11 +160,11 @@ func (t *translation) readIngressBackend(in *installation, namespace string, f f
 	port := t.Port(namespace, key.Name, at)
 	out := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, key.Name, port)}}
 	of := func(name string) framework.Field {
-		annotation(f.Object(), name).Use() // Traefik reads it only on a Service
+		annotation(f.Object(), name).Use() // Traefik ignores the annotation on the Ingress itself, so only mark it as read there.
 		if o := t.Find("Service", namespace, key.Name); o != nil {
 			return annotation(o, name)
 		}
-		return f.Key(name)
+		return f.Key(name) // an empty field
 	}
 	of("service.nativelb").Use()
 	out.session, out.steps = sticky(of("service.sticky.cookie"), of("service.sticky.cookie.name")), t.named(in, of("service.middlewares").Text(), of("service.middlewares"))
@@ -169,7 +174,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, f f
 
 const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
 
-// connect converts how Traefik speaks to a port of a Service.
+// convertTransport converts how Traefik connects to a Service's port: the protocol, TLS verification, timeout and Host header.
 func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, transportAt, passHost framework.Field) {
 	key, port, scheme, external := to.Key, to.port, schemeAt.Text(), ""
 	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
@@ -187,7 +192,7 @@ func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, t
 		passHost.Note("Host is the name of the Service, and not the address of a pod")
 		out.steps = append(out.steps, &step{from: passHost, request: []header{{"Host", cmp.Or(external, key.Name+"."+key.Namespace+".svc")}}})
 	}
-	transport := schemeAt.Key("none")
+	transport := schemeAt.Key("none") // an empty field, unless a ServersTransport is found below
 	insecure := s.get("serverstransport.insecureskipverify").on() || s.assumed
 	if name := transportAt.Text(); name != "" {
 		if o := t.find(s, "ServersTransport", name, "", transportAt); o != nil {
@@ -220,7 +225,8 @@ func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, t
 	}
 }
 
-// timeoutPolicy returns the policy for a ServersTransport that waits longer than headgate does, or nil.
+// timeoutPolicy returns a policy that raises the timeout if a ServersTransport waits longer than headgate's default of one minute.
+// Otherwise it returns nil. Traefik's value 0, for no limit, becomes 24 hours.
 func (t *translation) timeoutPolicy(o *framework.Object) *framework.Policy {
 	f := o.Get("spec.forwardingTimeouts.responseHeaderTimeout")
 	wait := cmp.Or(f.Duration(), 24*time.Hour)
@@ -230,7 +236,7 @@ func (t *translation) timeoutPolicy(o *framework.Object) *framework.Policy {
 	return t.Policy(o.Field, o.Name, framework.Map{"proxy": framework.Map{"idleTimeout": *framework.Duration(wait)}})
 }
 
-// authorityOf returns the first one that a ServersTransport trusts.
+// firstRootCA returns the first CA that a ServersTransport trusts, and reports any others as not converted.
 func authorityOf(transport framework.Field) gatewayv1.LocalObjectReference {
 	var all []gatewayv1.LocalObjectReference
 	add := func(kind gatewayv1.Kind, name framework.Field) {

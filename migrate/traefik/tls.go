@@ -15,15 +15,19 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
+// This file converts Traefik's certificates, TLS options and ACME resolvers. Calling Use on an input field marks it as converted.
+// Close makes the routes that depend on the field reject all requests; Differs and Note only add a finding to the migration report.
+
+// routerTLS holds the TLS settings of one router.
 type routerTLS struct {
 	secret      snapshot.Key
 	resolver    string
 	passthrough bool
-	// option is the spec of the TLSOption that it names.
+	// option is the spec of the TLSOption that the router references, if any.
 	option framework.Field
 }
 
-// certificate is a Secret with the hosts that it is named for. Traefik offers each for all routers.
+// certificate is a TLS Secret, with the hosts of the object that references it. Traefik can use any certificate for any router.
 type certificate struct {
 	secret snapshot.Key
 	hosts  []string
@@ -34,14 +38,15 @@ func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	if name := f.Get("secretName").Text(); name != "" {
 		tls.secret = snapshot.Key{Namespace: s.namespace, Name: name}
 	}
-	f.Get("store").Use()   // there is only the default one
-	f.Get("domains").Use() // each host gets a certificate of its own
+	f.Get("store").Use()   // Traefik has only the default store.
+	f.Get("domains").Use() // headgate orders a separate certificate for each host.
 	if name, namespace := f.Get("options.name").Text(), f.Get("options.namespace").Text(); name != "" && name != "default" {
 		tls.option = t.findOption(s, name, namespace, f.Get("options"))
 	}
 	return tls
 }
 
+// readIngressTLS returns nil unless an annotation enables TLS for the Ingress.
 func (t *translation) readIngressTLS(in *installation, o *framework.Object) *routerTLS {
 	options := annotation(o, "router.tls.options")
 	tls := &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
@@ -57,7 +62,8 @@ func (t *translation) readIngressTLS(in *installation, o *framework.Object) *rou
 	return tls
 }
 
-// findOption also finds the TLS options of files, and those that the chart makes. It closes if there is none.
+// findTLSOption resolves a reference to TLS options in a file, in the Helm values or in a TLSOption object. A reference that cannot be
+// resolved fails closed.
 func (t *translation) findOption(s scope, name, namespace string, at framework.Field) framework.Field {
 	if plain, isFile := strings.CutSuffix(name, "@file"); isFile && s.inFiles("tls.options", plain).Exists() {
 		return s.inFiles("tls.options", plain)
@@ -76,7 +82,8 @@ func (t *translation) findOption(s scope, name, namespace string, at framework.F
 	return framework.Field{}
 }
 
-// optionsFor returns the TLS options that the routers of a host name. Where they disagree Traefik takes the default, so that comes last.
+// tlsOptionsFor returns all TLS options that may apply to a host with the given routers. The default options are appended unless all
+// routers agree on the same options, because Traefik falls back to the defaults in a conflict.
 func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
 	var shared framework.Field
 	if named := e.option("http.tls.options"); named.value != "" && named.value != "default" {
@@ -88,7 +95,8 @@ func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) 
 		if r.tls != nil && r.tls.option.Exists() {
 			option = r.tls.option
 		}
-		if byDefault = byDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists(); option.Exists() &&
+		byDefault = byDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists()
+		if option.Exists() &&
 			!slices.ContainsFunc(options, func(f framework.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
 			options = append(options, option)
 		}
@@ -102,7 +110,8 @@ func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) 
 	return options
 }
 
-// secretFor prefers the Secret that is named for the host to one that covers it.
+// secretFor returns the certificate Secret for a host. It prefers a Secret that was referenced for this host over one whose
+// certificate merely covers the host.
 func (t *translation) secretFor(host string) snapshot.Key {
 	_, parent, _ := strings.Cut(host, ".")
 	for _, c := range t.certificates {
@@ -119,7 +128,7 @@ func (t *translation) secretFor(host string) snapshot.Key {
 	return snapshot.Key{}
 }
 
-// namesIn returns the hosts of the certificate in a Secret, if the input has that or its Certificate.
+// dnsNamesOf returns the DNS names of a Secret's certificate, if the input has the Secret or its cert-manager Certificate.
 func (t *translation) namesIn(secret snapshot.Key) []string {
 	names, known := t.names[secret]
 	if known {
@@ -140,7 +149,8 @@ func (t *translation) namesIn(secret snapshot.Key) []string {
 	return t.names[secret]
 }
 
-// secure completes the listener for a host, and returns the fields that decide about its handshake.
+// configureListenerTLS applies a host's TLS options to its listener, and chooses a certificate Secret or ACME. It returns the input
+// fields that affect the handshake, so that findings about them apply to the host's routes.
 func (t *translation) secure(l *framework.Listener, e *entryPoint, host string, routers []*router) (from []framework.Field) {
 	resolver := e.option("http.tls.certresolver").value
 	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
@@ -188,7 +198,8 @@ func (t *translation) secure(l *framework.Listener, e *entryPoint, host string, 
 	return append(from, unknown...)
 }
 
-// defaults returns the specs with the name default: of objects, of the chart's values and of files.
+// defaultSpecs returns the definitions named "default": among the objects of a kind, under valuesKey in the Helm values, and under
+// fileKey in configuration files.
 func (t *translation) defaults(in *installation, kind, inValues, inFile string) (all []framework.Field) {
 	for _, o := range t.Objects(kind) {
 		if o.Name == "default" {
@@ -204,7 +215,7 @@ func (t *translation) defaults(in *installation, kind, inValues, inFile string) 
 	return slices.DeleteFunc(all, func(f framework.Field) bool { return !f.Exists() })
 }
 
-// noteVersions takes the options of a host.
+// recordMinTLSVersions records whether the TLS options of one host require TLS 1.3.
 func (t *translation) noteVersions(options []framework.Field) {
 	before := len(t.modern)
 	for _, f := range options {
@@ -215,7 +226,7 @@ func (t *translation) noteVersions(options []framework.Field) {
 	t.anyOlder = t.anyOlder || len(options) == 0 || len(t.modern) < before+len(options)
 }
 
-// settleVersions demands TLS 1.3 if all hosts do.
+// applyMinTLSVersion requires TLS 1.3 only if every host does, because headgate has one setting for all hosts.
 func (t *translation) settleVersions() {
 	for _, version := range t.modern {
 		if t.anyOlder {
@@ -226,7 +237,8 @@ func (t *translation) settleVersions() {
 	}
 }
 
-// readOption moves a listener that demands client certificates to another Gateway, because a Gateway does so for a whole port.
+// applyTLSOption converts one set of TLS options. A listener that requires client certificates moves to a separate Gateway, because a
+// Gateway can require them only for a whole port.
 func (t *translation) readOption(l *framework.Listener, f framework.Field) {
 	if version := f.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
 		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hosts")
@@ -237,7 +249,7 @@ func (t *translation) readOption(l *framework.Listener, f framework.Field) {
 		}
 	}
 	if f.Object().Kind != "TLSOption" {
-		f.Get("labels").Use() // the chart puts them on the object
+		f.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
 		defer closeUnread(f)
 	}
 	secrets := f.Get("clientAuth.secretNames").Texts()
@@ -260,6 +272,7 @@ func (t *translation) readOption(l *framework.Listener, f framework.Field) {
 	}
 }
 
+// convertACMEResolver converts the certificate resolver whose options start with prefix, and adds its manual steps to the migration plan.
 func (t *translation) readResolver(in *installation, prefix string) {
 	storage := cmp.Or(in.get(prefix+"storage").value, "/data/acme.json") // the path in the Helm chart's examples
 	t.Step("Import the certificates that Traefik has ordered, on one edge host. Without them, https fails from the moment you move the "+

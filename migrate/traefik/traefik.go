@@ -1,5 +1,5 @@
-// Package traefik converts the objects of Traefik 2 and 3. They become routers on entry points, as in Traefik, and each entry point
-// is then written as routes. It does no I/O.
+// Package traefik converts the configuration of Traefik 2 and 3 for `headgate migrate`. It first builds Traefik's own model, in which
+// routers are attached to entry points, and then generates Gateway API routes for each entry point. It does no I/O.
 package traefik
 
 import (
@@ -16,7 +16,8 @@ const (
 	readTimeout      = "upstreams.readTimeout"
 )
 
-// Product describes Traefik.
+// Product tells the migration framework how to recognize Traefik and convert its objects. The Tunes lists name the fields and
+// annotations that never restrict access. GuardingValues holds the prefixes of the Helm values that can.
 func Product() framework.Product {
 	p := framework.Product{
 		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, Classes: []string{"traefik"},
@@ -40,6 +41,8 @@ func Product() framework.Product {
 	return p
 }
 
+// conversionTable returns the manual's table of how each feature is converted. In its notes, "closes" means that the route rejects all
+// requests.
 func table() []framework.Row {
 	return []framework.Row{
 		{From: "IngressRoute, Ingress", To: "HTTPRoute", Note: "Rules of Traefik 2 and 3. `PathPrefix` `/api` also gets a pattern for `/apis`; where it is stripped, such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. Backends get a path as the client has spelled it"},
@@ -64,31 +67,32 @@ func table() []framework.Row {
 	}
 }
 
+// translation holds the state of one conversion.
 type translation struct {
 	*framework.Conversion
 	installations []*installation
-	// steps has each middleware that was read.
+	// steps caches the converted middlewares, by installation, namespace and name.
 	steps        map[string][]*step
 	certificates []certificate
-	// names has the hosts of the Secrets that were asked for.
+	// dnsNames caches the DNS names of each certificate Secret.
 	names map[snapshot.Key][]string
-	// lists are settings whose values add up.
+	// pendingSettings holds keys of headgate.yaml whose values are collected from several places, such as trustedProxies.
 	lists  map[string]*list
 	routes []*framework.Route
-	// verifying has, for each Gateway that asks for client certificates, the one beside which it stands.
+	// mtlsGateways maps each Gateway that requires client certificates to the Gateway that it was split from.
 	verifying map[string]string
-	// plain has the ports of Services that some router speaks HTTP/1 to.
+	// http1Ports marks the Service ports that some router reaches with plain HTTP/1.
 	plain map[servicePort]bool
-	// modern are the fields that demand TLS 1.3, and anyOlder is set if some host admits less.
+	// tls13Fields are the input fields that require TLS 1.3. allowsOlderTLS is true if any host accepts an older version.
 	modern   []framework.Field
 	anyOlder bool
-	// idle says why the routers of a source may get no requests.
+	// idleReasons explains, for each input object, why its routers may receive no requests.
 	idle map[*framework.Object][]string
-	// merged has the sources of routers whose requests a router with ClientIP serves, too.
+	// merged marks the objects whose router was merged into a router with a ClientIP matcher.
 	merged map[*framework.Object]bool
-	// trusting are the options that list proxies whose X-Forwarded headers Traefik believes.
+	// trustedProxyOptions are the options that list the proxies whose X-Forwarded headers Traefik trusts.
 	trusting []*option
-	// checksOfPeer are the lists of addresses that ignore those headers. checksForwardedIP is set if another list reads them.
+	// connectionIPChecks are the IP checks that use the connection's address. checksForwardedIP is true if any check uses X-Forwarded-For.
 	checksOfPeer      []framework.Field
 	checksForwardedIP bool
 }
@@ -98,6 +102,7 @@ type list struct {
 	values []string
 }
 
+// addSettingValues adds values to a key of headgate.yaml, without duplicates. The key is set at the end of the conversion.
 func (t *translation) collect(from framework.Field, key string, values ...string) {
 	if t.lists[key] == nil {
 		t.lists[key] = &list{from: from}

@@ -8,7 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// Written returns the match of Gateway API for the set, without its host.
+// ToGatewayAPI converts the match to an HTTPRouteMatch. The host is left out, because Gateway API sets hostnames on the route.
 func (m Match) Written() gatewayv1.HTTPRouteMatch {
 	kind, path := m.Path.Written()
 	pathType := map[Kind]gatewayv1.PathMatchType{
@@ -36,7 +36,8 @@ func (m Match) Written() gatewayv1.HTTPRouteMatch {
 	return out
 }
 
-// Read is the reverse of Written. It fails if the path is an invalid regular expression.
+// FromGatewayAPI converts an HTTPRouteMatch, applying Gateway API's defaults for unset fields. It returns an error if the path is an
+// invalid regular expression.
 func Read(written gatewayv1.HTTPRouteMatch) (Match, error) {
 	m := Match{Method: string(*cmp.Or(written.Method, new(gatewayv1.HTTPMethod)))}
 	path := cmp.Or(written.Path, &gatewayv1.HTTPPathMatch{})

@@ -7,53 +7,58 @@ import (
 	"strings"
 )
 
-// Match is a set of requests that one match of Gateway API can describe. The zero value holds all.
+// Match is one alternative of a Traefik rule: a set of requests that a single Gateway API match can describe. The zero value matches
+// all requests.
 type Match struct {
 	Host           Host
 	Path           Path
 	Method         string
 	Headers, Query []Condition
-	// Clients is the address or network that ClientIP asks for, and Refused those that it excludes. The methods of Match ignore both.
+	// Clients is the address or network of a ClientIP matcher, and DeniedClients are the networks of negated ClientIP matchers. Neither
+	// affects whether two matches overlap or cover each other.
 	Clients string
 	Refused []string
-	// Vague names a matcher that was left out, so that the set is too large.
+	// OmittedMatcher describes a matcher that Gateway API cannot express, if any. Without it, the match includes too many requests.
 	Vague string
 
-	// NotMethod is set if Method stands for a negated one. The methods that Gateway API lacks, such as PROPFIND, are then in no match.
+	// NotMethod is true if the match comes from a negation such as !Method(`GET`), which is expanded into one match for each other
+	// standard method. Methods that Gateway API lacks, such as PROPFIND, are then not matched at all.
 	NotMethod bool
 
-	// These two are settled when the host is known.
+	// complexHost marks a HostRegexp that cannot be written as hostnames, and notHosts holds the negated Host matchers. resolveHost
+	// evaluates and clears both after the whole rule has been parsed.
 	vagueHost bool
 	notHosts  []Host
 }
 
-// Condition is one on a header or a parameter of the query.
+// Condition matches the value of a header or a query parameter.
 type Condition struct {
 	Name, Value string
 	Regex       bool
 }
 
-// Host is a name, a wildcard, or "" for all.
+// Host is an exact hostname, a wildcard such as *.example.com, or "" for all hosts.
 type Host struct {
 	Name string
-	// test, if there is one, is what Traefik asks of a name.
+	// traefikPattern, if set, matches the hostnames that Traefik accepts. Name may only approximate it.
 	test *regexp.Regexp
 }
 
-// IsExact reports whether it is a single name.
+// IsExact reports whether h is a single hostname.
 func (h Host) IsExact() bool { return h.Name != "" && h.Name[0] != '*' }
 
-// Includes reports whether Gateway API gives h the requests for another name or wildcard.
+// Includes reports whether h covers a hostname or wildcard under the rules of Gateway API.
 func (h Host) Includes(name string) bool {
 	return h.Name == name || !h.IsExact() && strings.HasSuffix(name, strings.TrimPrefix(h.Name, "*"))
 }
 
-// IsWider reports whether it is a wildcard that Gateway API gives more names than Traefik does.
+// IsWider reports whether h is a wildcard that matches more names in Gateway API than in Traefik. It tests a sample name with two
+// additional labels, which a Gateway API wildcard always matches.
 func (h Host) IsWider() bool {
 	return strings.HasPrefix(h.Name, "*") && !h.takes(Host{Name: "a-1.b" + h.Name[1:]})
 }
 
-// takes is what Traefik says to the same question.
+// includesInTraefik reports whether h covers other under Traefik's rules.
 func (h Host) takes(other Host) bool {
 	if h.test != nil && other.IsExact() {
 		return h.test.MatchString(other.Name)
@@ -61,6 +66,7 @@ func (h Host) takes(other Host) bool {
 	return h.Includes(other.Name)
 }
 
+// intersect returns the narrower of two hosts, or false if they do not overlap.
 func (h Host) meet(other Host) (Host, bool) {
 	switch {
 	case h.Name == other.Name:
@@ -71,7 +77,7 @@ func (h Host) meet(other Host) (Host, bool) {
 	return h, other.takes(h)
 }
 
-// Meet returns the requests that are in both sets. It reports false if it knows that there are none.
+// Intersect returns a match for the requests that satisfy both matches. found is false if there are certainly no such requests.
 func (m Match) Meet(other Match) (both Match, found bool) {
 	if both.Host, found = m.Host.meet(other.Host); !found || m.Method != other.Method && m.Method != "" && other.Method != "" {
 		return both, false
@@ -93,7 +99,8 @@ func (m Match) Meet(other Match) (both Match, found bool) {
 	return both, path && headers && query
 }
 
-// meetConditions leaves one condition for each name, as Gateway API demands.
+// intersectConditions merges two lists of conditions, or returns false if they contradict each other. Gateway API allows only one
+// condition per name, so two conditions on the same name are combined with a lookahead.
 func meetConditions(own, others []Condition, sameName func(a, b string) bool) ([]Condition, bool) {
 	pattern := func(c Condition) string {
 		if c.Regex {
@@ -116,7 +123,7 @@ func meetConditions(own, others []Condition, sameName func(a, b string) bool) ([
 	return all, true
 }
 
-// Covers reports whether m gets all requests of other, in Traefik and in Gateway API. It errs on the side of false.
+// Covers reports whether m matches every request that other matches, in both Traefik and Gateway API. In doubt it returns false.
 func (m Match) Covers(other Match) bool {
 	return m.coversBesidePath(other) && m.Path.covers(other.Path)
 }
@@ -129,7 +136,7 @@ func (m Match) coversBesidePath(other Match) bool {
 		within(m.Headers, other.Headers) && within(m.Query, other.Query)
 }
 
-// complement negates the match of a single matcher.
+// complement returns the alternatives that match all other requests. m must come from a single matcher.
 func (m Match) complement() (all []Match) {
 	switch {
 	case m.Host != Host{}:
@@ -150,6 +157,8 @@ func (m Match) complement() (all []Match) {
 	return all
 }
 
+// resolveHost applies the host conditions that Gateway API cannot express. An exact host can be checked now, and the result is false
+// if it is excluded. For any other host, the conditions are recorded in OmittedMatcher.
 func (m Match) settleHost() (Match, bool) {
 	excluded := slices.ContainsFunc(m.notHosts, func(h Host) bool { return h.takes(m.Host) })
 	switch {
@@ -164,7 +173,8 @@ func (m Match) settleHost() (Match, bool) {
 	return m, !excluded || !m.Host.IsExact()
 }
 
-// split makes a prefix of Gateway API and its tail of a prefix of Traefik.
+// splitStringPrefix splits a Traefik prefix such as /a into two matches: the Gateway API prefix, for /a and /a/b, and the remainder,
+// for paths such as /ab.
 func (m Match) split() []Match {
 	p := m.Path
 	if len(p.in) != 1 || len(p.not) > 0 || p.in[0].kind != Start || strings.HasSuffix(p.in[0].text, "/") {

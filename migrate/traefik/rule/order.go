@@ -5,26 +5,29 @@ import (
 	"slices"
 )
 
-// Claim gives the requests of a match to a target.
+// Claim says that the requests of a match should go to a target, such as a Traefik router.
 type Claim[T any] struct {
 	Match
 	Target T
-	// Takes is set if the claim gets requests that belong to this other target, because no match of Gateway API can go before it.
+	// StealsFrom is set by Order for a conflict that it cannot resolve: this claim would receive requests that belong to that target.
 	Takes *T
 
-	place int
+	place int // the index in Order's input; a lower index means a higher priority
 }
 
-// Order takes claims with the highest priority first. It returns claims that give each request to the same target under the
-// precedence of Gateway API. A claim that gets no request is dropped. Where a claim would go before one of higher priority, it is
-// narrowed, or their common requests get a claim of their own. That is not done for targets of which alike says that either will do.
+// Order translates explicit priorities into the precedence of Gateway API, where the most specific match wins. It takes claims sorted
+// by descending priority, and returns claims that send each request to the same target in Gateway API.
+//
+// A claim that would never receive a request is dropped. A claim that would beat one of higher priority is narrowed, or else an extra
+// claim is added for their overlap. For example, if "POST" has priority over the more specific "/api", Order adds "POST /api" for the
+// first target. Overlaps are left alone if interchangeable reports that either target is acceptable.
 func Order[T any](claims []Claim[T], alike func(first, second T) bool) []Claim[T] {
 	o := &ordering[T]{alike: alike}
 	for i, c := range claims {
 		c.place = i
 		o.add(c)
 	}
-	// Gateway API reads /a/ as /a, so that path is given back to those who have it.
+	// In Gateway API, the prefix /a/ also matches the path /a. Give that path back to any claim that really matches it.
 	for _, c := range slices.Clone(o.claims) {
 		if kind, text := c.Path.Written(); kind == Element && !c.Path.Has(text) {
 			extra := c
@@ -42,7 +45,8 @@ type ordering[T any] struct {
 	alike  func(first, second T) bool
 }
 
-// rank orders matches as headgate does: the greater one wins.
+// rank returns the match's precedence in headgate, for slices.Compare; the greater rank wins. The criteria are, in order: host, kind
+// of path, length of the path, method, number of headers, and number of query parameters.
 func (m Match) rank() []int {
 	host := len(m.Host.Name)
 	if m.Host.IsExact() {
@@ -52,7 +56,7 @@ func (m Match) rank() []int {
 	return []int{host, slices.Index([]Kind{Element, Pattern, Exact}, kind), len(text), min(1, len(m.Method)), len(m.Headers), len(m.Query)}
 }
 
-// steals returns the requests that c, at this rank, would take from an earlier claim.
+// steals reports whether c, with the given rank, would take requests from a claim of higher priority. It also returns their overlap.
 func steals[T any](c *Claim[T], rank []int, first *Claim[T]) (Match, bool) {
 	if first.place >= c.place {
 		return Match{}, false
@@ -61,8 +65,10 @@ func steals[T any](c *Claim[T], rank []int, first *Claim[T]) (Match, bool) {
 	return common, found && c.Host.Includes(common.Host.Name) && (!first.Host.Includes(common.Host.Name) || slices.Compare(rank, first.rank()) >= 0)
 }
 
+// add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and
+// otherwise with extra claims.
 func (o *ordering[T]) add(c Claim[T]) {
-	// Narrowing makes a pattern longer, so it may then go before claims that it has passed.
+	// The loop restarts after each narrowing, because the longer pattern may outrank claims that were already checked.
 	for i := 0; i < len(o.claims); i++ {
 		first := &o.claims[i]
 		if first.place > c.place || !first.coversBesidePath(c.Match) {
@@ -83,7 +89,8 @@ func (o *ordering[T]) add(c Claim[T]) {
 	o.claims = append(o.claims, c)
 }
 
-// separate adds a claim that goes before c for all that c would take from others.
+// addOverlapClaims protects each higher-priority claim from c, by adding a claim for their overlap that outranks c. If that is
+// impossible, it sets c.StealsFrom.
 func (o *ordering[T]) separate(c *Claim[T], rank []int, alike func(first, second T) bool) {
 	for i := range len(o.claims) {
 		common, stolen := steals(c, rank, &o.claims[i])
@@ -92,7 +99,8 @@ func (o *ordering[T]) separate(c *Claim[T], rank []int, alike func(first, second
 		}
 		first := o.claims[i]
 		if kind, _ := c.Path.Written(); kind != Exact && slices.Compare(common.rank(), rank) <= 0 {
-			// A pattern goes before a prefix, and before a shorter pattern.
+			// The overlap does not outrank c yet. Write it as a deliberately redundant regular expression, because that outranks both a prefix
+			// and a shorter regular expression.
 			common.Path = Path{slices.Concat(first.Path.in, c.Path.in), slices.Concat(first.Path.not, c.Path.not)}
 			common.Path.in = append(common.Path.in, atom{kind: Start, text: "/", lead: "/"})
 		}
@@ -105,5 +113,5 @@ func (o *ordering[T]) separate(c *Claim[T], rank []int, alike func(first, second
 	}
 }
 
-// maxClaims ends the search where rules overlap in too many ways.
+// maxClaims limits the number of extra claims if the rules overlap in very many ways.
 const maxClaims = 50_000

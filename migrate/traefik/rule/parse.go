@@ -14,14 +14,14 @@ import (
 	"strings"
 )
 
-// maxAlternatives bounds what multiplying out a rule or a regular expression may give.
+// maxAlternatives limits the number of alternatives that a rule or a regular expression may expand to.
 const maxAlternatives = 256
 
-// ErrTooLarge is returned for a rule that Traefik accepts.
+// ErrTooLarge is returned for a rule that is valid in Traefik, but expands to too many alternatives.
 var ErrTooLarge = fmt.Errorf("it has more than %d alternatives; split it", maxAlternatives)
 
-// Parse returns the alternatives of a rule for HTTP or TCP. As for Traefik, a rule is an expression of Go. The forms of both
-// versions are understood, because those that a rule can have in both mean the same.
+// Parse expands an HTTP or TCP rule into alternatives; a request satisfies the rule if it satisfies any of them. Like Traefik, it
+// parses the rule as a Go expression. It accepts the syntax of both Traefik 2 and 3, which agree wherever a rule is valid in both.
 func Parse(text string) ([]Match, error) {
 	expr, err := parser.ParseExpr(strings.TrimSpace(text))
 	if err != nil {
@@ -40,6 +40,7 @@ func Parse(text string) ([]Match, error) {
 	return matches, nil
 }
 
+// expandExpr converts an expression to disjunctive normal form: (a || b) && c becomes the matches a && c and b && c.
 func either(expr ast.Expr) ([]Match, error) {
 	switch e := ast.Unparen(expr).(type) {
 	case *ast.BinaryExpr:
@@ -63,7 +64,7 @@ func either(expr ast.Expr) ([]Match, error) {
 	return nil, errors.New("it has something other than matchers and the operators !, && and ||")
 }
 
-// negation applies De Morgan's laws.
+// expandNegation expands !expr, using De Morgan's laws to push the negation down to single matchers.
 func negation(expr ast.Expr) ([]Match, error) {
 	not := func(x ast.Expr) ast.Expr { return &ast.UnaryExpr{Op: token.NOT, X: x} }
 	switch e := ast.Unparen(expr).(type) {
@@ -83,6 +84,7 @@ func negation(expr ast.Expr) ([]Match, error) {
 	return all, err
 }
 
+// intersectAll expands left && right by intersecting each pair of alternatives.
 func both(left, right []Match) (all []Match, _ error) {
 	for _, a := range left {
 		for _, b := range right {
@@ -97,12 +99,13 @@ func both(left, right []Match) (all []Match, _ error) {
 	return all, nil
 }
 
+// parseMatcher parses a call such as Host(`a.example`, `b.example`).
 func call(e *ast.CallExpr) (all []Match, _ error) {
 	name, named := e.Fun.(*ast.Ident)
 	var args []string
 	for _, arg := range e.Args {
 		if literal, is := arg.(*ast.BasicLit); is && literal.Kind == token.STRING {
-			text, _ := strconv.Unquote(literal.Value) // the parser has checked it
+			text, _ := strconv.Unquote(literal.Value) // The parser has already validated the literal.
 			args = append(args, text)
 		}
 	}
@@ -123,7 +126,7 @@ func call(e *ast.CallExpr) (all []Match, _ error) {
 	return all, nil
 }
 
-// single reads one value of a matcher whose values are alternatives.
+// parseMatcherValue parses one argument of a matcher, such as Host or Path, whose arguments are alternatives.
 func single(matcher, arg string) ([]Match, error) {
 	switch matcher {
 	case "host", "hostheader", "hostsni":
@@ -159,12 +162,13 @@ func single(matcher, arg string) ([]Match, error) {
 	return nil, errors.New("there is no such matcher")
 }
 
-// conditions reads matchers whose values are pairs of a name and a value, which must all be there.
+// parseConditions parses a header or query matcher. Its arguments are pairs of name and value, all of which must match.
 func conditions(matcher string, args []string) ([]Match, error) {
 	what, isRegex := strings.CutSuffix(matcher, "regexp")
 	if !slices.Contains([]string{"header", "headers", "query"}, what) {
 		return nil, fmt.Errorf("there is no matcher %s", matcher)
 	}
+	// A query may also be written as Query(`name=value`) or Query(`name`).
 	if what == "query" && strings.Contains(args[0], "=") {
 		var pairs []string
 		for _, arg := range args {
@@ -185,7 +189,7 @@ func conditions(matcher string, args []string) ([]Match, error) {
 		case c.Value == "" && (what == "headers" || isRegex):
 			c.Value = ".*"
 		case c.Value == "":
-			c.Value = "^$" // Gateway API has no empty value
+			c.Value = "^$" // Gateway API does not allow an empty value.
 		case isRegex:
 			if _, err := regexp.Compile(c.Value); err != nil {
 				return nil, errPattern

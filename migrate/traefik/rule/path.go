@@ -6,26 +6,26 @@ import (
 	"strings"
 )
 
-// Kind says which paths a text stands for.
+// Kind says how a path matcher compares its text with a request path.
 type Kind int
 
-// The kinds, with what they hold for the text /a.
+// The examples show which paths match the text /a.
 const (
-	Start   Kind = iota // all that begin so: Traefik's PathPrefix
-	Element             // /a and /a/b: Gateway API's PathPrefix
-	Tail                // /ab: the rest of Start
-	Exact
-	Pattern
+	Start   Kind = iota // /a, /a/b and /ab, like Traefik's PathPrefix
+	Element             // /a and /a/b, like Gateway API's PathPrefix
+	Tail                // /ab: the paths of StringPrefix that SegmentPrefix lacks
+	Exact               // only /a
+	Pattern             // The text is a regular expression.
 )
 
-// plainPath is what the CRD accepts in a match that is no regular expression, without escapes.
+// plainPath matches the paths that Gateway API accepts in an exact or prefix match, except for percent-encoded paths.
 var plainPath = regexp.MustCompile(`^(/[-\w~!$&'()*+,;=:@.]*[-\w~!$&'()*+,;=:@])*/?$`)
 
-// atom is a set of paths. Two that are no patterns are either nested or disjoint.
+// pathMatcher is a single condition on the path. Apart from patterns, the path sets of two matchers are either nested or disjoint.
 type atom struct {
 	kind Kind
 	text string
-	// lead is how all its paths begin.
+	// literalPrefix is a prefix that all matching paths share.
 	lead string
 	re   *regexp.Regexp
 }
@@ -46,7 +46,7 @@ func (a atom) has(path string) bool {
 	}
 }
 
-// contains errs on the side of false.
+// contains reports whether a matches every path that b matches. In doubt it returns false.
 func (a atom) contains(b atom) bool {
 	switch {
 	case b.kind == Exact:
@@ -59,7 +59,7 @@ func (a atom) contains(b atom) bool {
 	return a.has(b.lead) && (a.kind == Start || len(b.lead) > len(a.text))
 }
 
-// apart errs on the side of false.
+// isDisjoint reports whether no path matches both a and b. In doubt it returns false.
 func (a atom) apart(b atom) bool {
 	if a.contains(b) || b.contains(a) {
 		return false
@@ -70,7 +70,7 @@ func (a atom) apart(b atom) bool {
 	return !strings.HasPrefix(a.lead, b.lead) && !strings.HasPrefix(b.lead, a.lead)
 }
 
-// pattern must match the whole path.
+// pattern returns the matcher as a regular expression that is applied to the whole path.
 func (a atom) pattern() string {
 	if a.kind == Pattern {
 		return a.text
@@ -78,7 +78,7 @@ func (a atom) pattern() string {
 	return regexp.QuoteMeta(a.text) + [...]string{Start: ".*", Element: "(/.*)?", Tail: "[^/].*", Exact: ""}[a.kind]
 }
 
-// ahead is the pattern for a lookahead.
+// lookahead returns the matcher as a regular expression for use inside (?=...) or (?!...).
 func (a atom) ahead() string {
 	if a.kind == Pattern {
 		return "(?:" + a.text + ")$"
@@ -86,10 +86,11 @@ func (a atom) ahead() string {
 	return regexp.QuoteMeta(a.text) + [...]string{Start: "", Element: "(/|$)", Tail: "[^/]", Exact: "$"}[a.kind]
 }
 
-// Path is the set of paths that are in all of some atoms and in none of others. The zero value holds all paths.
+// Path is a set of request paths. A path is in the set if it satisfies all required matchers and no excluded matcher. The zero value
+// contains all paths.
 type Path struct{ in, not []atom }
 
-// NewPath makes a set of any kind but Pattern.
+// NewPath returns the set of paths for a single matcher. kind must not be Pattern.
 func NewPath(kind Kind, text string) Path {
 	if kind == Element {
 		text = strings.TrimRight(text, "/")
@@ -100,7 +101,7 @@ func NewPath(kind Kind, text string) Path {
 	return Path{in: []atom{{kind: kind, text: text, lead: text}}}
 }
 
-// Deeper holds the paths in which a text stands behind their beginning.
+// ContainingLater returns the set of paths that contain text somewhere after their start, such as /v1/api for "/api".
 func Deeper(text string) Path {
 	pattern := "/.*" + regexp.QuoteMeta(text) + ".*"
 	return Path{in: []atom{{Pattern, pattern, "/", regexp.MustCompile("^" + pattern)}}}
@@ -109,10 +110,11 @@ func Deeper(text string) Path {
 // Has reports whether a path is in the set.
 func (p Path) Has(path string) bool { return p.covers(NewPath(Exact, path)) }
 
-// IsTail reports whether the set is only there because Traefik's prefixes end within a segment.
+// IsPartialSegment reports whether the set consists of a single PartialSegment matcher.
 func (p Path) IsTail() bool { return len(p.in) == 1 && p.in[0].kind == Tail }
 
-// Written gives the match of Gateway API: Exact, Element or Pattern. The Element for a prefix that ends in a slash holds one path more.
+// ToGatewayAPI returns the set as a Gateway API path match, whose kind is Exact, SegmentPrefix or Pattern. The string prefix /a/
+// becomes the segment prefix /a, which additionally matches the path /a.
 func (p Path) Written() (Kind, string) {
 	if len(p.in)+len(p.not) == 0 {
 		return Element, "/"
@@ -138,7 +140,7 @@ func (p Path) Written() (Kind, string) {
 	return Pattern, text.String() + p.in[0].pattern()
 }
 
-// meet reports false if it knows that no path is in both sets.
+// intersect returns the paths that are in both sets, dropping redundant matchers. found is false if there are certainly none.
 func (p Path) meet(q Path) (both Path, found bool) {
 	for _, a := range slices.Concat(p.in, q.in) {
 		if slices.ContainsFunc(both.in, a.apart) {
@@ -159,17 +161,19 @@ func (p Path) meet(q Path) (both Path, found bool) {
 	return both, true
 }
 
+// excludes reports whether it is certain that no path in the set matches a.
 func (p Path) avoids(a atom) bool {
 	return slices.ContainsFunc(p.in, a.apart) || slices.ContainsFunc(p.not, func(b atom) bool { return b.contains(a) })
 }
 
-// covers errs on the side of false.
+// covers reports whether every path of q is also in p. In doubt it returns false.
 func (p Path) covers(q Path) bool {
 	return !slices.ContainsFunc(p.in, func(a atom) bool { return !slices.ContainsFunc(q.in, a.contains) }) &&
 		!slices.ContainsFunc(p.not, func(a atom) bool { return !q.avoids(a) })
 }
 
-// without takes q out of p, if that leaves a match of the same type, or a single path.
+// subtract removes the paths of q from p. It supports two cases: a regular expression gets a negative lookahead, and the prefix /a
+// minus /a/ leaves the exact path /a. Otherwise ok is false.
 func (p Path) without(q Path) (_ Path, done bool) {
 	if len(q.in) != 1 || len(q.not) > 0 {
 		return p, false

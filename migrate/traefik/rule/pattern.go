@@ -8,15 +8,17 @@ import (
 	"strings"
 )
 
-// An outline is one alternative of a regular expression: its literal text, with these marks for all else.
+// To find the hostnames and paths in a regular expression, this file expands the expression into outlines, one for each alternative.
+// An outline keeps the literal text, and replaces everything else with these control characters.
+// For example, `^/(api|web)/.*` has the outlines markBegin+"/api/"+markDotStar and markBegin+"/web/"+markDotStar.
 const (
-	begin    = "\x01"
-	end      = "\x02"
+	begin    = "\x01" // ^
+	end      = "\x02" // $
 	anything = "\x03" // .*
 	some     = "\x04" // .+
-	other    = "\x05" // a class of characters, or a repetition
-	anyChar  = "\x06" // a dot, which mostly stands for itself
-	folded   = "\x07" // the case of what follows does not matter
+	other    = "\x05" // a large character class, or any other repetition
+	anyChar  = "\x06" // an unescaped dot, which is usually meant literally
+	folded   = "\x07" // precedes case-insensitive text
 
 	gaps  = anything + some + other
 	marks = begin + end + gaps + anyChar + folded
@@ -24,14 +26,15 @@ const (
 
 var (
 	errPattern = errors.New("the regular expression is invalid")
-	// variable is {name} or {name:pattern} of Traefik 2.
+	// templateVariable matches {name} or {name:pattern} in a Traefik 2 rule.
 	variable = regexp.MustCompile(`\{[A-Za-z_]\w*(?::((?:[^{}]|\{[^{}]*\})*))?\}`)
 	hostName = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 	address  = regexp.MustCompile(`^[0-9.]+$|:`)
-	// bracketed is what hides a bar from the top level of a pattern.
+	// bracketed matches an escape, a character class or an innermost group. A "|" inside them is not a top-level alternation.
 	bracketed = regexp.MustCompile(`\\.|\[(\\.|[^\]\\])*\]|\([^()\[\\]*\)`)
 )
 
+// templateToRegex converts a Traefik 2 template, such as /users/{id:[0-9]+}. A variable without a pattern gets defaultPattern.
 func fromTemplate(text, unnamed string) (pattern string) {
 	for {
 		at := variable.FindStringSubmatchIndex(text)
@@ -46,7 +49,7 @@ func fromTemplate(text, unnamed string) (pattern string) {
 	}
 }
 
-// whole turns a pattern that is searched for into one that must match the whole text.
+// toFullMatch converts a pattern that may match anywhere into one for the whole text. For example, `^/api` becomes `/api.*`.
 func whole(pattern string) string {
 	top := pattern
 	for bracketed.MatchString(top) {
@@ -68,9 +71,9 @@ func whole(pattern string) string {
 	return pattern + ".*"
 }
 
-// outlines returns nil if there are too many.
+// outlines expands a regular expression into its outlines. It returns nil if there are more than maxAlternatives.
 func outlines(re *regexp.Regexp) []string {
-	tree, _ := syntax.Parse(re.String(), syntax.Perl) // it has been compiled
+	tree, _ := syntax.Parse(re.String(), syntax.Perl) // The expression has already been compiled, so it is valid.
 	return outline(tree)
 }
 
@@ -89,7 +92,7 @@ func outline(re *syntax.Regexp) (all []string) {
 			return []string{folded + strings.ToLower(string(re.Rune))}
 		}
 		return []string{string(re.Rune)}
-	case syntax.OpCharClass: // the parser also writes a|b so
+	case syntax.OpCharClass: // The parser turns a|b into the class [ab], so expand classes of up to four characters.
 		for span := range slices.Chunk(re.Rune, 2) {
 			for r := span[0]; r <= span[1]; r++ {
 				if all = append(all, string(r)); len(all) > 4 {
@@ -109,6 +112,7 @@ func outline(re *syntax.Regexp) (all []string) {
 	return []string{other}
 }
 
+// combineOutlines returns the outlines of a node with children: their cross product for a concatenation, and otherwise their union.
 func combine(re *syntax.Regexp) (all []string) {
 	if re.Op == syntax.OpQuest || re.Op == syntax.OpConcat {
 		all = []string{""}
@@ -133,11 +137,13 @@ func combine(re *syntax.Regexp) (all []string) {
 	return all
 }
 
+// parseHost converts the argument of a Host matcher.
 func namedHost(name string) []Match {
 	switch name = strings.TrimSuffix(strings.ToLower(name), "."); {
 	case name == "*":
 		return []Match{{}}
-	case address.MatchString(name): // no host name of Gateway API
+	// A Gateway API hostname cannot be an IP address or have a port, so match the Host header instead.
+	case address.MatchString(name):
 		pattern := regexp.QuoteMeta(name) + `(:\d+)?`
 		return []Match{{Host: Host{test: regexp.MustCompile("^" + pattern + "$")}, Headers: []Condition{{"Host", pattern, true}}}}
 	case strings.HasPrefix(name, "*."):
@@ -146,7 +152,7 @@ func namedHost(name string) []Match {
 	return []Match{{Host: Host{Name: name}}}
 }
 
-// hostsOf finds the names and wildcards that a pattern is written for.
+// parseHostRegexp converts a pattern into hostnames and wildcards. If that is impossible, it returns one match marked as complexHost.
 func hostsOf(pattern string) (all []Match, _ error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
@@ -180,7 +186,8 @@ func hostsOf(pattern string) (all []Match, _ error) {
 	return all, nil
 }
 
-// pathsOf prefers a few paths and prefixes to the pattern, because only those can be rewritten.
+// parsePathRegexp converts a pattern into up to eight exact paths and prefixes if it can, because Gateway API can rewrite only those.
+// Otherwise it returns a single match with the regular expression.
 func pathsOf(pattern string) (all []Match, _ error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
@@ -217,8 +224,10 @@ func pathsOf(pattern string) (all []Match, _ error) {
 	return []Match{{Path: Path{in: []atom{{Pattern, whole(pattern), lead, re}}}}}, nil
 }
 
-// Landmarks returns the literal hosts and paths in the pattern of a middleware. Only at these does its effect change. It reports
-// false if more than that decides about a path. anyHost is false if the effect also depends on a part of the host's name.
+// ExtractLiterals returns the literal hosts and paths in the pattern of a rewrite or redirect middleware. For example,
+// `^https://old\.example/docs/(.*)` gives "old.example" and "/docs/".
+// anyHost is false if the pattern tests only part of the hostname. ok is false if a path is more than a literal with an optional
+// wildcard at its end.
 func Landmarks(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool) {
 	texts := outlines(re)
 	anyHost = true

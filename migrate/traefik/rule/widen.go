@@ -5,8 +5,10 @@ import (
 	"strings"
 )
 
-// Widen returns at least the requests that a rule may mean, even if Parse refuses it. A part that cannot be read matches all requests
-// for the hosts that it names.
+// Widen returns matches that include every request that a Traefik rule could mean, even if the rule has a syntax error. The converter
+// uses them to fail closed when an invalid rule has access checks.
+// An unparsable part of the rule matches all requests for the hosts that it names. If it names none, or contains a negation, it
+// matches everything.
 func Widen(text string) (all []Match) {
 	text = strings.TrimSpace(text)
 	if matches, err := Parse(text); err == nil {
@@ -36,10 +38,10 @@ func Widen(text string) (all []Match) {
 	return all
 }
 
-// hostCall accepts any quotes, and a parenthesis that is not closed.
+// hostCall finds Host matchers leniently: it accepts any kind of quotes, and a missing closing parenthesis.
 var hostCall = regexp.MustCompile("(?i)\\bHost(?:Header|SNI)?\\(([\\w.*`'\", -]+)(?:\\)|$|&)")
 
-// cutOutside cuts at the first operator that is neither in quotes nor in parentheses.
+// cutAtTopLevel splits text at the first occurrence of an operator outside quotes and parentheses.
 func cutOutside(text, operator string) (left, right string, found bool) {
 	depth := 0
 	quote := rune(0)
