@@ -24,20 +24,23 @@ import (
 	"headgate/test/kit/product"
 )
 
-// companionScene is a cluster that was prepared with `headgate bootstrap --endpoints-only --companions`.
+// companionFixture is a cluster that was prepared with `headgate bootstrap --endpoints-only --companions`.
+// A companion is a NodePort Service that headgate creates next to a user's Service, so that edge hosts can reach the pods through the
+// nodes. For example, the companion of "web" is "headgate-np-web".
 type companionScene struct {
 	*apiserver.Cluster
-	shop string
-	edge kubernetes.Interface // has headgate's rights
+	shop string               // the test's namespace
+	edge kubernetes.Interface // has the permissions of headgate's ServiceAccount
 }
 
-// companionHost is a Keeper that gets its demands from a real watch, as in the daemon.
+// companionHost runs the companion controller of one edge host, fed by a real watch as in the daemon.
 type companionHost struct {
 	*companion.Keeper
 	backends atomic.Pointer[[]*reach.Backend]
 	changed  chan struct{}
 }
 
+// requestCompanion replaces the Service ports for which this host needs a companion. Without ports, the host needs none.
 func (h *companionHost) needs(namespace, service string, ports ...uint16) {
 	var backends []*reach.Backend
 	for _, port := range ports {
@@ -86,7 +89,8 @@ spec:
 `, s.shop, name, selector, target))
 }
 
-// await waits until the companion of the Service web has a selector and target ports such as "v1 8080 53", and returns it.
+// awaitCompanion waits until the companion of the Service "web" matches want, and returns it. want is the selector's app label
+// followed by the target ports, such as "v1 8080 53", or "none" if there should be no companion.
 func (s companionScene) await(t *testing.T, want string) (found *corev1.Service) {
 	t.Helper()
 	product.Eventually(t, func() (err error) {
@@ -106,6 +110,7 @@ func (s companionScene) await(t *testing.T, want string) (found *corev1.Service)
 	return found
 }
 
+// companionsAreMaintained follows a companion through creation, updates and deletion, with two edge hosts.
 func companionsAreMaintained(t *testing.T, c *apiserver.Cluster) {
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
 	s := companionScene{Cluster: c, shop: c.Namespace(t, "shop")}
@@ -137,16 +142,20 @@ func companionsAreMaintained(t *testing.T, c *apiserver.Cluster) {
 	}
 	s.checkPolicy(t, first)
 
+	// The companion has the ports that any of the hosts needs.
 	other := s.host(t, "edge-2")
 	other.needs(s.shop, "web", 53)
 	s.await(t, "v1 8080 53")
+	// The companion follows changes of the original Service, and keeps its NodePort.
 	s.service(t, "web", "app: v2", 8081)
 	if got, want := s.await(t, "v2 8081 53").Spec.Ports[0].NodePort, first.Spec.Ports[0].NodePort; got != want {
 		t.Errorf("the NodePort has changed from %d to %d", want, got)
 	}
+	// A deleted companion is recreated.
 	product.Must(t, c.Client.CoreV1().Services(s.shop).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
 	s.await(t, "v2 8081 53")
 
+	// Unneeded ports are removed once the leader knows that its view of the cluster is current.
 	other.needs(s.shop, "web")
 	holder.SetCurrent(true)
 	s.await(t, "v2 8081")
@@ -159,6 +168,7 @@ func deniedByPolicy(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "ValidatingAdmissionPolicy")
 }
 
+// checkAdmissionPolicy checks that the admission policy lets headgate's account create only Services that look like companions.
 func (s companionScene) checkPolicy(t *testing.T, valid *corev1.Service) {
 	services := s.edge.CoreV1().Services(s.shop)
 	ofGateway := func(s *corev1.Service) { s.OwnerReferences[0].Kind = "Gateway" }
@@ -186,6 +196,7 @@ func (s companionScene) checkPolicy(t *testing.T, valid *corev1.Service) {
 			t.Errorf("the policy does not deny a Service with %s: %v", name, err)
 		}
 	}
+	// With the roles for Gateway Services, a Gateway is allowed as the owner too.
 	s.Apply(t, string(rbac.YAML(rbac.Options{
 		Namespaces: []string{s.shop}, Status: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
 		Account: rbac.Account{Namespace: "headgate-system", Name: "green"},
@@ -193,6 +204,8 @@ func (s companionScene) checkPolicy(t *testing.T, valid *corev1.Service) {
 	product.Eventually(t, func() error { return create(ofGateway) })
 }
 
+// checkRefusals checks that the host reports why it cannot create a companion: the Service has no selector, the name is taken,
+// permissions are missing, or the NodePort quota is used up.
 func (s companionScene) checkRefusals(t *testing.T, h *companionHost) {
 	s.service(t, "manual", "", 80)
 	s.service(t, "taken", "app: taken", 80)

@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// Only ConfigMaps that are named are read. Roles that forbid them block nothing, and can be extended without a restart.
+// The cluster watcher reads only the ConfigMaps that are requested by name. Without permission to read them, it marks them as
+// forbidden and stays healthy. It picks up a new permission without a restart.
 func TestNamedConfigMapsAreRead(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -21,6 +22,7 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, nil)})
 	complete(t, source)
 	wanted := []snapshot.Key{{Namespace: "default", Name: "headers"}, {Namespace: "default", Name: "later"}}
+	// want lists the ConfigMaps of the snapshot, each as "NAME=VALUE,FORBIDDEN ".
 	expect := func(want string) {
 		t.Helper()
 		product.Eventually(t, func() error { // client-go's backoff is up to a minute

@@ -15,24 +15,24 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestDoctorAsksForEachRule: without roles every rule is named with the command that grants it, and no pod is tried; with them all
-// is well.
+// Without any role, `headgate doctor` must report each missing RBAC rule with the command that grants it, and must skip its test of
+// pod connectivity. Once the roles are applied, those checks pass.
 func TestDoctorAsksForEachRule(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
 	c.Install(t, snapshot.Kinds()...)
 	shop := c.Namespace(t, "shop")
 	settings := configured("", []string{shop}, "")
-	// The account alone, without any role.
+	// Apply only the first part of the manifest, which creates the ServiceAccount without any role.
 	account, _, _ := strings.Cut(string(rbac.YAML(rbac.From(settings), "test")), "---\n# ")
 	c.Apply(t, account)
 	settings.Kubeconfig = c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 
 	lines := runDoctor(t, settings)
-	// That GatewayClasses may not be read is no warning: their CRD may be there for another controller.
+	// A missing permission for GatewayClasses causes only a hint, because their CRD may be installed for another controller.
 	rules := slices.DeleteFunc(rbac.Rules(rbac.From(settings)), func(r rbac.Rule) bool { return r.Kind == "GatewayClass" })
 	if first := lines["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
-		t.Errorf("of Gateway API: %v", first)
+		t.Errorf("the first line should be a hint about Gateway API: %v", first)
 	}
 	refused := 0
 	for i, l := range lines["rbac"][1:] {
@@ -68,7 +68,7 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	}
 }
 
-// runDoctor gives the lines by area.
+// runDoctor runs the checks of `headgate doctor`, and returns the report's lines by area, such as "rbac" or "pods".
 func runDoctor(t *testing.T, c config.Config) map[string][]doctor.Line {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")

@@ -24,7 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// controlPlaneNode is one more address of the test cluster's API server.
+// controlPlaneNode simulates one of several API servers. It is a listener that relays its connections to the test cluster's API server.
 type controlPlaneNode struct {
 	net.Listener
 	// silent drops all data and keeps the connections open, like a machine that has lost power.
@@ -47,6 +47,7 @@ func (n *controlPlaneNode) Accept() (net.Conn, error) {
 	return nodeConn{conn, n}, err
 }
 
+// nodeConn is a connection that discards data in both directions while its node is silent.
 type nodeConn struct {
 	net.Conn
 	node *controlPlaneNode
@@ -67,7 +68,8 @@ func (c nodeConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// publishServers writes what the API servers of a real cluster write. Only a slice of type FQDN accepts loopback addresses.
+// publishServers writes the EndpointSlice default/kubernetes, in which a real cluster lists its API servers. It uses the address type
+// FQDN, because the other types reject loopback addresses.
 func publishServers(t *testing.T, c *apiserver.Cluster, port string, addresses ...string) {
 	t.Helper()
 	c.Apply(t, fmt.Sprintf(`
@@ -80,7 +82,7 @@ endpoints: [{addresses: [%s]}]
 `, port, strings.Join(addresses, "]}, {addresses: [")))
 }
 
-// withServer returns a copy of a kubeconfig that names another server. A nil ca keeps the CA.
+// kubeconfigWithServer copies a kubeconfig, sets another server URL, and returns the copy's path. If ca is nil, the CA is unchanged.
 func withServer(t *testing.T, kubeconfig, server string, ca []byte) string {
 	t.Helper()
 	config, err := clientcmd.LoadFromFile(kubeconfig)
@@ -96,7 +98,8 @@ func withServer(t *testing.T, kubeconfig, server string, ca []byte) string {
 	return path
 }
 
-// TestAnotherAPIServerTakesOver uses roles that are limited to one namespace, because they allow the least.
+// The cluster watcher discovers the cluster's other API servers, and fails over when the one in its kubeconfig stops responding.
+// The test uses the roles for a single namespace, to show that failover works with the fewest permissions.
 func TestAnotherAPIServerTakesOver(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -156,6 +159,7 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	sees(t, rebooted, hasHost(shop, "web", "moved.test"))
 	uses(rebooted, second.url(), first.url())
 
+	// `headgate check` warns about the dead server, and completes its checks through the second one.
 	var said []string
 	settings.RuntimeDir = t.TempDir()
 	settings.Listeners.HTTP, settings.Listeners.HTTPS = nil, nil

@@ -27,14 +27,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// rightsScene is a cluster that bootstrap has prepared for the hosts edge1 and edge2.
+// leastPrivilegeFixture is a cluster that `headgate bootstrap` has prepared for the edge hosts edge1 and edge2.
 type rightsScene struct {
 	*apiserver.Cluster
-	folder string // of the kubeconfigs
-	edge1  string // its kubeconfig
+	folder string
+	edge1  string
 }
 
-// secretsGrant is the RoleBinding that the command in the Event creates.
+// secretsGrant returns a RoleBinding that lets headgate read the Secrets of one namespace. headgate suggests this binding in an Event
+// when it cannot read a Secret.
 func secretsGrant(namespace string) string {
 	return `
 apiVersion: rbac.authorization.k8s.io/v1
@@ -46,7 +47,8 @@ subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
 `
 }
 
-// TestFewRights runs its parts in order. The first one switches the cluster to --secrets granted.
+// The subtests check the ways to restrict headgate's RBAC permissions. They share a cluster and depend on their order. The first one
+// switches to the mode "--secrets granted", in which headgate reads Secrets only in namespaces that have a secretsGrant.
 func TestFewRights(t *testing.T) {
 	t.Parallel()
 	s := rightsScene{Cluster: apiserver.Start(t), folder: filepath.Join(t.TempDir(), "kubeconfigs")}
@@ -63,6 +65,7 @@ func TestFewRights(t *testing.T) {
 	t.Run("one token is revoked alone", s.tokenIsRevokedAlone)
 }
 
+// hostFollowsPermissionChanges checks that a running watcher drops and regains Secrets as its role bindings change.
 func (s rightsScene) hostFollowsItsRights(t *testing.T) {
 	bank, certs, shop := s.Namespace(t, "bank"), s.Namespace(t, "certs"), s.Namespace(t, "shop")
 	s.Apply(t, secret(bank, "bank")+generic(bank, "users", "Opaque", "one")+secret(certs, "default")+secret(certs, "private")+
@@ -77,6 +80,7 @@ func (s rightsScene) hostFollowsItsRights(t *testing.T) {
 	source, _ := watching(t, read)
 	source.Want([]snapshot.Key{{Namespace: bank, Name: "users"}})
 	sees(t, source, everything)
+	// The namespace shop is granted, so its certificate must be in every snapshot, even while the permissions change.
 	expect := func(want func(*snapshot.Snapshot) error) {
 		t.Helper()
 		sees(t, source, func(now *snapshot.Snapshot) error {
@@ -98,7 +102,7 @@ func (s rightsScene) hostFollowsItsRights(t *testing.T) {
 		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
 	}
 	restarted, _ := watching(t, read)
-	product.Must(t, narrowed(complete(t, restarted))) // in its first snapshot
+	product.Must(t, narrowed(complete(t, restarted))) // even the first snapshot must be complete
 
 	t.Log("a grant is added and withdrawn")
 	s.Apply(t, secretsGrant(bank))
@@ -106,7 +110,7 @@ func (s rightsScene) hostFollowsItsRights(t *testing.T) {
 	s.Delete(t, secretsGrant(bank))
 	expect(narrowed)
 
-	t.Log("deleted bindings are reported while the watches are open, and cost no certificate")
+	t.Log("deleted bindings are reported while the watches are open, and no certificate is lost")
 	unbind("headgate-read")
 	product.Mentions(t, "watch ingresses", missing)
 	s.Delete(t, secretsGrant(shop))
@@ -125,6 +129,7 @@ func (s rightsScene) hostFollowsItsRights(t *testing.T) {
 	expect(narrowed)
 }
 
+// grantedModeIsKept checks that neither a later bootstrap nor applying the default roles restores access to all Secrets.
 func (s rightsScene) modeIsKept(t *testing.T) {
 	blog := s.Namespace(t, "blog")
 	s.Apply(t, secretsGrant(blog))
@@ -133,7 +138,7 @@ func (s rightsScene) modeIsKept(t *testing.T) {
 	awaitRight(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
 	awaitRight(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
 
-	widen := []byte(`{"roleRef":{"name":"headgate-secrets"}}`) // what kubectl apply sends for the default roles
+	widen := []byte(`{"roleRef":{"name":"headgate-secrets"}}`) // the patch that kubectl apply would send for the default roles
 	bindings := s.Client.RbacV1().ClusterRoleBindings()
 	_, err := bindings.Patch(t.Context(), "headgate-secrets", types.MergePatchType, widen, metav1.PatchOptions{})
 	if !apierrors.IsInvalid(err) {
@@ -148,6 +153,7 @@ func (s rightsScene) modeIsKept(t *testing.T) {
 	}
 }
 
+// newHostServes checks that an unreadable Secret blocks only the Ingress that needs it, with a 503, until its namespace is granted.
 func (s rightsScene) newHostServes(t *testing.T) {
 	wiki := s.Namespace(t, "wiki")
 	annotated := func(name, annotations string) string {
@@ -176,6 +182,8 @@ func (s rightsScene) newHostServes(t *testing.T) {
 	})
 }
 
+// onlyStatusesChange checks the admission policies for headgate's account. Without them, the account could change an object's metadata
+// through its status subresource, or edit the Events of other controllers.
 func (s rightsScene) onlyStatusesChange(t *testing.T) {
 	bank := s.Namespace(t, "bank")
 	s.Apply(t, strings.Replace(ingress(bank, "ledger", "ledger.test"), "metadata: {", "metadata: {annotations: {allow: office}, ", 1))
@@ -214,7 +222,7 @@ func (s rightsScene) onlyStatusesChange(t *testing.T) {
 	product.Mentions(t, warning, findings)
 }
 
-// oldServerGetsAWarning hides the admission policies, as Kubernetes 1.29 does.
+// oldServerGetsAWarning simulates Kubernetes 1.29 with a proxy that hides the API of admission policies.
 func (s rightsScene) oldServerGetsAWarning(t *testing.T) {
 	target, err := url.Parse(s.URL)
 	product.Must(t, err)
@@ -231,8 +239,10 @@ func (s rightsScene) oldServerGetsAWarning(t *testing.T) {
 	bootstrap(t, admin, "--companions", 1, "companions need Kubernetes 1.30")
 }
 
+// usersCanAccessEdgePolicies checks that the built-in role "view" can read EdgePolicies, and that the example role in the manual can
+// write them.
 func (s rightsScene) peopleUsePolicies(t *testing.T) {
-	// The test cluster has no controller that aggregates roles, so this applies the selector of the role view itself.
+	// The test cluster has no controller that aggregates ClusterRoles, so evaluate the aggregation selector of "view" here.
 	view, err := s.Client.RbacV1().ClusterRoles().Get(t.Context(), "view", metav1.GetOptions{})
 	product.Must(t, err)
 	selector := metav1.FormatLabelSelector(&view.AggregationRule.ClusterRoleSelectors[0])
@@ -260,6 +270,7 @@ func (s rightsScene) peopleUsePolicies(t *testing.T) {
 	}
 }
 
+// tokenIsRevokedAlone deletes the token of edge2, and checks that all other kubeconfigs keep working.
 func (s rightsScene) tokenIsRevokedAlone(t *testing.T) {
 	edge2 := filepath.Join(s.folder, "edge2.kubeconfig")
 	lost := copyFile(t, edge2)

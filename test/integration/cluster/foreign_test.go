@@ -16,13 +16,15 @@ import (
 	"headgate/test/kit/apiserver"
 )
 
+// headgate cannot enforce the access control policies of other gateways, such as Envoy Gateway's SecurityPolicy. It must fail closed:
+// it rejects the requests of a route that such a policy targets, and says so in the route's status.
 func TestPoliciesOfOtherProducts(t *testing.T) {
 	t.Parallel()
 	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
 	g.holder.Store(&programmed.Answer{})
 	kind, _ := snapshot.ForeignKind("gateway.envoyproxy.io", "SecurityPolicy")
-	kind.Version = "v7" // which no release has heard of
+	kind.Version = "v7" // an unknown API version must be discovered too
 	g.Install(t, kind)
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	policy := "---\n{apiVersion: gateway.envoyproxy.io/v7, kind: SecurityPolicy, metadata: {name: office}, " +
@@ -35,7 +37,8 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	}
 	const resolved = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
 
-	// The class comes last, so that routes and policies are listed side by side.
+	// Create the GatewayClass last, so that the host starts listing routes and policies at the same time. The route must be closed even
+	// in the first snapshot that contains it.
 	g.allow(t, "")
 	h := g.startHost(t)
 	complete(t, h.Source)
@@ -53,7 +56,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	g.awaitEvent(t, "HTTPRoute/shop", "SecurityPolicy default/office (Envoy Gateway)")
 	h.stop()
 
-	// With the roles of an earlier release, what was stored stays in force.
+	// Restart without permission to read the policies, as with the roles of an earlier release. The copy on disk keeps the route closed.
 	options := rbac.From(g.settings)
 	options.GatewayServices = true
 	rule, verbs := rbac.Rule{Group: kind.Group, Resource: kind.Resource}, []string{"list", "watch"}
@@ -65,7 +68,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	}
 	h.stop()
 
-	// With nothing stored, they block nothing, and are reported.
+	// Without permission and without a copy on disk, the route is served, and the missing permission is reported as a warning.
 	g.dir = t.TempDir()
 	h = g.startHost(t)
 	if s := complete(t, h.Source); len(s.HTTPRoutes) != 1 || len(s.Faults) != 1 || !s.Faults[0].Warning || !strings.Contains(s.Faults[0].Message, "securitypolicies") {
@@ -75,6 +78,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 		t.Errorf("doctor: %s", said)
 	}
 	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")
+	// Granting the permission closes the route again, and deleting the policy opens it.
 	g.allow(t, "")
 	g.await(t, "HTTPRoute/shop", resolved, string(problem.ForeignAccessControl))
 	g.Delete(t, policy)

@@ -28,16 +28,19 @@ import (
 	"headgate/test/kit/product"
 )
 
-// gatewayScene is a cluster, and what an edge host keeps over a restart.
+// gatewayFixture is the environment of the Gateway API tests: a cluster, and the state that survives restarts of an edge host.
+// Its methods identify objects by an id of the form "Kind/name", in the namespace default.
 type gatewayScene struct {
 	*apiserver.Cluster
 	settings config.Config
-	dir      string
-	version  string // of Gateway API
-	holder   atomic.Pointer[programmed.Answer]
+	dir      string // where the host saves the Gateway API objects that it has read
+	version  string // the Gateway API version that the test uses, such as "v1"
+	// servingState is the fake response to the status writer's query whether a Gateway's listeners are served. It determines the
+	// Programmed condition. The zero value means that all listeners are served.
+	holder atomic.Pointer[programmed.Answer]
 }
 
-// gatewayHost is a daemon without a proxy.
+// gatewayHost is a stand-in for the daemon. It watches the cluster, builds the routing model and writes statuses, but runs no nginx.
 type gatewayHost struct {
 	*kubewatch.Source
 	log  *product.Log
@@ -79,7 +82,8 @@ func (g *gatewayScene) startHost(t *testing.T, more ...snapshot.Feature) gateway
 	return gatewayHost{source, log, func() { stopWriter(); stopSource() }}
 }
 
-// allow applies all roles, but for reading one resource of Gateway API.
+// grantAllExcept applies all of headgate's roles, without the permission to list and watch one Gateway API resource, such as
+// "httproutes". If except is empty, it grants everything.
 func (g *gatewayScene) allow(t *testing.T, except string) {
 	t.Helper()
 	options := rbac.From(g.settings)
@@ -94,7 +98,7 @@ func (g *gatewayScene) allow(t *testing.T, except string) {
 	awaitRight(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, false)
 }
 
-// object is the manifest of "Kind/name".
+// manifest returns a Gateway API object as YAML. spec holds the entries of a YAML flow mapping.
 func (g *gatewayScene) object(id, spec string) string {
 	kind, name, _ := strings.Cut(id, "/")
 	return fmt.Sprintf("---\napiVersion: %s/%s\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n", snapshot.GatewayGroup, g.version, kind, name, spec)
@@ -113,7 +117,7 @@ func (g *gatewayScene) resource(id string) (client dynamic.ResourceInterface, na
 	return all, name
 }
 
-// get prints fields as kubectl -o jsonpath does, or the error.
+// getJSONPath formats an object like `kubectl get -o jsonpath`. On failure, it returns the error message instead.
 func (g *gatewayScene) get(t *testing.T, id, template string) string {
 	t.Helper()
 	client, name := g.resource(id)
@@ -156,6 +160,7 @@ func (g *gatewayScene) awaitEvent(t *testing.T, id, text string) {
 	mentions(t, text, func() any { return events(t, g.Cluster, "default", g.get(t, id, "{.metadata.uid}")) })
 }
 
+// awaitText waits until the result of read, formatted with fmt.Sprint, contains text.
 func mentions(t *testing.T, text string, read func() any) {
 	t.Helper()
 	product.Mentions(t, text, func() string { return fmt.Sprint(read()) })

@@ -16,6 +16,7 @@ import (
 	"headgate/test/kit/apiserver"
 )
 
+// Fragments of manifests and JSONPath expressions. otherControllersCondition is a status condition that headgate must preserve.
 const (
 	ourClass     = "controllerName: headgate.io/ingress"
 	plainGateway = "gatewayClassName: ours, listeners: [{name: http, port: 80, protocol: HTTP}]"
@@ -24,16 +25,23 @@ const (
 	foreign      = `{type: example.org/Seen, status: "True", reason: Seen, message: "", lastTransitionTime: "2020-01-01T00:00:00Z"}`
 )
 
-// The steps build on one another.
+// TestGatewayAPI checks how headgate watches Gateway API objects and writes their statuses. Each step needs the objects of the
+// previous steps, so the test stops at the first failed step.
 func TestGatewayAPI(t *testing.T) {
 	t.Parallel()
 	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1beta1"}
-	g.settings = configured(grant(t, g.Cluster, nil), nil, "") // the roles of the first release
+	g.settings = configured(grant(t, g.Cluster, nil), nil, "") // the basic roles, without Gateway API
 	g.holder.Store(&programmed.Answer{})
-	_ = t.Run("kinds and roles arrive", g.arrival) && t.Run("routes", g.routes) && t.Run("policies", g.policies) && t.Run("Programmed", g.programmed) &&
-		t.Run("infrastructure", g.infrastructure) && t.Run("a restart without rights", g.restart) && t.Run("kinds leave", g.departure)
+	_ = t.Run("kinds and roles arrive", g.arrival) &&
+		t.Run("routes", g.routes) &&
+		t.Run("policies", g.policies) &&
+		t.Run("Programmed", g.programmed) &&
+		t.Run("infrastructure", g.infrastructure) &&
+		t.Run("a restart without rights", g.restart) &&
+		t.Run("kinds leave", g.departure)
 }
 
+// testLateInstallation installs old CRDs, then the roles, and then newer CRDs. The running host must pick up each change.
 func (g *gatewayScene) arrival(t *testing.T) {
 	h := g.startHost(t)
 	if s := complete(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
@@ -52,6 +60,7 @@ func (g *gatewayScene) arrival(t *testing.T) {
 		t.Errorf("with the old roles: %v %v", s.Faults, s.Unread)
 	}
 
+	// While BackendTLSPolicies cannot be read, no route may be served.
 	g.allow(t, "backendtlspolicies")
 	s := sees(t, h.Source, func(s *snapshot.Snapshot) error {
 		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") ||
@@ -76,6 +85,7 @@ func (g *gatewayScene) arrival(t *testing.T) {
 	g.await(t, "GatewayClass/ours", "{.status."+isAccepted+`.status} {.status.supportedFeatures[?(@.name=="UDPRoute")].name}`, "True UDPRoute")
 }
 
+// testRouteStatus checks that headgate updates only its own entries in a route's status, and preserves those of other controllers.
 func (g *gatewayScene) routes(t *testing.T) {
 	const route, parents = "HTTPRoute/shared", "{.status.parents[*].parentRef.name}"
 	entry := func(parent, controller string) string {
@@ -89,6 +99,7 @@ func (g *gatewayScene) routes(t *testing.T) {
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
 	g.awaitEvent(t, route, "absent")
 
+	// Overwrite headgate's condition until headgate logs the conflict. It must restore the condition each time.
 	before := complete(t, h.Source).HTTPRoutes[0]
 	for !strings.Contains(h.log.String(), "another writer keeps changing our status") {
 		g.patch(t, route, "{op: replace, path: /status/parents/1/conditions/1/reason, value: Mine}", "status")
@@ -104,6 +115,7 @@ func (g *gatewayScene) routes(t *testing.T) {
 	}
 }
 
+// testProgrammedCondition checks that the Programmed conditions of a Gateway and its listeners follow the state of the data plane.
 func (g *gatewayScene) programmed(t *testing.T) {
 	const gateway = "Gateway/second"
 	const verdicts = "{.status." + isProgrammed + ".reason}: {.status.listeners[*]." + isProgrammed + ".reason}"
@@ -114,13 +126,13 @@ func (g *gatewayScene) programmed(t *testing.T) {
 		g.object("ListenerSet/more", "parentRef: {name: second}, listeners: [{name: c, port: 83, protocol: HTTP}]"))
 	g.await(t, gateway, "{.status.addresses[*].value} "+verdicts, "192.0.2.10 Pending: Pending Pending")
 	g.patch(t, gateway, "{op: add, path: /status/conditions/0, value: "+foreign+"}", "status")
-	g.holder.Store(&programmed.Answer{Closed: []int{1}})
+	g.holder.Store(&programmed.Answer{Closed: []int{1}}) // only the second listener is not served
 	g.await(t, gateway, verdicts, "Programmed: Programmed Pending")
 	g.holder.Store(&programmed.Answer{})
 	g.await(t, gateway, "{.status.conditions[0].reason} "+verdicts, "Seen Programmed: Programmed Programmed")
 	g.await(t, "ListenerSet/more", verdicts, "Programmed: Programmed")
 
-	// Neither another writer nor a VIP without a holder takes it back.
+	// A Gateway stays Programmed after the status writer restarts, even if no host holds its address at that time.
 	h.stop()
 	g.holder.Store(&programmed.Answer{Pending: "nobody holds it"})
 	defer g.holder.Store(&programmed.Answer{})
@@ -129,6 +141,8 @@ func (g *gatewayScene) programmed(t *testing.T) {
 	g.await(t, gateway, "{.status.listeners[0].attachedRoutes} "+verdicts, "1 Programmed: Programmed Programmed")
 }
 
+// testInfrastructureService checks the Service and EndpointSlice that headgate maintains for a Gateway with spec.infrastructure.
+// headgate must not overwrite a user's Service of the same name, or remove labels that others have added.
 func (g *gatewayScene) infrastructure(t *testing.T) {
 	const service, slice = "Service/web-headgate", "EndpointSlice/web-headgate-ipv4"
 	const theirs = "apiVersion: v1\nkind: Service\nmetadata: {name: web-headgate}\nspec: {ports: [{port: 1}]}\n"
@@ -152,6 +166,8 @@ func (g *gatewayScene) infrastructure(t *testing.T) {
 	mentions(t, "not found", func() any { return g.get(t, slice, "") })
 }
 
+// testRestartWithoutPermissions checks that a host which may no longer read Gateway API serves the objects that it saved on disk. It
+// notices a deleted route once the roles are back.
 func (g *gatewayScene) restart(t *testing.T) {
 	h := g.startHost(t)
 	before := complete(t, h.Source)
@@ -177,6 +193,7 @@ func (g *gatewayScene) restart(t *testing.T) {
 	})
 }
 
+// testRemoval checks that headgate withdraws its statuses when its GatewayClass is deleted, and notices when a CRD is removed.
 func (g *gatewayScene) departure(t *testing.T) {
 	g.Delete(t, g.object("GatewayClass/ours", "")) // while no daemon runs
 	h := g.startHost(t)
@@ -187,6 +204,7 @@ func (g *gatewayScene) departure(t *testing.T) {
 	mentions(t, "HTTPRoute NotInstalled", func() any { return complete(t, h.Source).Unread })
 }
 
+// Gateway API 1.0 has BackendTLSPolicy as v1alpha2, with different field names. headgate must read that version too.
 func TestBackendTLSPolicyOfGatewayAPI10(t *testing.T) {
 	t.Parallel()
 	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}

@@ -21,6 +21,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// When headgate serves several clusters, one of them is the "home" cluster: routes are read from it, and statuses are written to it.
+// The other clusters only contribute endpoints. This file tests making another cluster the home.
+//
+// homeIngress is the template of an Ingress for shop.test/NAME. Its arguments are the name and the annotations.
 const homeIngress = `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -51,7 +55,7 @@ metadata: {name: edge}
 spec: {gatewayClassName: headgate, listeners: [{name: tcp, protocol: TCP, port: 7000}]}
 `
 
-// namedPod responds with its name.
+// startNamedPod starts an HTTP server that responds with its name.
 func namedPod(t *testing.T, name, ip string) (address string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", ip+":0")
@@ -68,7 +72,8 @@ type homeEdge struct {
 	t *testing.T
 }
 
-// get returns the pod's name, or else the status or the error, and the cookie that the response sets.
+// get returns the name of the pod that responded, and the cookie that the response sets. If the request fails, result is the HTTP
+// status or the error message instead.
 func (e homeEdge) get(path, cookie string) (answer, newCookie string) {
 	got := e.HTTPClient().Get(context.Background(), "http://shop.test"+path, "Cookie: "+cookie)
 	if got.Err != nil {
@@ -98,7 +103,7 @@ func (e homeEdge) command(line string, wantCode int, wantText string) {
 	}
 }
 
-// keepSession sends requests with a cookie until stop is called. Each must reach the pod, and none may get another cookie.
+// keepSession sends requests with a session cookie until stop is called. Each must reach the given pod, and the cookie must not change.
 func (e homeEdge) keepSession(cookie, pod string) (stop func()) {
 	done := make(chan struct{})
 	var running sync.WaitGroup
@@ -142,6 +147,8 @@ func awaitGatewayAddress(t *testing.T, c *apiserver.Cluster) (address string) {
 	return address
 }
 
+// The cluster blue is the home and fails. The cluster green then takes over, without losing sticky sessions or load balancer
+// addresses, and without an nginx reload. At first, green's Ingress for /admin lacks the password that blue's has.
 func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	t.Parallel()
 	const (
@@ -169,7 +176,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	gatewayAddress := awaitGatewayAddress(t, blue)
 	e.Settle(t)
 
-	t.Log("neither the command nor a reload gives up a check")
+	t.Log("neither the command nor a reload may drop the password of /admin")
 	e.command("clusters home green", 1, "LOSS check: the access control of shop.test /admin")
 	e.Configure(onlyGreen)
 	e.command("reload", 1, "run `headgate clusters home NAME` before")
@@ -177,14 +184,14 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	green.Apply(t, fmt.Sprintf(homeIngress, "admin", password))
 	e.command("clusters home green --dry-run", 0, "nothing would change")
 
-	t.Log("green's kubeconfig in the place of blue's does not change the home")
+	t.Log("overwriting blue's kubeconfig with green's does not change the home")
 	ofBlue := product.Read(t, blue.KubeconfigPath)
 	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(product.Read(t, green.KubeconfigPath)), 0o600))
 	e.Await(t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "API server of cluster green") })
 	e.awaitAnswer("/cart", "blue")
 	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(ofBlue), 0o600))
 
-	t.Log("after a restart without blue, shifts and green's endpoints are still applied")
+	t.Log("after a restart without blue, traffic shifts and green's endpoints are still applied")
 	blue.Kill(t)
 	e.Stop()
 	e.Start()
@@ -219,12 +226,12 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 		t.Error("nginx was reloaded")
 	}
 
-	t.Log("the session outlives the list of clusters and a restart, and the copy is gone")
+	t.Log("with only green configured, the session survives a restart, and the stored copy of the home is deleted")
 	e.Stop()
 	if _, err := os.Stat(filepath.Join(e.StateDir, "clusters", "home.json")); err == nil {
 		t.Error("the copy of the home is still there")
 	}
 	e.Start()
 	e.Settle(t)
-	e.keepSession(cookie, "green-2")()
+	e.keepSession(cookie, "green-2")() // stopping at once still checks one request
 }

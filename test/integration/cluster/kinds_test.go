@@ -23,6 +23,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// sampleOf returns the snapshot's object of this kind that is named "sample". testdata/kinds.yaml has one for each kind.
 func sampleOf(kind snapshot.Kind, s *snapshot.Snapshot) snapshot.Object {
 	if kind.Namespaced {
 		return kind.Find(s, snapshot.Key{Namespace: "default", Name: "sample"})
@@ -30,6 +31,7 @@ func sampleOf(kind snapshot.Kind, s *snapshot.Snapshot) snapshot.Object {
 	return kind.Find(s, snapshot.Key{Name: "sample"})
 }
 
+// allFeatures returns the features that together make the watcher read every kind, including optional kinds such as Nodes.
 func allFeatures() (features []snapshot.Feature) {
 	for _, kind := range snapshot.Kinds() {
 		features = append(features, kind.Feature)
@@ -37,7 +39,7 @@ func allFeatures() (features []snapshot.Feature) {
 	return features
 }
 
-// grant applies the roles for the features, and returns a kubeconfig that has them.
+// grantRoles applies the basic roles and those for the given features, and returns a kubeconfig for their ServiceAccount.
 func grant(t *testing.T, c *apiserver.Cluster, features []snapshot.Feature) string {
 	t.Helper()
 	options := rbac.From(configured("", nil, ""))
@@ -48,7 +50,8 @@ func grant(t *testing.T, c *apiserver.Cluster, features []snapshot.Feature) stri
 	return kubeconfig
 }
 
-// An entry in the table is enough for a kind to be granted, watched, and read from manifests with the same result.
+// Every kind in snapshot.Kinds must be covered by the generated roles, and must decode to the same object whether it comes from the
+// API server or from a manifest file.
 func TestEveryKindIsRead(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -84,7 +87,7 @@ func TestEveryKindIsRead(t *testing.T) {
 		if _, err := c.Client.CoreV1().Nodes().Patch(t.Context(), "sample", types.MergePatchType, []byte(beat), metav1.PatchOptions{}, "status"); err != nil {
 			t.Fatal(err)
 		}
-		c.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: then}") // comes after it on the same watch
+		c.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: then}") // once this Node is seen, the heartbeat has been processed too
 		if s := sees(t, source, nodes("sample then")); s.Nodes[0] != watched.Nodes[0] {
 			t.Errorf("the node is another object: %+v", s.Nodes[0])
 		}
@@ -101,7 +104,7 @@ func TestEveryKindIsRead(t *testing.T) {
 	c.Delete(t, product.Read(t, "testdata/kinds.yaml"))
 	sees(t, source, func(s *snapshot.Snapshot) error {
 		for _, kind := range snapshot.Kinds() {
-			if sampleOf(kind, s) != nil && kind.Name != "Namespace" { // no controller finalizes it
+			if sampleOf(kind, s) != nil && kind.Name != "Namespace" { // the test cluster has no controller that finalizes Namespaces
 				return fmt.Errorf("the deleted %s is still there", kind.Name)
 			}
 		}
@@ -109,7 +112,8 @@ func TestEveryKindIsRead(t *testing.T) {
 	})
 }
 
-// unread expects a cause, or "", for each optional kind.
+// hasUnreadCauses returns a snapshot check. For each optional kind, want returns why the kind should be unreadable, or "" if it should
+// be readable.
 func unread(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Snapshot) error {
 	return func(s *snapshot.Snapshot) error {
 		causes := map[string]snapshot.Cause{}
@@ -125,6 +129,7 @@ func unread(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Snapshot) er
 	}
 }
 
+// hasNodes returns a check that a snapshot has exactly these Nodes. want lists their names, separated by spaces.
 func nodes(want string) func(*snapshot.Snapshot) error {
 	return func(s *snapshot.Snapshot) error {
 		var names []string
@@ -138,11 +143,13 @@ func nodes(want string) func(*snapshot.Snapshot) error {
 	}
 }
 
+// The watcher follows the installation and removal of CRDs and roles for optional kinds, and stays healthy throughout.
 func TestOptionalKindsComeAndGo(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
-	kubeconfig := grant(t, c, nil) // the roles of the first release
+	kubeconfig := grant(t, c, nil) // the basic roles, without optional kinds
 	source, log := watching(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: allFeatures(), Recheck: 200 * time.Millisecond})
+	// The arguments are the expected reasons why built-in and custom kinds cannot be read. "" means readable.
 	expect := func(builtIn, custom snapshot.Cause) *snapshot.Snapshot {
 		t.Helper()
 		s := sees(t, source, unread(func(kind snapshot.Kind) snapshot.Cause {
@@ -175,7 +182,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 		t.Errorf("readable, but not read: %+v", s)
 	}
 
-	// The role is taken away and the connection renewed: what was read stays.
+	// After the role is removed and the watcher reconnects, it keeps the objects that it has already read.
 	product.Must(t, c.Client.RbacV1().ClusterRoles().Delete(t.Context(), "headgate-optional", metav1.DeleteOptions{}))
 	awaitRight(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
 	source.Relist()
@@ -183,7 +190,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 		t.Error(err)
 	}
 
-	// What was deleted meanwhile is gone once the role is back.
+	// An object that was deleted in the meantime disappears once the role is back.
 	c.Delete(t, "apiVersion: v1\nkind: Node\nmetadata: {name: sample}")
 	grant(t, c, allFeatures())
 	expect("", "")
@@ -199,7 +206,8 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	}
 }
 
-// Calico's own API server has the group of the v3 CRDs, too. It only mirrors v1, so it is not read, and no role is missed for it.
+// The API group projectcalico.org/v3 is served either by CRDs or by Calico's aggregated API server. The latter only mirrors the v1
+// CRDs, so headgate must ignore it. With real v3 CRDs and roles that do not cover them, doctor must warn.
 func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -214,7 +222,8 @@ func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
 metadata: {name: v3.projectcalico.org}
-spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versionPriority: 200, insecureSkipTLSVerify: true, service: {namespace: default, name: none}}`
+spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versionPriority: 200,
+    insecureSkipTLSVerify: true, service: {namespace: default, name: none}}`
 	c.Apply(t, aggregated)
 	product.Eventually(t, func() error {
 		if _, err := c.Client.Discovery().ServerResourcesForGroupVersion(v3.APIVersion()); !apierrors.IsServiceUnavailable(err) {
@@ -226,6 +235,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Error("an aggregated API server that is down is taken for the CRDs")
 	}
 	c.Delete(t, aggregated)
+	// Imitate the aggregated server: install BlockAffinities without IPAMBlocks, the resource that Beside names.
 	mirror := v3
 	mirror.Beside = ""
 	c.Install(t, mirror)
@@ -244,6 +254,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 	}
 }
 
+// MetalLB keeps BGP passwords in basic-auth Secrets. The watcher must not read such a Secret from any other namespace.
 func TestPasswordsAreReadInMetalLBsNamespaceOnly(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)

@@ -14,7 +14,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// aLastingProblemIsSeenAgain: whoever writes repeats an Event that the API server would forget soon, and no other.
+// eventOfLastingProblemIsRefreshed checks that a problem's Event does not expire while the problem lasts. The API server deletes old
+// Events, so the leader among the hosts must refresh an old Event, but leave a recent one alone.
+// Expected Events have the form "TYPE REASON COUNT: MESSAGE".
 func aLastingProblemIsSeenAgain(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
@@ -26,6 +28,7 @@ func aLastingProblemIsSeenAgain(t *testing.T, c *apiserver.Cluster) {
 	e.setProblems(old, young)
 	hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: "+old.Message, "Warning Unsupported 1: "+young.Message)
 
+	// Backdate the first Event: seen 4 times, most recently 40 minutes ago.
 	list, err := c.Client.EventsV1().Events(shop).List(t.Context(), metav1.ListOptions{})
 	product.Must(t, err)
 	for _, event := range list.Items {
@@ -39,7 +42,8 @@ func aLastingProblemIsSeenAgain(t *testing.T, c *apiserver.Cluster) {
 		}
 	}
 	want := []string{"Warning BackendNotFound 5: " + old.Message, "Warning Unsupported 1: " + young.Message}
-	for _, name := range []string{"host-2", "host-1"} { // each is a change of the leader, and the second a restart
+	// Change the leader twice. The old Event must be refreshed only once. The Event of an extra problem shows that each leader has written.
+	for _, name := range []string{"host-2", "host-1"} {
 		e.stop()
 		e = newEdge(t, kubeconfig, name, nil)
 		e.setProblems(old, young)

@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// guarding puts a guard before a source, as the daemon does.
+// startLossGuard wraps a cluster watcher in a loss guard, as the daemon does. If many objects vanish while the connection to the API
+// server is unstable, the guard keeps returning the previous objects.
 func guarding(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *product.Log) {
 	t.Helper()
 	j := &product.Log{}
@@ -25,7 +26,7 @@ func guarding(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *produc
 	return g, j
 }
 
-// passes waits until the guard lets so many Ingresses through.
+// awaitIngressCount waits until the guard's snapshot has the wanted number of Ingresses.
 func passes(t *testing.T, g *lossguard.Guard, want int) {
 	t.Helper()
 	product.Eventually(t, func() error {
@@ -36,8 +37,8 @@ func passes(t *testing.T, g *lossguard.Guard, want int) {
 	})
 }
 
-// TestAnAbsurdLoss deletes everything twice: what goes in good order goes at once; what is missing after an outage is held
-// until somebody says that it is true.
+// The test deletes all Ingresses twice. Over a healthy connection, the deletion takes effect at once. Right after an outage of the API
+// server, the guard holds it back until an operator accepts it.
 func TestAnAbsurdLoss(t *testing.T) {
 	t.Parallel()
 	const many = 20
@@ -58,12 +59,12 @@ func TestAnAbsurdLoss(t *testing.T) {
 	c.Delete(t, all)
 	passes(t, guard, 0)
 	if got := guard.Condition(); got.Holds != 0 {
-		t.Fatalf("a loss in good order was held: %+v", got)
+		t.Fatalf("a deletion over a healthy connection was held back: %+v", got)
 	}
 	c.Apply(t, all)
 	passes(t, guard, many)
 
-	// The API server is killed, and what was read last is kept; then the cluster is emptied while the source comes back.
+	// Kill the API server, and delete the Ingresses while the watcher reconnects.
 	c.Kill(t)
 	healthy(t, source, false)
 	passes(t, guard, many)
@@ -82,7 +83,7 @@ func TestAnAbsurdLoss(t *testing.T) {
 		t.Errorf("condition %+v", got)
 	}
 	if !strings.Contains(log.String(), "suddenly lists far fewer objects") {
-		t.Error("it is not told")
+		t.Error("the guard did not log the loss")
 	}
 	if let := guard.Accept(); let.Before.Routes != many || let.Now.Routes != 0 {
 		t.Errorf("accepted %+v", let)
@@ -90,7 +91,8 @@ func TestAnAbsurdLoss(t *testing.T) {
 	passes(t, guard, 0)
 }
 
-// relistReadsEverythingOnceMore: the new reading is a later one, is not a sign of trouble, and keeps what did not change.
+// relistReadsEverythingOnceMore checks that a requested relist completes, does not mark the connection as unstable, and reuses the
+// objects that have not changed.
 func relistReadsEverythingOnceMore(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
@@ -109,9 +111,9 @@ func relistReadsEverythingOnceMore(t *testing.T, c *apiserver.Cluster) {
 		return nil
 	})
 	if h := source.Health(); h.Troubled != was.Troubled {
-		t.Errorf("a reading that was asked for is a sign of trouble: %+v", h)
+		t.Errorf("a requested relist marked the connection as unstable: %+v", h)
 	}
 	if after := complete(t, source); findIngress(after, shop, "a") != findIngress(before, shop, "a") {
-		t.Error("what did not change must keep its pointer")
+		t.Error("an unchanged object must keep its pointer")
 	}
 }

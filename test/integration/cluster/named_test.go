@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// generic is what `kubectl create secret generic` makes.
+// genericSecret returns a Secret like those of `kubectl create secret generic`. Tests use its ca.crt as a version marker. Its
+// oversized "password" value must not be kept in snapshots.
 func generic(namespace, name, kind, ca string) string {
 	return fmt.Sprintf(`
 apiVersion: v1
@@ -24,7 +25,8 @@ stringData: {ca.crt: %q, tls.crt: "", tls.key: "", password: %q}
 `, namespace, name, kind, ca, strings.Repeat("no filter reads so much text ", 600))
 }
 
-// hasSecrets expects the Secrets "name type ca.crt".
+// hasSecrets returns a check that a snapshot has exactly these Secrets. Each is written as "NAME TYPE CA", where CA is the value of
+// ca.crt.
 func hasSecrets(want ...string) func(*snapshot.Snapshot) error {
 	return func(s *snapshot.Snapshot) error {
 		var have []string
@@ -38,8 +40,8 @@ func hasSecrets(want ...string) func(*snapshot.Snapshot) error {
 	}
 }
 
-// namedSecretsAreRead: a Secret of type Opaque is read once it is named, followed as long as it is, with the rights that the shipped
-// roles give; no other is.
+// namedSecretsAreRead checks that, with the shipped roles, the watcher always reads TLS Secrets, but reads an Opaque Secret only while
+// it is requested by name through Want.
 func namedSecretsAreRead(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, generic(shop, "peers", "Opaque", "one")+generic(shop, "private", "Opaque", "no")+generic(shop, "usual", "kubernetes.io/tls", "tls"))
@@ -62,14 +64,15 @@ func namedSecretsAreRead(t *testing.T, c *apiserver.Cluster) {
 	want()
 	s = sees(t, source, hasSecrets("peers Opaque one", usual))
 	if _, kept := s.Secrets[0].Data["password"]; kept {
-		t.Error("what else the Secret holds is kept")
+		t.Error("the snapshot keeps the oversized value")
 	}
 	c.Apply(t, generic(shop, "peers", "Opaque", "two"))
 	sees(t, source, hasSecrets("peers Opaque two", usual))
 	c.Apply(t, generic(shop, "missing", "Opaque", "found"))
 	sees(t, source, hasSecrets("missing Opaque found", "peers Opaque two", usual))
 
-	// Gone, and made again with the other type, and back: the watch for the one must not take away what the other sees.
+	// Delete one Secret. Recreate another as a TLS Secret, and then as Opaque again. The two types have separate watches, and a deletion
+	// that one watch sees must not remove the object that the other has read.
 	c.Delete(t, generic(shop, "missing", "Opaque", ""))
 	sees(t, source, hasSecrets("peers Opaque two", usual))
 	c.Delete(t, generic(shop, "peers", "Opaque", "two"))
@@ -79,22 +82,22 @@ func namedSecretsAreRead(t *testing.T, c *apiserver.Cluster) {
 	c.Delete(t, generic(shop, "peers", "kubernetes.io/tls", "three"))
 	c.Apply(t, generic(shop, "peers", "Opaque", "four"))
 	sees(t, source, func(s *snapshot.Snapshot) error {
-		source.Want(wanted) // as the loop does after each build
+		source.Want(wanted) // the daemon also repeats its request after each build
 		return hasSecrets("peers Opaque four", usual)(s)
 	})
 	if h := source.Health(); !h.Troubled.IsZero() || len(h.Forbidden) > 0 {
 		t.Errorf("reading Secrets by name is taken for trouble: %+v", h)
 	}
 
-	// Another connection has them before it takes over.
+	// A relist uses a new connection, which must read the requested Secrets before it replaces the old connection.
 	before, listed := complete(t, source), source.Health().Listed
 	source.Relist()
 	product.Eventually(t, func() error {
 		if s := complete(t, source); !slices.Equal(s.Secrets, before.Secrets) {
-			t.Fatalf("the Secrets were gone, or others, for a moment: %v", hasSecrets("peers Opaque four", usual)(s))
+			t.Fatalf("the Secrets changed during the relist: %v", hasSecrets("peers Opaque four", usual)(s))
 		}
 		if !source.Health().Listed.After(listed) {
-			return fmt.Errorf("the former reading")
+			return fmt.Errorf("the relist has not finished")
 		}
 		return nil
 	})
@@ -102,6 +105,6 @@ func namedSecretsAreRead(t *testing.T, c *apiserver.Cluster) {
 	source.Want(nil)
 	sees(t, source, hasSecrets(usual))
 	if strings.Contains(log.String(), "hidden") || strings.Contains(log.String(), "refuses") {
-		t.Error("the log tells a secret, or of a refusal")
+		t.Error("the log contains a secret value or a permission error")
 	}
 }

@@ -15,11 +15,13 @@ func edgePolicy(namespace, name, spec string) string {
 	return fmt.Sprintf("---\napiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {namespace: %s, name: %s}\nspec: {%s}\n", namespace, name, spec)
 }
 
+// conditionPath returns a JSONPath template that prints the status and reason of a condition, such as "True Accepted".
 func condition(name string) string {
 	return fmt.Sprintf(`{.status.conditions[?(@.type==%[1]q)].status} {.status.conditions[?(@.type==%[1]q)].reason}`, name)
 }
 
-// policies uses the printed CRD. Its users are an Ingress and a route.
+// testEdgePolicyStatus is a step of TestGatewayAPI. It installs the CRD of EdgePolicy, headgate's resource for access control and
+// similar features. It then checks the statuses and Events of a policy, and of an Ingress and an HTTPRoute that reference it.
 func (g *gatewayScene) policies(t *testing.T) {
 	const policy, ingress, route = "EdgePolicy/office", "Ingress/wiki", "HTTPRoute/wiki"
 	const resolved = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
@@ -32,7 +34,9 @@ spec: {controller: headgate.io/ingress}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: wiki, annotations: {headgate.io/policies: office}}
-spec: {ingressClassName: headgate, rules: [{host: wiki.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 443}}}}]}}]}
+spec:
+  ingressClassName: headgate
+  rules: [{host: wiki.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 443}}}}]}}]
 ` + g.object(route, "parentRefs: [{name: web}], hostnames: [docs.test], rules: [{backendRefs: [{name: shop, port: 443}], "+
 		"filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: office}}]}]")
 	write := func(spec string) { g.Apply(t, edgePolicy("default", "office", spec)) }
@@ -42,7 +46,7 @@ spec: {ingressClassName: headgate, rules: [{host: wiki.test, http: {paths: [{pat
 	write("clients: {allow: [192.0.2.0/24]}")
 	g.Apply(t, users)
 
-	// The roles of an older release.
+	// Start with roles that cannot read EdgePolicies, as in an older release. Only the routes that reference a policy are affected.
 	options := rbac.From(g.settings)
 	options.GatewayServices = true
 	reading, verbs := rbac.Rule{Group: snapshot.PolicyGroup, Resource: "edgepolicies"}, []string{"list", "watch"}
@@ -55,6 +59,7 @@ spec: {ingressClassName: headgate, rules: [{host: wiki.test, http: {paths: [{pat
 	g.awaitEvent(t, ingress, "PolicyNotFound")
 	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")
 
+	// With full permissions, the policy is accepted, and status.users counts the two references.
 	g.allow(t, "")
 	conditions := condition("Accepted") + ", " + condition("ResolvedRefs")
 	g.await(t, policy, conditions+", {.status.users} {.status.conditions[*].type} {.status.observedGeneration}",
@@ -67,7 +72,7 @@ spec: {ingressClassName: headgate, rules: [{host: wiki.test, http: {paths: [{pat
 		t.Errorf("kubectl get would print %s, want %s", table, want)
 	}
 
-	// The API server must not drop any of these: the policy would then be valid, and admit more.
+	// The API server must not prune these misspelled or null fields. The policy would then look valid, and allow more than intended.
 	for spec, message := range map[string]string{
 		"clients: {deny: [10.0.0.1]}, maintenanse: {}":            `spec.maintenanse: the field is unknown; did you mean "maintenance"?`,
 		"clients: {deny: [10.0.0.1], alow: [10.0.0.2]}":           "spec.clients.alow: the field is unknown",
@@ -81,6 +86,7 @@ spec: {ingressClassName: headgate, rules: [{host: wiki.test, http: {paths: [{pat
 	g.await(t, route, resolved, "PolicyNotReady")
 	g.awaitEvent(t, ingress, "PolicyNotReady")
 
+	// A country code is valid, but needs a GeoIP database, which this host lacks.
 	write("clients: {allow: [DE]}")
 	g.await(t, policy, conditions, "True Accepted, False GeoIPUnavailable")
 	g.awaitEvent(t, policy, "geoipDatabase")
