@@ -8,6 +8,9 @@ import (
 	"testing"
 )
 
+// describe formats a match as "HOST PATH METHOD CONDITIONS CLIENT-IPS", leaving out empty parts. "=" marks an exact value, "~" marks a
+// regular expression, and a bare path is a prefix. The word "vague" means that the match omits a matcher which Gateway API cannot
+// express.
 func describe(m Match) string {
 	kind, path := m.Path.Written()
 	text := m.Host.Name + " " + map[Kind]string{Exact: "=", Pattern: "~"}[kind] + path + " " + m.Method
@@ -24,6 +27,7 @@ func describe(m Match) string {
 	return strings.Join(strings.Fields(text+" "+m.Clients+" "+strings.Join(m.Refused, " ")), " ")
 }
 
+// mustParse parses a Traefik rule in which single quotes stand for backticks.
 func parse(t *testing.T, text string) []Match {
 	t.Helper()
 	matches, err := Parse(strings.ReplaceAll(text, "'", "`"))
@@ -33,6 +37,7 @@ func parse(t *testing.T, text string) []Match {
 	return matches
 }
 
+// Each case maps a Traefik rule to its alternatives in the format of describe, separated by semicolons.
 func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
 		`Host('A.test.')`:                                       "a.test /",
@@ -73,6 +78,7 @@ func TestParse(t *testing.T) {
 func TestMistakes(t *testing.T) {
 	for _, text := range []string{
 		"", "Host(a.test)", "Host()", "Hosts(`a`)", "Host(`a`) & Path(`/`)", "!(Host(`a`) + Path(`/`))", "Path(`a`)", "PathRegexp(`(`)", "Header(`A`)", "-Host(`a`)",
+		// This rule expands to too many alternatives.
 		strings.Repeat("(ClientIP(`::1`) || ClientIP(`::2`)) && ", 20) + "Path(`/`)",
 	} {
 		if matches, err := Parse(text); err == nil {
@@ -81,7 +87,7 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// served reports whether the match of Gateway API takes a request.
+// matchesInGatewayAPI reports whether m matches a request after conversion to Gateway API, where prefixes and wildcards can be wider.
 func served(m, request Match) bool {
 	if kind, text := m.Path.Written(); kind == Element {
 		m.Path = NewPath(Element, text)
@@ -90,8 +96,10 @@ func served(m, request Match) bool {
 	return m.Covers(request)
 }
 
-// TestOrderKeepsPriorities draws routers, and asks both ways of choosing about every request.
+// For each seed, the test generates five random rules in descending priority. Traefik sends a request to the first rule that matches,
+// and Gateway API sends it to the most specific match. After Order, both must choose the same rule for every sample request.
 func TestOrderKeepsPriorities(t *testing.T) {
+	// A rule takes one matcher from each list: a host, a path and a further condition. Host('*') matches everything.
 	parts := [][]string{
 		{"Host('*')", "Host('a.x.test')", "Host('a.x.test')", "Host('*.x.test')", "Host('b.x.test')"},
 		{
@@ -132,7 +140,7 @@ func TestOrderKeepsPriorities(t *testing.T) {
 			}
 			winners := slices.DeleteFunc(slices.Clone(ordered), func(c Claim[string]) bool { return !served(c.Match, request) })
 			if len(winners) == 0 {
-				t.Fatalf("seed %d: nobody gets %s\n%s", seed, describe(request), strings.Join(rules, "\n"))
+				t.Fatalf("seed %d: no rule matches %s\n%s", seed, describe(request), strings.Join(rules, "\n"))
 			}
 			best := slices.MaxFunc(winners, func(a, b Claim[string]) int { return slices.Compare(a.rank(), b.rank()) }).rank()
 			for _, c := range winners {
