@@ -23,7 +23,8 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// dpDrawHeaders draws the headers from which the gateway makes its own, with pieces that could end a line.
+// randomHeaders returns random values for the request headers from which the proxy derives its own headers. Some values contain line
+// breaks or control characters. The first header is always the host.
 func dpDrawHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
 	harmless := []string{"a", "websocket", "h2c", "192.0.2.1", ":80", ", ", " ", "\t", "$host", "%0d%0a", `\r\n`, "\x85", "\xe5\x98\x8a", strings.Repeat("x", 300)}
 	hostile := []string{"\r", "\n", "\r\n", "\x00", "\r\n ", "\rEvil: 1", "\x0b", "\x7f"}
@@ -46,7 +47,7 @@ func dpDrawHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
 	return headers
 }
 
-// overHTTP1 sends headers as they are, and returns the body of the answer.
+// sendRawHTTP1 sends the headers without validating them, and returns the response body.
 func (p *dpProxy) overHTTP1(path string, headers []hpack.HeaderField) string {
 	text := "GET " + path + " HTTP/1.1\r\nConnection: close\r\n"
 	for _, h := range headers {
@@ -56,7 +57,7 @@ func (p *dpProxy) overHTTP1(path string, headers []hpack.HeaderField) string {
 	return body
 }
 
-// overHTTP2 does the same with frames, in which a value may hold any byte.
+// sendRawHTTP2 is like sendRawHTTP1, but uses HTTP/2 frames, in which a header value can contain any byte.
 func (p *dpProxy) overHTTP2(path string, headers []hpack.HeaderField) (body string) {
 	conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true}) //nolint:gosec // the default certificate
 	product.Must(p.t, err)
@@ -87,13 +88,15 @@ func (p *dpProxy) overHTTP2(path string, headers []hpack.HeaderField) (body stri
 	}
 }
 
-// TestJoinedHeaders: where Lua joins the headers for a peer, the peer gets the same lines as where nginx writes each of them,
-// whatever the client sends.
+// On an ordinary route, Lua joins the headers for the backend into one string, which could allow header injection. On a route that
+// overrides the Host, nginx writes each header separately. For random client input, both routes must give the backend the same
+// headers.
 func TestJoinedHeaders(t *testing.T) {
 	t.Parallel()
 	apart := dpRoute(model.PathPrefix, "/apart", "d/a/80")
 	apart.Profile, apart.PeerHost = model.Profile{PeerHost: true}, "a.internal"
 	p := dpStart(t, dpSettings(), apart.Profile)
+	// The backend responds with the request line and headers that it received.
 	echo := dpScripted(t, func(conn net.Conn, _ *bufio.Reader, head string) bool {
 		_, err := fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(head), head)
 		return err == nil
@@ -102,7 +105,7 @@ func TestJoinedHeaders(t *testing.T) {
 	p.model.Hosts = []*model.Host{dpHost("", apart, dpRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()
 	ownID := regexp.MustCompile(`X-Request-ID: [0-9a-f]{32}\r`)
-	// lines returns the Host and the other headers that the peer got, or nothing if nginx refused the request.
+	// parseHead returns the Host and the other headers, sorted, that the backend received. It returns nothing if nginx rejected the request.
 	lines := func(head string) (string, []string) {
 		if !strings.HasPrefix(head, "GET ") {
 			return "", nil

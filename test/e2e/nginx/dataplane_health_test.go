@@ -9,16 +9,17 @@ import (
 	"headgate/gateway/model"
 )
 
-// dpGet is the request of these tests.
+// defaultRequest returns a GET request for http://a.test/.
 func dpGet() dpRequest { return dpRequest{host: "a.test", path: "/"} }
 
-// TestEjectionIsShared: one worker sees a peer fail, and the other, which has not, leaves it alone at once.
+// The proxy ejects a peer (a backend endpoint) after three consecutive failures, which means that it stops sending requests there for
+// a while. When one nginx worker ejects a peer, the other worker must avoid that peer at once.
 func TestEjectionIsShared(t *testing.T) {
 	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(good, bad)}, nil)
 	workers := p.workerPIDs()
-	for _, w := range workers { // both know the upstream, and that all is well
+	for _, w := range workers { // let both workers use both peers while they are healthy
 		p.only(w, func() {
 			p.do(dpGet())
 			p.do(dpGet())
@@ -35,7 +36,7 @@ func TestEjectionIsShared(t *testing.T) {
 			}
 		}
 	})
-	const tries = 1 + 3 // the one over the kept connection says nothing of the peer
+	const tries = 1 + 3 // the first failure is on a reused connection, so it does not count
 	if n := bad.requests.Load(); n != tries {
 		t.Fatalf("the bad peer got %d requests, want %d", n, tries)
 	}
@@ -54,11 +55,11 @@ func TestEjectionIsShared(t *testing.T) {
 	}
 	line := fmt.Sprintf("endpoint %s of %s failed 3 times in a row: ejected for ", bad.address, dpUpstreamID)
 	if n := strings.Count(p.errorLog(), line); n != 1 {
-		t.Errorf("%q stands %d times in the log", line, n)
+		t.Errorf("%q appears %d times in the log", line, n)
 	}
 }
 
-// TestEjectedPeerReturns: after its time it gets requests again, and the log says so, once.
+// When its ejection expires, a peer receives requests again, and the proxy logs its return exactly once.
 func TestEjectedPeerReturns(t *testing.T) {
 	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpResets)
@@ -70,8 +71,8 @@ func TestEjectedPeerReturns(t *testing.T) {
 	}
 	bad.is(dpAnswers)
 	line := fmt.Sprintf("endpoint %s of %s is back after its ejection", bad.address, dpUpstreamID)
-	// No request wakes it: the workers look by themselves.
-	p.eventually("the log tells of the return", func() error {
+	// The workers must notice the expiry without any request.
+	p.eventually("the peer's return is logged", func() error {
 		if !strings.Contains(p.errorLog(), line) {
 			return fmt.Errorf("%+v", p.peers())
 		}
@@ -82,14 +83,14 @@ func TestEjectedPeerReturns(t *testing.T) {
 		p.do(dpGet())
 	}
 	if bad.requests.Load() == before {
-		t.Error("it gets no requests")
+		t.Error("the peer gets no requests after its return")
 	}
 	if n := strings.Count(p.errorLog(), line); n != 1 {
-		t.Errorf("the log tells it %d times", n)
+		t.Errorf("the return is logged %d times", n)
 	}
 }
 
-// TestStatusesEject: answers are failures only by chosen statuses, and reach the client anyway.
+// An error status counts as a failure only if Ejection.Statuses lists it. The client receives that response in either case.
 func TestStatusesEject(t *testing.T) {
 	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
@@ -109,7 +110,7 @@ func TestStatusesEject(t *testing.T) {
 		t.Errorf("%d of 12 requests got the peer's 503", n)
 	}
 	if n := p.peers().ejected(); n != 0 {
-		t.Errorf("%d peers were ejected by a status that nobody chose", n)
+		t.Errorf("%d peers were ejected by a status that is not listed", n)
 	}
 	chosen := u
 	chosen.Ejection = model.Ejection{Failures: 2, Statuses: []uint16{503}}
@@ -119,7 +120,7 @@ func TestStatusesEject(t *testing.T) {
 	}
 }
 
-// TestPanic: never more than half of the peers are out; when more fail, all are used.
+// If more than half of the peers are ejected, the balancer enters panic mode, in which it uses all peers again.
 func TestPanic(t *testing.T) {
 	t.Parallel()
 	peers := []*dpWirePeer{dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)}
@@ -149,7 +150,7 @@ func TestPanic(t *testing.T) {
 	}
 }
 
-// TestDownPeers: peers that a check found ill get nothing while another one is up.
+// A peer that a health check has marked as down gets no requests, unless all peers are down.
 func TestDownPeers(t *testing.T) {
 	t.Parallel()
 	up, down := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
@@ -171,11 +172,11 @@ func TestDownPeers(t *testing.T) {
 		}
 	}
 	if down.requests.Load() == 0 || up.requests.Load() == 8 {
-		t.Error("not all are used when all are down")
+		t.Error("both peers should get requests when both are down")
 	}
 }
 
-// TestSlowStart: a new peer gets a small share, and its full one in the end.
+// A new peer starts with a small share of the requests, and reaches its full share when the slow start ends.
 func TestSlowStart(t *testing.T) {
 	t.Parallel()
 	old, young := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
@@ -192,7 +193,7 @@ func TestSlowStart(t *testing.T) {
 	for range n {
 		p.do(dpGet())
 	}
-	// A tenth of what the old one gets: 27, and 100 is 14 standard deviations away.
+	// The new peer starts at a tenth of the normal weight, so about 27 requests are expected. 100 is 14 standard deviations above that.
 	if got := young.requests.Load(); got == 0 || got > 100 {
 		t.Errorf("the new peer got %d of %d requests", got, n)
 	}
@@ -200,7 +201,7 @@ func TestSlowStart(t *testing.T) {
 	quick := u
 	quick.SlowStart, quick.Peers = 200*time.Millisecond, dpWirePeers(old, third)
 	p.setUpstream(&quick)
-	p.eventually("its full share", func() error {
+	p.eventually("the new peer has its full share", func() error {
 		p.do(dpGet())
 		for _, peer := range p.peers().Peers {
 			if peer.Share != 1 {

@@ -24,7 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpOverQUIC serves the model with HTTP/3 on the https listener, whose port clients use. A proxy without HTTP/3 skips the test.
+// startHTTP3Proxy starts nginx with HTTP/3 on its HTTPS listener. It skips the test if the installed nginx lacks HTTP/3.
 func dpOverQUIC(t *testing.T, settings model.Settings, hosts ...*model.Host) *dpProxy {
 	t.Helper()
 	if found := dpInstallation(t); !found.Features.HTTP3 {
@@ -32,7 +32,7 @@ func dpOverQUIC(t *testing.T, settings model.Settings, hosts ...*model.Host) *dp
 	}
 	p, _ := dpServe(t, settings, hosts...)
 	old := p.workerPIDs()
-	p.model.Settings.RedirectPort = p.https.Port()
+	p.model.Settings.RedirectPort = p.https.Port() // the public HTTPS port, which Alt-Svc advertises
 	p.model.Listeners[1].HTTP3 = true
 	p.reload()
 	p.settle(old)
@@ -40,7 +40,7 @@ func dpOverQUIC(t *testing.T, settings model.Settings, hosts ...*model.Host) *dp
 	return p
 }
 
-// quicClient speaks HTTP/3 with the proxy, over connections of its own.
+// quicClient returns a new HTTP/3 transport that connects to the proxy.
 func (p *dpProxy) quicClient() http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
@@ -52,7 +52,7 @@ func (p *dpProxy) quicClient() http.RoundTripper {
 	return transport
 }
 
-// over3 makes a request of HTTP/3 as a client does that was led there by Alt-Svc: its URL has the port of the listener.
+// sendOverHTTP3 sends a request over HTTP/3. The URL includes the listener's port, as it would for a client that followed Alt-Svc.
 func (p *dpProxy) over3(c http.RoundTripper, r dpRequest) httpclient.Response {
 	p.t.Helper()
 	request := r.at(fmt.Sprintf("https://%s:%d", r.host, p.https.Port()))
@@ -60,7 +60,7 @@ func (p *dpProxy) over3(c http.RoundTripper, r dpRequest) httpclient.Response {
 	return httpclient.Client{}.Do(p.t.Context(), request).Must(p.t)
 }
 
-// TestHTTP3 looks for what holds on https listeners in requests of HTTP/3.
+// Certificates, forwarding headers, routing, body limits, HSTS and metrics must work over HTTP/3 as they do over TCP.
 func TestHTTP3(t *testing.T) {
 	t.Parallel()
 	secure := dpHost("a.test", dpRoute(model.PathPrefix, "/a", "d/a/80"))
@@ -120,6 +120,7 @@ func TestHTTP3(t *testing.T) {
 		return nil
 	})
 
+	// Alt-Svc advertises HTTP/3 in HTTPS responses, but not in plain HTTP responses.
 	want := `h3=":` + port + `"; ma=86400`
 	for _, http2 := range []bool{false, true} {
 		got := p.do(dpRequest{host: "a.test", path: "/a", tls: true, http2: http2})
@@ -132,7 +133,7 @@ func TestHTTP3(t *testing.T) {
 	}
 }
 
-// TestHTTP3BehindProxies: who is trusted tells client and host in HTTP/3, too.
+// Over HTTP/3 too, a trusted proxy can supply the client IP and the host in forwarding headers.
 func TestHTTP3BehindProxies(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -144,8 +145,8 @@ func TestHTTP3BehindProxies(t *testing.T) {
 	}
 }
 
-// TestHTTP3AfterReload: workers that leave, and live on for a connection of theirs, read no packets of new clients, and still
-// answer the requests that they have.
+// After a reload, old workers keep running while they have open connections. They must finish their HTTP/3 requests, but stop reading
+// from the UDP socket, or they would swallow the packets of new clients.
 func TestHTTP3AfterReload(t *testing.T) {
 	t.Parallel()
 	p := dpOverQUIC(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -164,7 +165,7 @@ func TestHTTP3AfterReload(t *testing.T) {
 	late := make(chan httpclient.Response, 1)
 	go func() { late <- p.over3(p.quicClient(), dpRequest{host: "slow.test", path: "/"}) }()
 	<-arrived
-	for range 8 { // one for each worker, most likely
+	for range 8 { // these WebSockets keep the old workers alive; eight are likely to reach every worker
 		conn, err := net.Dial("tcp", p.http.String())
 		product.Must(t, err)
 		defer conn.Close()
@@ -173,12 +174,12 @@ func TestHTTP3AfterReload(t *testing.T) {
 			t.Fatalf("%q, %v", line, err)
 		}
 	}
-	p.model.Settings.ClientBodyTimeout = 30e9
+	p.model.Settings.ClientBodyTimeout = 30e9 // 30 seconds; any change to nginx.conf will do
 	p.reload()
 	left := 0
 	for _, pid := range old {
-		p.eventually("a worker that leaves reads no packets", func() error {
-			if !slices.Contains(p.workerPIDs(), pid) { // one without connections ends at any moment
+		p.eventually("the old worker no longer reads UDP packets", func() error {
+			if !slices.Contains(p.workerPIDs(), pid) { // a worker without connections may exit at any time
 				return nil
 			}
 			return readsUDP(pid)
@@ -188,7 +189,7 @@ func TestHTTP3AfterReload(t *testing.T) {
 		}
 	}
 	if left == 0 {
-		t.Fatal("no old worker lives on")
+		t.Fatal("no old worker is still running")
 	}
 	close(answer)
 	if got := <-late; got.Status != http.StatusOK || len(got.Body) != 5000 {
@@ -201,7 +202,7 @@ func TestHTTP3AfterReload(t *testing.T) {
 	}
 }
 
-// readsUDP fails where a process waits for packets of UDP.
+// checkNotPollingUDP returns an error if the process has a UDP socket in one of its epoll sets.
 func readsUDP(pid int) error {
 	dir := fmt.Sprintf("/proc/%d", pid)
 	udp, err := os.ReadFile(dir + "/net/udp")
@@ -227,6 +228,7 @@ func readsUDP(pid int) error {
 		if err != nil {
 			return err
 		}
+		// The fdinfo of an epoll set has a line "tfd: <descriptor> ..." for each watched descriptor.
 		for line := range strings.Lines(string(polled)) {
 			fields := strings.Fields(line)
 			if len(fields) < 2 || fields[0] != "tfd:" {
@@ -240,11 +242,11 @@ func readsUDP(pid int) error {
 	return nil
 }
 
-// TestHTTP3IsLeftOut: a proxy that has none serves everything else, and promises nothing.
+// If nginx lacks HTTP/3, a listener that asks for it still serves HTTP/2, and does not advertise HTTP/3.
 func TestHTTP3IsLeftOut(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	p.layout.HTTP3 = false // whatever the proxy of this run can
+	p.layout.HTTP3 = false // pretend that the installed nginx lacks HTTP/3
 	p.model.Listeners[1].HTTP3 = true
 	if c := p.reload(); strings.Contains(strings.Join(c.Listeners, " "), "http3") {
 		t.Errorf("listeners: %q", c.Listeners)

@@ -11,7 +11,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// waitInFlight waits until the proxy reports that so many requests are in flight to the peers.
+// This file tests the limits on concurrent requests, for one peer (a backend endpoint) and for a whole upstream. The proxy runs two
+// nginx workers, and the fake peers hold each request open until the test releases it.
+//
+// waitInFlight waits until the proxy reports exactly n requests in flight to the peers.
 func (p *dpProxy) waitInFlight(n int) {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests in flight", n), func() error {
@@ -22,7 +25,7 @@ func (p *dpProxy) waitInFlight(n int) {
 	})
 }
 
-// waitHeld waits until the peer holds so many requests.
+// waitHeld waits until the peer holds exactly n open requests.
 func (p *dpProxy) waitHeld(peer *dpWirePeer, n int64) {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests at the peer", n), func() error {
@@ -33,6 +36,7 @@ func (p *dpProxy) waitHeld(peer *dpWirePeer, n int64) {
 	})
 }
 
+// expectStatuses waits for requests that run in the background, and checks that each ends with the status.
 func dpWant(t *testing.T, ends []<-chan dpEnd, status int) {
 	t.Helper()
 	for _, e := range ends {
@@ -42,8 +46,7 @@ func dpWant(t *testing.T, ends []<-chan dpEnd, status int) {
 	}
 }
 
-// TestPeerLimit: no peer has more in flight than its bound, counted over both workers; what has no room
-// gets 503 at once.
+// The limit per peer applies to both workers together. Without a queue, a request above the limit gets 503 at once.
 func TestPeerLimit(t *testing.T) {
 	t.Parallel()
 	peers := []*dpWirePeer{dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpHolds)}
@@ -84,7 +87,7 @@ func TestPeerLimit(t *testing.T) {
 	}
 }
 
-// TestPeerLimitUnderLoad: a race of many requests never exceeds the bound, and the queue serves them all.
+// Even with 200 concurrent requests, the peer's limit is never exceeded, and the queue eventually serves them all.
 func TestPeerLimitUnderLoad(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpAnswers)
@@ -103,7 +106,7 @@ func TestPeerLimitUnderLoad(t *testing.T) {
 	p.waitInFlight(0)
 }
 
-// TestQueue: requests wait for room; those that find the queue full, or wait too long, get 503.
+// Requests above the limit wait in a queue. They get 503 if the queue is full or if its timeout expires.
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
@@ -116,7 +119,7 @@ func TestQueue(t *testing.T) {
 		ends := []<-chan dpEnd{p.start(dpGet())}
 		p.waitHeld(peer, 1)
 		ends = append(ends, p.start(dpGet()), p.start(dpGet()))
-		p.eventually("two wait", func() error {
+		p.eventually("two requests are queued", func() error {
 			if s := p.peers(); s.Queued != 2 {
 				return fmt.Errorf("%+v", s)
 			}
@@ -148,7 +151,7 @@ func TestQueue(t *testing.T) {
 	p.waitHeld(peer, 1)
 	begun := time.Now()
 	got := p.do(dpGet())
-	// The clock of nginx counts whole milliseconds.
+	// Allow one millisecond less than the timeout, because nginx's clock has millisecond resolution.
 	if waited := time.Since(begun); got.Status != 503 || got.Header.Get("Retry-After") != "2" ||
 		waited < short.Limits.QueueTimeout-time.Millisecond {
 		t.Errorf("%d, Retry-After %q after %s", got.Status, got.Header.Get("Retry-After"), waited)
@@ -157,7 +160,7 @@ func TestQueue(t *testing.T) {
 	dpWant(t, []<-chan dpEnd{end}, 200)
 }
 
-// TestCircuitBreaker: the upstream as a whole has no more in flight than its bound.
+// Limits.Requests limits the concurrent requests to the whole upstream, across workers.
 func TestCircuitBreaker(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
@@ -183,7 +186,7 @@ func TestCircuitBreaker(t *testing.T) {
 	if got := p.do(dpGet()); got.Status != 200 {
 		t.Errorf("after the others ended: %d", got.Status)
 	}
-	// The bound is gone by a push, and no request is refused any more.
+	// Removing the limit takes effect without a reload.
 	p.setUpstream(&model.Upstream{Peers: dpWirePeers(peer)})
 	peer.is(dpHolds)
 	held = nil
@@ -195,7 +198,7 @@ func TestCircuitBreaker(t *testing.T) {
 	dpWant(t, held, 200)
 }
 
-// TestKilledWorkerLeaksNothing: requests that die with their worker are not counted for ever.
+// The requests of a killed worker must stop counting against the limits.
 func TestKilledWorkerLeaksNothing(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
@@ -236,8 +239,8 @@ func TestKilledWorkerLeaksNothing(t *testing.T) {
 	p.waitInFlight(0)
 }
 
-// TestQueueOutlivesAWorker: a worker is killed with requests at the peer and in its queue. Its places are given to those who
-// wait in the other worker, nobody waits for ever, and the bound holds afterwards, for the worker that comes in its place, too.
+// A worker is killed while it has two requests at the peer and two in the queue. Its slots must go to the requests that wait in the
+// other worker. Afterwards, the limit must also hold with the replacement worker.
 func TestQueueOutlivesAWorker(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
@@ -247,7 +250,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	workers := p.workerPIDs()
 	queued := func(n int) {
 		t.Helper()
-		p.eventually(fmt.Sprintf("%d wait", n), func() error {
+		p.eventually(fmt.Sprintf("%d requests are queued", n), func() error {
 			if s := p.peers(); s.Queued != n {
 				return fmt.Errorf("%+v", s)
 			}
@@ -278,7 +281,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 			t.Errorf("a request outlived its worker: %d", got.Status)
 		}
 	}
-	// The peer has not seen yet that two of its clients are gone.
+	// The peer still holds the killed worker's two requests, because it has not noticed their closed connections.
 	p.waitHeld(peer, 4)
 	p.waitInFlight(2)
 	queued(1)
@@ -291,7 +294,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	peer.is(dpHolds)
 	p.waitHeld(peer, 0)
 	peer.most.Store(0)
-	p.eventually("another worker came", func() error {
+	p.eventually("nginx has replaced the worker", func() error {
 		if now := p.workerPIDs(); len(now) != 2 {
 			return fmt.Errorf("workers %v", now)
 		}
@@ -309,8 +312,8 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	p.waitInFlight(0)
 }
 
-// TestReloadKeepsCounting: requests that an old worker still serves count for the new ones, until they end;
-// an ejection outlives the reload, too.
+// After a reload, requests that an old worker still serves count against the limit of the new workers. A peer that was ejected for
+// failing also stays ejected.
 func TestReloadKeepsCounting(t *testing.T) {
 	t.Parallel()
 	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
@@ -320,13 +323,13 @@ func TestReloadKeepsCounting(t *testing.T) {
 	p := dpServeUpstream(t, &u, nil)
 	held := []<-chan dpEnd{p.start(dpGet())}
 	p.waitHeld(peer, 1)
-	p.model.Settings.HSTS.MaxAge += time.Second // another configuration, so that the generation tells
+	p.model.Settings.HSTS.MaxAge += time.Second // changes nginx.conf, so that the new workers can be told from the old ones
 	p.reload()
 	p.waitInFlight(1)
 	held = append(held, p.start(dpGet()))
 	p.waitHeld(peer, 2)
 	if got := p.do(dpGet()); got.Status != 503 {
-		t.Errorf("a third request beside one of an old worker: %d", got.Status)
+		t.Errorf("a third request, while an old worker holds one of the two slots: %d", got.Status)
 	}
 	peer.release()
 	dpWant(t, held, 200)

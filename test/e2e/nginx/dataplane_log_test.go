@@ -16,7 +16,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpLogged is a proxy with an access log, and a route that leaves its requests out of it.
+// startProxyWithAccessLog starts nginx with an access log. The routes /quiet and /quiet-redirect of a.test have logging turned off.
 func dpLogged(t *testing.T, format nginxconf.AccessLogFormat) (*dpProxy, *dpBackend) {
 	t.Helper()
 	a := dpNewBackend(t, "a")
@@ -32,7 +32,7 @@ func dpLogged(t *testing.T, format nginxconf.AccessLogFormat) (*dpProxy, *dpBack
 	return p, a
 }
 
-// logged waits for so many lines.
+// awaitLogLines waits until the access log has exactly n lines, and returns them.
 func (p *dpProxy) logged(n int) []string {
 	p.t.Helper()
 	var lines []string
@@ -50,7 +50,7 @@ func (p *dpProxy) logged(n int) []string {
 	return lines
 }
 
-// dpSecrets are where secrets travel.
+// requestWithSecrets returns a request with the word s3cret in its query, Referer, Authorization and Cookie.
 func dpSecrets(path string) dpRequest {
 	return dpRequest{host: "a.test", path: path + "?token=s3cret", header: map[string]string{
 		"Referer": "https://x.test/page?code=s3cret", "Authorization": "Bearer s3cret", "Cookie": "id=s3cret", "X-Request-ID": "id7",
@@ -58,7 +58,7 @@ func dpSecrets(path string) dpRequest {
 	}}
 }
 
-// TestJSONAccessLog: each line is one object, whatever clients send, with numbers as numbers and no secret.
+// Every log line must be valid JSON, even for malformed requests. Numeric fields must be JSON numbers, and no secret may appear.
 func TestJSONAccessLog(t *testing.T) {
 	t.Parallel()
 	p, a := dpLogged(t, nginxconf.AccessLogJSON)
@@ -80,6 +80,7 @@ func TestJSONAccessLog(t *testing.T) {
 		if strings.Contains(line, "s3cret") {
 			t.Errorf("a secret is logged: %s", line)
 		}
+		// Check the values of all fields only for the first request.
 		if object["requestID"] != "id7" {
 			continue
 		}
@@ -95,7 +96,7 @@ func TestJSONAccessLog(t *testing.T) {
 	}
 }
 
-// TestNoAccessLog: the switch of a route counts for each of its requests, and for no other.
+// NoAccessLog suppresses all log lines of its route, including redirects, and does not affect other routes.
 func TestNoAccessLog(t *testing.T) {
 	t.Parallel()
 	for _, format := range []nginxconf.AccessLogFormat{nginxconf.AccessLogCombined, nginxconf.AccessLogJSON} {
@@ -114,7 +115,7 @@ func TestNoAccessLog(t *testing.T) {
 	}
 }
 
-// TestAccessLogIsOpenedAnew: after a rotation and SIGUSR1, lines go into the new file.
+// After log rotation and SIGUSR1, nginx writes to the new file.
 func TestAccessLogIsOpenedAnew(t *testing.T) {
 	t.Parallel()
 	p, _ := dpLogged(t, nginxconf.AccessLogCombined)
@@ -132,8 +133,8 @@ func TestAccessLogIsOpenedAnew(t *testing.T) {
 	})
 }
 
-// TestCombinedAccessLog: what begins each line is what nginx's own format says of the same request, but for queries and
-// for what is not HTTP.
+// This test adds a second log in nginx's built-in "combined" format, and checks that each of headgate's lines starts with the same
+// text. The intended differences are that headgate omits query strings and request lines that are not HTTP.
 func TestCombinedAccessLog(t *testing.T) {
 	t.Parallel()
 	p, _ := dpLogged(t, nginxconf.AccessLogCombined)
@@ -162,9 +163,9 @@ func TestCombinedAccessLog(t *testing.T) {
 	for _, native := range strings.Split(strings.TrimSpace(string(b)), "\n") {
 		native = strings.ReplaceAll(native, "?token=s3cret", "")
 		native = strings.ReplaceAll(native, `"password=s3cret"`, `"-"`)
-		native = strings.ReplaceAll(native, `"" "-"`, `"-" "-"`) // an empty Referer is none
+		native = strings.ReplaceAll(native, `"" "-"`, `"-" "-"`) // headgate logs an empty Referer like a missing one
 		if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line, native+" ") }) {
-			t.Errorf("nginx writes %s, and not so any of\n%s", native, strings.Join(lines, "\n"))
+			t.Errorf("the built-in format gives %s, but none of these lines starts with that:\n%s", native, strings.Join(lines, "\n"))
 		}
 	}
 }

@@ -10,13 +10,14 @@ import (
 	"headgate/internal/sorted"
 )
 
-// dpBack is an upstream that leads back to a gateway.
+// externalUpstream returns an upstream with one endpoint that is marked as possibly outside the cluster. Such an endpoint could lead
+// back to the gateway, so the proxy enables loop detection for it.
 func dpBack(id model.UpstreamID, to netip.AddrPort) *model.Upstream {
 	return &model.Upstream{ID: id, Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: to, Weight: 1}}, Outside: true}
 }
 
-// TestLoopEnds: a request that comes back to the gateway again and again gets 508, over whatever protocol and however many hosts it goes
-// round. It went through each of them a few times only.
+// Each gateway appends "headgate" to the CDN-Loop header, and returns 508 Loop Detected if the header already has five such entries.
+// Here two proxies forward to each other, and the gRPC route forwards to its own proxy. Every request must end on its sixth pass.
 func TestLoopEnds(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -59,7 +60,7 @@ func TestLoopEnds(t *testing.T) {
 	})
 }
 
-// TestGatewaysInARow: a request may come through several gateways, each of which adds its name.
+// A chain of up to five gateways is allowed. Entries of other proxies in CDN-Loop, even with similar names, do not count.
 func TestGatewaysInARow(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -87,6 +88,6 @@ func TestGatewaysInARow(t *testing.T) {
 	}
 	if got := p.do(dpRequest{host: "a.test", path: "/",
 		header: map[string]string{"CDN-Loop": strings.Repeat("headgate,", 5)}}); got.Status != 508 {
-		t.Errorf("after five: %d", got.Status)
+		t.Errorf("status after five gateways: %d", got.Status)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestPacketLoss: 1 % of the frames to and from the peers is lost. TCP sends them again: nobody gets an error, no peer is
-// ejected for it, and what had to be tried again is counted.
+// The proxy and its backends run in separate network namespaces, joined by a simulated switch. With 1% packet loss, TCP retransmits,
+// so no request may fail and no backend may be ejected from load balancing.
 func TestPacketLoss_Integration(t *testing.T) {
 	t.Parallel()
 	edge, pods := netns.New(t), netns.New(t)
@@ -77,7 +77,8 @@ func TestPacketLoss_Integration(t *testing.T) {
 	if got := p.peers().ejected(); got != 0 {
 		t.Errorf("%d peers are ejected: %+v", got, p.peers())
 	}
-	// All is lost for a while: the client is told after the time-outs, which are counted, and all is well again after.
+	// Now drop all packets. A request must fail after its timeouts, the metrics and the error log must show the failure, and requests
+	// must succeed again once the link is back.
 	faults(netns.Fault{Cut: true})
 	slow := *route
 	slow.Timeouts = model.Timeouts{Connect: 200 * time.Millisecond, Send: 200 * time.Millisecond, Read: 200 * time.Millisecond}
@@ -87,7 +88,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 		t.Errorf("with the cable cut: %d", got.Status)
 	}
 	faults(netns.Fault{})
-	p.eventually("all is well again", func() error {
+	p.eventually("requests succeed again", func() error {
 		if got := p.do(dpGet()); got.Status != 200 {
 			return fmt.Errorf("%d", got.Status)
 		}
@@ -107,6 +108,6 @@ func TestPacketLoss_Integration(t *testing.T) {
 		return nil
 	})
 	if !strings.Contains(p.errorLog(), "upstream timed out") {
-		t.Error("the error log does not tell of it")
+		t.Error("the error log does not mention the timeout")
 	}
 }

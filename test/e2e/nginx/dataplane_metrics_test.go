@@ -26,7 +26,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpCounted is a model with a route for each kind of host, and requests counted.
+// startProxyWithMetrics starts nginx with request metrics, a wildcard host, and a host with paths from two Ingresses.
 func dpCounted(t *testing.T, settings model.Settings) (*dpProxy, *dpBackend) {
 	t.Helper()
 	a := dpNewBackend(t, "a")
@@ -43,7 +43,7 @@ func dpCounted(t *testing.T, settings model.Settings) (*dpProxy, *dpBackend) {
 	return p, a
 }
 
-// metricsText returns the proxy's metrics in the text format, expanded as the daemon does it.
+// metricsText fetches the proxy's compact metrics report, and converts it to the Prometheus text format as the daemon does.
 func (p *dpProxy) metricsText() string {
 	p.t.Helper()
 	response := p.must(http.MethodGet, "/v1/metrics", nil, nil)
@@ -67,8 +67,8 @@ func (p *dpProxy) metrics() map[string]*dto.MetricFamily {
 	return families
 }
 
-// dpSeries turns a family into its values by "label=value,…" in the order of the names of the labels; of a
-// histogram it is the number of observations.
+// valuesByLabels returns the values of a metric. The keys are the sorted labels, such as "host=a.test,status=200". The value of a
+// histogram is its number of observations.
 func dpSeries(f *dto.MetricFamily) map[string]float64 {
 	all := map[string]float64{}
 	for _, m := range f.GetMetric() {
@@ -100,7 +100,7 @@ func dpSum(f *dto.MetricFamily) float64 {
 
 const dpRequestsTotal = "headgate_proxy_requests_total"
 
-// counted waits until so many requests are told.
+// awaitRequestCount waits until the metrics show exactly n requests, and returns all metrics.
 func (p *dpProxy) counted(n int) map[string]*dto.MetricFamily {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests are counted", n), func() error {
@@ -114,8 +114,8 @@ func (p *dpProxy) counted(n int) map[string]*dto.MetricFamily {
 	return p.metrics()
 }
 
-// TestMetrics is row I08 of the acceptance list, with our names: each request is counted once, by the route that it
-// matched; hosts that nobody serves are one series, however many there are.
+// Each request is counted once, with the labels of the route that it matched. Clients must not be able to create new series: all
+// unknown hosts share one series, and so do all unknown methods.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
@@ -140,6 +140,7 @@ func TestMetrics(t *testing.T) {
 	p.raw("GET /a b HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n")
 	n++
 	families := p.counted(n)
+	// labelFormat returns a format string for a key of valuesByLabels. The method and the status remain to be filled in.
 	of := func(host, ingress, service string) string {
 		port := map[string]string{"a": "80"}[service]
 		kind := "Ingress"
@@ -155,11 +156,12 @@ func TestMetrics(t *testing.T) {
 		fmt.Sprintf(of("a.test", "", ""), "GET", 404):             1,
 		fmt.Sprintf(of("*.wild.test", "d/wild", "a"), "GET", 200): 20,
 		fmt.Sprintf(of("", "", ""), "GET", 404):                   20,
-		fmt.Sprintf(of("", "", ""), "OTHER", 400):                 1, // it was never read to its end
+		fmt.Sprintf(of("", "", ""), "OTHER", 400):                 1, // the malformed request line
 	}
 	if got := dpSeries(families[dpRequestsTotal]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
 	}
+	// The Ingress "two" had four requests. Its histograms must have exactly that count, while the byte counts are lower bounds.
 	two := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
 	for name, least := range map[string]float64{
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
@@ -172,7 +174,8 @@ func TestMetrics(t *testing.T) {
 	p.documented(families)
 }
 
-// documented holds what is told against what is documented.
+// checkAgainstDocumentation checks that the help text, type and labels of each metric match lua.Families, that the basic metrics are
+// present, and that the output passes promlint.
 func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 	p.t.Helper()
 	known := map[string]lua.Family{}
@@ -182,7 +185,7 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 	for name, f := range families {
 		doc := known[name]
 		if f.GetHelp() != doc.Help || strings.ToLower(f.GetType().String()) != doc.Kind {
-			p.t.Errorf("%s is told as %s %q, documented as %+v", name, f.GetType(), f.GetHelp(), doc)
+			p.t.Errorf("%s is exported as %s %q, documented as %+v", name, f.GetType(), f.GetHelp(), doc)
 		}
 		for _, m := range f.GetMetric() {
 			var labels []string
@@ -201,7 +204,7 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 		"headgate_proxy_dict_capacity_bytes", "headgate_proxy_dict_free_bytes", "headgate_proxy_metrics_dropped_total", "headgate_proxy_upstream_peers",
 	} {
 		if len(families[name].GetMetric()) == 0 {
-			p.t.Errorf("%s is not told", name)
+			p.t.Errorf("%s is not exported", name)
 		}
 	}
 	if got := dpSeries(families["headgate_proxy_revision"])[""]; got != float64(p.revision) {
@@ -213,7 +216,7 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 	}
 }
 
-// TestMetricsAreOff: where nobody asked for them, nothing is counted.
+// Without the setting RequestMetrics, the proxy counts no requests.
 func TestMetricsAreOff(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -223,8 +226,7 @@ func TestMetricsAreOff(t *testing.T) {
 	}
 }
 
-// TestCountersOutliveWorkers: no counter ever goes backwards: not when a worker is killed, not over reloads, and what a
-// worker on its way out finishes counts as well.
+// Counters must survive killed workers and reloads. A request that an old worker finishes after a reload counts too.
 func TestCountersOutliveWorkers(t *testing.T) {
 	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
@@ -251,7 +253,7 @@ func TestCountersOutliveWorkers(t *testing.T) {
 	}
 	p.counted(2 * each)
 
-	// A request is under way in a worker while it is replaced.
+	// Keep a request open during a reload.
 	ended, started := make(chan error, 1), make(chan struct{})
 	body, say := io.Pipe()
 	go func() {
@@ -268,7 +270,7 @@ func TestCountersOutliveWorkers(t *testing.T) {
 	_ = say.Close()
 	product.Must(t, <-ended)
 	families := p.counted(2*each + 1)
-	p.eventually("the workers that are gone are not told", func() error {
+	p.eventually("the metrics no longer count the old workers", func() error {
 		if n := dpSum(p.metrics()["headgate_proxy_workers"]); n != float64(p.model.Settings.WorkerProcesses) {
 			return fmt.Errorf("%v workers", n)
 		}
@@ -279,13 +281,12 @@ func TestCountersOutliveWorkers(t *testing.T) {
 	}
 }
 
-// dpSlow answers when the body has come.
 func dpSlow(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	_, _ = io.WriteString(w, "fine")
 }
 
-// TestWebSocketsAreTold: while they are open, and once as requests of status 101.
+// A WebSocket appears in a gauge while it is open, and counts as one request with status 101.
 func TestWebSocketsAreTold(t *testing.T) {
 	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
@@ -314,7 +315,7 @@ func TestWebSocketsAreTold(t *testing.T) {
 	open(3)
 	_ = conns[0].Close()
 	open(2)
-	// A reload leaves them to workers on their way out, which tell of them as well.
+	// After a reload, the WebSockets stay with the old workers, and the gauge must still include them.
 	p.model.Settings.HSTS.Preload = true
 	p.reload()
 	p.get("a.test", "/x")
@@ -327,12 +328,13 @@ func TestWebSocketsAreTold(t *testing.T) {
 		t.Errorf("%v requests of status 101", got)
 	}
 	if got := dpSum(families["headgate_proxy_request_duration_seconds"]); got != 1 {
-		t.Errorf("%v durations: a tunnel's is none", got)
+		t.Errorf("%v durations are recorded, want 1, because WebSockets must not count", got)
 	}
 }
 
-// TestExplainedRequestsLeaveNothing: what was handed over to the later phases of an explained request is not taken for that of
-// a client's, at the same place in memory.
+// `headgate explain` sends simulated requests through a separate socket. The proxy stores per-request state under the request's memory
+// address, and nginx reuses those addresses. A later real request must not inherit the state of a simulated one, which here would
+// corrupt the WebSocket gauge.
 func TestExplainedRequestsLeaveNothing(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -369,8 +371,8 @@ func TestExplainedRequestsLeaveNothing(t *testing.T) {
 	}
 }
 
-// TestScrapeOfManyHosts: telling of 10,000 hosts goes on in pieces, and between two of them the worker serves others. What it
-// computes for a piece is counted in lua/spec/telemetry/metrics_spec.lua, and timed by bench-scale.
+// A worker must send the metrics of 10,000 hosts in small chunks, so that it can serve requests in between. The work per chunk is
+// checked in lua/spec/telemetry/metrics_spec.lua, and bench-scale measures its duration.
 func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -386,7 +388,7 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	for i := 0; i < hosts; i += dpKept {
 		p.batch(min(dpKept, hosts-i), func(k int) string { return name(i + k) })
 	}
-	p.eventually("all hosts are told", func() error {
+	p.eventually("the metrics list all hosts", func() error {
 		a := p.must(http.MethodGet, "/v1/metrics", nil, nil)
 		if n := strings.Count(a.Body, "#route\t"); n < hosts {
 			return fmt.Errorf("%d hosts", n)
@@ -404,8 +406,8 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	}
 }
 
-// pieces reads an answer of the control socket and gives its size, the number of chunks that nginx sent it in, and the size of
-// the largest.
+// measureChunks reads a chunked response from the control socket. It returns the total size, the number of chunks and the size of the
+// largest chunk.
 func (p *dpProxy) pieces(path string) (all, count, largest int) {
 	p.t.Helper()
 	conn, err := net.Dial("unix", p.layout.ControlSocket)
@@ -438,10 +440,10 @@ func (p *dpProxy) pieces(path string) (all, count, largest int) {
 	}
 }
 
-// dpKept is below keepalive_requests.
+// requestsPerConnection stays below nginx's keepalive_requests, so that nginx keeps the connection open.
 const dpKept = 500
 
-// batch sends n requests down one connection.
+// sendBatch sends n requests over one connection. host returns the Host of the i-th request.
 func (p *dpProxy) batch(n int, host func(int) string) {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())

@@ -17,8 +17,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestWorkersKilledInPush: workers die while parts of pushes arrive. Whatever was acknowledged stays, a push that was cut
-// is made again, and each host always leads to its own peers.
+// A push uploads a new revision of the configuration to the running nginx, possibly in several parts. This test kills all workers
+// during a push. The proxy must then have either the old or the new revision, keep routing correctly, and accept the next push.
 func TestWorkersKilledInPush(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -38,7 +38,7 @@ func TestWorkersKilledInPush(t *testing.T) {
 			return err
 		})
 		if got := p.state().Revision; got != p.revision && got != p.revision-1 {
-			t.Fatalf("revision %d after the push of %d was cut", got, p.revision)
+			t.Fatalf("revision %d after the push of %d was interrupted", got, p.revision)
 		}
 		if got := p.get("a.test", "/"); got.Status != 200 || got.Echo.Name != "a" {
 			t.Errorf("after part %d of %d: %d %+v", n.Load(), cut, got.Status, got.Echo)
@@ -55,8 +55,8 @@ func TestWorkersKilledInPush(t *testing.T) {
 	}
 }
 
-// pushWhile sends the model in parts of one record and calls disturb when part number at is under way. Errors are what
-// is expected. It gives how many parts there were.
+// pushWithFault pushes the model with one record per part, and runs fault concurrently with the part at index faultAt. It stops
+// silently at the first error. It stores the index of the last part that it sent in lastPart, and returns the number of parts.
 func (p *dpProxy) pushWhile(at int64, sent *atomic.Int64, disturb func()) int {
 	p.t.Helper()
 	p.revision++
@@ -76,8 +76,8 @@ func (p *dpProxy) pushWhile(at int64, sent *atomic.Int64, disturb func()) int {
 	return len(parts)
 }
 
-// TestFullPeersDict: what is remembered of peers fills its dict. What the proxy cannot do without stays in it: requests
-// that an old worker serves are counted by the new ones, and peers still fail and are ejected.
+// The workers share the state of peers (backend endpoints) in an nginx shared dict, which evicts entries when it is full. Even then,
+// failing peers must be ejected, and the counts of requests in flight must survive a reload.
 func TestFullPeersDict_Integration(t *testing.T) {
 	t.Parallel()
 	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
@@ -85,15 +85,15 @@ func TestFullPeersDict_Integration(t *testing.T) {
 		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
 	p := dpServeUpstream(t, &u, nil)
-	p.peers() // from here on its requests are counted
-	// A peer that is new to an upstream with a slow start is remembered for so long.
+	p.peers() // makes a worker load the upstream and start counting its requests
+	// Fill the dict. Each new peer of an upstream with slow start takes an entry until its slow start ends.
 	var crowd *model.Upstream
 	free := func() float64 { return dpSeries(p.metrics()["headgate_proxy_dict_free_bytes"])["dict=peers"] }
 	for round := 0; free() > 0; round++ {
 		if round > 40 {
 			t.Fatalf("%v bytes are free", free())
 		}
-		crowd = &model.Upstream{ID: "d/crowd/80", SlowStart: time.Hour} // another one: the encoder knows them by identity
+		crowd = &model.Upstream{ID: "d/crowd/80", SlowStart: time.Hour} // a new object, because the encoder caches by pointer
 		for i := range 10_000 {
 			crowd.Peers = append(crowd.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(round), byte(i >> 8), byte(i)}), 80), Weight: 1})
 		}
@@ -103,7 +103,7 @@ func TestFullPeersDict_Integration(t *testing.T) {
 	}
 	held := []<-chan dpEnd{p.start(dpGet())}
 	p.waitHeld(peer, 1)
-	// A failure is counted in the dict anyway, and what it forgets for that must be nothing of the above.
+	// Recording a failure now evicts other entries, but must not evict the count of the held request.
 	both := u
 	both.Peers = dpWirePeers(peer, bad)
 	p.model.Upstreams = sorted.Of(crowd, &both)
@@ -115,22 +115,22 @@ func TestFullPeersDict_Integration(t *testing.T) {
 	if n := bad.requests.Load(); n == 0 || n > int64(len(p.workerPIDs())) {
 		t.Errorf("a peer that failed got %d requests", n)
 	}
-	p.model.Settings.HSTS.MaxAge += time.Second // another configuration, so that the generation tells
+	p.model.Settings.HSTS.MaxAge += time.Second // changes nginx.conf, so that the new workers can be told from the old ones
 	p.reload()
 	p.waitInFlight(1)
 	peer.is(dpHolds)
 	held = append(held, p.start(dpGet()))
 	p.waitHeld(peer, 2)
 	if got := p.do(dpGet()); got.Status != 503 {
-		t.Errorf("a third request beside one of an old worker: %d", got.Status)
+		t.Errorf("a third request, while an old worker holds one of the two slots: %d", got.Status)
 	}
 	peer.release()
 	dpWant(t, held, 200)
 	p.waitInFlight(0)
 }
 
-// TestClockJumps: the clock of the day is put on by a day and back by two. Nothing ends early or late for it, and no
-// counter goes backwards.
+// When the wall clock jumps in either direction, an open request must not time out, an abandoned push must not block later pushes, and
+// the sum of request durations must not decrease.
 func TestClockJumps(t *testing.T) {
 	clock := dpNewClock(t)
 	peer := dpNewWirePeer(t, dpHolds)
@@ -139,7 +139,7 @@ func TestClockJumps(t *testing.T) {
 	for i, jump := range []time.Duration{24 * time.Hour, -48 * time.Hour, time.Hour} {
 		held := p.start(dpGet())
 		p.waitHeld(peer, 1)
-		// A pusher begins and dies.
+		// Abandon a push after the first of two parts.
 		p.revision++
 		begun := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "1/2"), dpEncode([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))
 		if begun.Status != http.StatusAccepted {
@@ -151,7 +151,7 @@ func TestClockJumps(t *testing.T) {
 		p.waitInFlight(0)
 		h := dpHeaders(p.revision, "*", "1/1")
 		h["X-Headgate-Pusher"] = "other"
-		p.eventually("another pusher gets in", func() error {
+		p.eventually("a push from another daemon is accepted", func() error {
 			if a := p.must(http.MethodPut, "/v1/state", h, dpEncode(p.records(p.revision))); a.Status != http.StatusOK {
 				return fmt.Errorf("%d %s", a.Status, a.Body)
 			}
@@ -167,7 +167,7 @@ func TestClockJumps(t *testing.T) {
 	}
 }
 
-// TestClockJumpsWhilePeersAreOut: a worker that comes after a jump knows who is out, and no ejection lasts longer than it should.
+// A jump of the wall clock must neither end nor prolong the ejection of a failing peer, even for workers that start after the jump.
 func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 	clock := dpNewClock(t)
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpResets)
@@ -186,13 +186,13 @@ func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 			p.do(dpGet())
 		}
 		if n := bad.requests.Load(); n != 1 {
-			t.Fatalf("after a jump by %s the peer that is out got %d requests", jump, n-1)
+			t.Fatalf("after a jump by %s the ejected peer got %d requests", jump, n-1)
 		}
 		if s := p.peers(); s.ejected() != 1 {
 			t.Errorf("after a jump by %s: %+v", jump, s)
 		}
 	}
-	// The upstream begins again, with another peer that falls.
+	// A short ejection must still expire after the clock has jumped backwards.
 	short := dpNewWirePeer(t, dpResets)
 	p.setUpstream(&model.Upstream{Peers: dpWirePeers(good, short), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond}})
 	p.push()
@@ -213,7 +213,7 @@ func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 	})
 }
 
-// TestClockJumpsKeepClients: clients stay with their peers when the clock of the day is put on or back.
+// With affinity by client IP, clients stay on their peers when the wall clock jumps.
 func TestClockJumpsKeepClients(t *testing.T) {
 	clock := dpNewClock(t)
 	backends := afBackends(t, 5)
@@ -237,7 +237,7 @@ func TestClockJumpsKeepClients(t *testing.T) {
 	}
 }
 
-// dpNewClock returns the wall clock of every nginx that the test starts from now on.
+// useFakeWallClock makes every nginx that the test starts from now on use an adjustable wall clock, and returns that clock.
 func dpNewClock(t *testing.T) *product.Clock {
 	t.Helper()
 	clock := product.NewClock(t)

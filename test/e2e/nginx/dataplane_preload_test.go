@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A worker reports a broken certificate when it tries to parse it, which shows that it has done so without any client.
+// The nginx workers parse new certificates in the background, before any client needs them. To observe that, the test adds a broken
+// certificate and waits until every worker reports it. Valid certificates of each key type must then work, also after reloads.
 func TestCertificatesAreParsedBeforeTheFirstClient(t *testing.T) {
 	t.Parallel()
 	p := dpStart(t, dpSettings())
@@ -56,13 +57,13 @@ func TestCertificatesAreParsedBeforeTheFirstClient(t *testing.T) {
 
 	first := p.workerPIDs()
 	pushBroken("d/first")
-	pushBroken("d/second") // a worker starts its second pass only after the first, so all keys are prepared now
+	pushBroken("d/second") // The second error shows that the first pass over all certificates has finished.
 	checkHandshakes()
 	if now := p.workerPIDs(); !slices.Equal(slices.Sorted(slices.Values(now)), slices.Sorted(slices.Values(first))) {
 		t.Fatalf("a worker has crashed: %v became %v", first, now)
 	}
 
-	// The master parses the certificates at each reload, and frees those of the reload before.
+	// On each reload, nginx's master process parses the certificates and frees the previous ones, so reload twice.
 	for range 2 {
 		old := p.workerPIDs()
 		p.reload()

@@ -17,7 +17,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpCA is a certificate authority of a test.
+// testCA is a certificate authority that issues the certificates of backends and clients in a test.
 type dpCA struct {
 	t    *testing.T
 	root *tls.Certificate
@@ -29,7 +29,7 @@ func dpNewCA(t *testing.T, name string) *dpCA {
 	return &dpCA{t, root, product.CertificatePEM(root)}
 }
 
-// issue makes a certificate for a name, as PEM.
+// issuePEM returns a new certificate for name and its private key, both PEM-encoded.
 func (ca *dpCA) issue(name string) (certificate, key []byte) {
 	c := ca.keyPair(name)
 	return product.CertificatePEM(&c), product.KeyPEM(&c)
@@ -45,14 +45,14 @@ func (ca *dpCA) pool() *x509.CertPool {
 	return pool
 }
 
-// dpCall is one request as a peer saw it, with the connection that it came on.
+// recordedRequest describes a request that a backend received, and the connection on which it arrived.
 type dpCall struct {
 	conn                   net.Conn
-	proto, sni, clientName string
+	proto, sni, clientName string // clientName is the common name of the client certificate
 	path                   string
 }
 
-// dpPeer is a peer that remembers on which connection each request came.
+// recordingBackend records the connection of each request, so that tests can check the protocol, the TLS settings and connection reuse.
 type dpPeer struct {
 	dpBackend
 	mu    sync.Mutex
@@ -61,7 +61,7 @@ type dpPeer struct {
 
 type dpConnKey struct{}
 
-// dpNewPeer serves http (HTTP/1 and h2c), or https (HTTP/1 and HTTP/2) where config is not nil.
+// startRecordingBackend serves HTTP/1 and HTTP/2, over TLS unless config is nil. A nil handler echoes the request.
 func dpNewPeer(t *testing.T, config *tls.Config, handler http.HandlerFunc) *dpPeer {
 	t.Helper()
 	p := &dpPeer{dpBackend: dpBackend{Backend: dpEcho("peer")}}
@@ -112,7 +112,7 @@ func (p *dpPeer) seen() []dpCall {
 	return append([]dpCall(nil), p.calls...)
 }
 
-// dpNewFastCGI serves FastCGI and counts connections.
+// startFastCGIBackend starts a FastCGI server and returns its address.
 func dpNewFastCGI(t *testing.T, handler http.Handler) netip.AddrPort {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -122,19 +122,19 @@ func dpNewFastCGI(t *testing.T, handler http.Handler) netip.AddrPort {
 	return netip.MustParseAddrPort(l.Addr().String())
 }
 
-// dpProtocolRoute is a route of a profile.
+// routeWithProfile returns a prefix route with a profile, which holds the settings that are fixed in nginx.conf, such as the protocol.
 func dpProtocolRoute(path string, upstream model.UpstreamID, p model.Profile) *model.Route {
 	r := dpRoute(model.PathPrefix, path, upstream)
 	r.Profile = p
 	return r
 }
 
-// load makes nginx run the model: reload, and push.
+// reloadAndPush applies all of p.model: it reloads nginx.conf, waits for the old workers to exit, and sends the routes to the new ones.
 func (p *dpProxy) load() {
 	p.t.Helper()
 	var old []int
-	p.eventually("all workers are there", func() error {
-		// One that is missed would serve on without the new profiles.
+	p.eventually("all workers have started", func() error {
+		// The list must be complete. A worker that is missing from it could still serve requests with the old nginx.conf.
 		if old = p.workerPIDs(); len(old) != p.model.Settings.WorkerProcesses {
 			return fmt.Errorf("%d workers", len(old))
 		}
@@ -145,7 +145,7 @@ func (p *dpProxy) load() {
 	p.push()
 }
 
-// dpLoad starts a proxy that runs the model.
+// startProxyWithModel starts nginx and makes it serve the hosts and upstreams of m.
 func dpLoad(t *testing.T, settings model.Settings, m model.Model) *dpProxy {
 	t.Helper()
 	p := dpStart(t, settings)
@@ -155,7 +155,7 @@ func dpLoad(t *testing.T, settings model.Settings, m model.Model) *dpProxy {
 	return p
 }
 
-// dpAddressed is an upstream of one address.
+// upstreamAt returns a round-robin upstream with one endpoint at each address.
 func dpAddressed(id model.UpstreamID, addresses ...netip.AddrPort) *model.Upstream {
 	u := &model.Upstream{ID: id, Algorithm: model.RoundRobin}
 	for _, a := range addresses {
