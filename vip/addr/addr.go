@@ -1,6 +1,9 @@
-// Package addr keeps the VIPs of this host in the kernel. It turns a desired set of addresses into netlink requests, refreshes their
-// lifetimes, and signals when another program changes an address or a link. It does not decide who owns a VIP, announces nothing, and removes
-// only the addresses in its state file. daemon/vipd runs it, and [Cleanup] is for after a crash.
+// Package addr configures the virtual IP addresses (VIPs) of this host on its network interfaces. It turns a desired set of addresses
+// into netlink requests, refreshes their lifetimes, and signals when another program changes an address or a link.
+//
+// Each address is recorded in a state file before it is added. A recorded address is "owned", and any other address is "foreign". The
+// package never removes a foreign address. It neither elects the host that gets a VIP nor announces VIPs to the network. The VIP
+// process (daemon/vipd) runs a [Set], and [Cleanup] removes the owned addresses after a crash.
 package addr
 
 import (
@@ -23,7 +26,7 @@ import (
 	"headgate/internal/statefile"
 )
 
-// ErrNoLink says that this host has no interface of the name.
+// ErrNoLink means that this host has no interface with the given name.
 var ErrNoLink = errors.New("no such interface")
 
 // ErrForeign says that the interface has the address already and this package did not put it there.
@@ -32,12 +35,12 @@ var ErrForeign = errors.New("the address is there already and is not ours")
 // Address is one address on one interface.
 type Address struct {
 	IP        netip.Addr    // unicast, without zone; an IPv4-mapped one counts as IPv4
-	Bits      int           // prefix length, 1 to 32 or 128; 0 stands for the full length, which is usual for a VIP
-	Interface string        // the kernel's name
-	Lifetime  time.Duration // how long the kernel keeps it unless it is refreshed, rounded up to seconds; 0: for ever
+	Bits      int           // prefix length; 0 means /32 or /128, which is usual for a VIP
+	Interface string        // for example "eth0"
+	Lifetime  time.Duration // time until the address expires unless it is refreshed, rounded up to seconds; 0 means never
 }
 
-// String writes the address as ip(8) has it, with the interface.
+// String formats the address, for example as "192.0.2.10/32 on eth0".
 func (a Address) String() string {
 	bits := a.Bits
 	if bits == 0 {
@@ -49,21 +52,22 @@ func (a Address) String() string {
 // Link is the state of an interface.
 type Link struct {
 	Name         string
-	Index        int  // changes when the interface is made again
-	Up           bool // set up, and the carrier is there
+	Index        int  // changes when the interface is recreated
+	Up           bool // the interface is administratively up and has a carrier
 	HardwareAddr net.HardwareAddr
 	MTU          int // bytes
 }
 
-// Config is what a Set needs.
+// Config holds the options of a Set.
 type Config struct {
-	StateFile string       // names what is ours; its folder must exist, best on a tmpfs: it is synced before each addition
+	// records the owned addresses; its folder must exist, preferably on a tmpfs, because the file is synced before each addition
+	StateFile string
 	Log       *slog.Logger // required
-	// Rest is called between the steps of long work, so that a real-time process can yield the CPU. It may be nil.
+	// Yield is called between the steps of a long operation, so that a real-time process can give up the CPU. It may be nil.
 	Rest func()
 }
 
-// Set manages our addresses. Its methods may be called from any goroutine.
+// Set manages the owned addresses. It is safe for concurrent use.
 type Set struct {
 	path    string
 	log     *slog.Logger
@@ -71,13 +75,13 @@ type Set struct {
 	kernel  *netlink.Handle
 	bulk    *bulk
 	events  *listener
-	changes chan struct{} // capacity 1: one token is enough to look again
-	closed  atomic.Bool   // the events are
+	changes chan struct{} // has capacity 1, so several changes coalesce into one signal
+	closed  atomic.Bool   // set when the event socket is closed
 
-	mu    sync.Mutex      // guards what follows
-	owned ledger          // as in the state file
-	given map[entry]term  // what the kernel was given last
-	links map[string]Link // what was last reported on the interfaces that somebody asked for; Index 0: not there
+	mu    sync.Mutex      // guards the fields below
+	owned ledger          // the contents of the state file
+	given map[entry]term  // the lifetime that was last sent to the kernel for each address
+	links map[string]Link // the last known state of each watched interface; Index is 0 if it is missing
 }
 
 // New reads the state file, and opens the netlink sockets in the network namespace of the calling thread. A damaged state file is logged and
@@ -111,18 +115,17 @@ func New(c Config) (*Set, error) {
 	}, nil
 }
 
-// term is a lifetime and when it began.
+// refreshRecord records which lifetime an address was given, and when.
 type term struct {
 	lifetime time.Duration
 	began    time.Time
 }
 
-// refreshDivisor is the divisor for the first part of a lifetime, in which an address is not refreshed. Without it, each of many VIPs that are added in
-// turn would refresh all earlier ones.
+// refreshDivisor throttles refreshes: an address is not refreshed during the first 1/refreshDivisor of its lifetime. Otherwise, when
+// many VIPs are added one by one, each call of Apply would refresh all earlier VIPs.
 const refreshDivisor = 10
 
-// Close closes the sockets. It leaves the addresses where they are: [Cleanup] and Apply(nil) remove them.
-// Run ends with it.
+// Close closes the sockets, which makes Run return. The addresses stay configured; [Cleanup] and Apply(nil) remove them.
 func (s *Set) Close() {
 	s.closeEvents()
 	s.kernel.Close()
@@ -131,22 +134,23 @@ func (s *Set) Close() {
 
 func (s *Set) closeEvents() {
 	s.closed.Store(true)
-	_ = s.events.Close() // nothing was written
+	_ = s.events.Close() // the socket is only read, so no data can be lost
 }
 
-// Apply makes the kernel's addresses of ours equal to the desired ones: it adds (noprefixroute, and nodad for
-// IPv6), refreshes lifetimes and removes what is ours and not desired. It may be called again and again; an
-// address that is as desired and lives for ever, or was refreshed in the last tenth of its lifetime, costs nothing. A
-// network that VIPs alone bring to an interface gets a route. IPv6 addresses are deprecated from the start
-// (preferred lifetime 0), so that the host opens no connections of its own from a VIP.
+// Apply reconciles the owned addresses in the kernel with desired. It adds missing addresses (with noprefixroute, and nodad for IPv6),
+// refreshes lifetimes, and removes owned addresses that are no longer desired. Repeated calls are cheap, because Apply skips an
+// unchanged address that never expires or was refreshed less than a tenth of its lifetime ago.
 //
-// Each address costs itself only: the others are still applied, and the errors are joined. They wrap
-// [ErrNoLink] for an interface that is not there and [ErrForeign] for an address that somebody else put there.
-// While the state file cannot be written nothing new is added; refreshing and removing go on.
+// If the interface has no foreign address in the subnet of a VIP, Apply adds a route to that subnet. IPv6 addresses are deprecated
+// from the start (preferred lifetime 0), so that the host does not use a VIP as the source of outgoing connections.
+//
+// If one address fails, the others are still applied, and the errors are joined. They wrap [ErrNoLink] for a missing interface and
+// [ErrForeign] for an address that another program has added. While the state file cannot be written, Apply adds no new addresses, but
+// still refreshes and removes existing ones.
 func (s *Set) Apply(desired []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.rest() // a stretch of work begins here
+	s.rest() // yield first, because listing all addresses can take a while
 	have, err := present(s.kernel)
 	if err != nil {
 		return err
@@ -181,8 +185,8 @@ const (
 	routePoll    = 300 * time.Microsecond
 )
 
-// await waits until the kernel accepts packets for new addresses. It adds the local route of an IPv6 address asynchronously, and packets that
-// an announcement attracts before then are lost.
+// waitUntilReachable waits until the kernel accepts packets for newly added addresses. The kernel adds the local route of an IPv6
+// address asynchronously. If the caller announced the address before that, the first packets would be lost.
 func (s *Set) await(fresh []placed) {
 	var left []placed
 	for _, w := range fresh {
@@ -203,12 +207,12 @@ func (s *Set) await(fresh []placed) {
 			left = s.unreachable(left)
 		case <-timer.C:
 			s.log.Debug("the kernel takes no packets to a new address yet", "address", left[0].IP, "iface", left[0].Interface)
-			return // its link may be down
+			return // the interface may be down
 		}
 	}
 }
 
-// unreachable are those to which the kernel takes no packets yet.
+// unreachable returns the addresses for which the kernel has no local route yet.
 func (s *Set) unreachable(some []placed) []placed {
 	questions := make([]*nl.NetlinkRequest, len(some))
 	for i, w := range some {
@@ -223,8 +227,8 @@ func (s *Set) unreachable(some []placed) []placed {
 	return left
 }
 
-// Add adds or refreshes addresses, and leaves our others alone. It does not list the kernel's addresses, so it is cheap to call many times.
-// The errors are those of Apply.
+// Add adds or refreshes the given addresses, and leaves other owned addresses alone. It normally does not list the kernel's addresses,
+// so it is cheap to call many times. It returns the same errors as Apply.
 func (s *Set) Add(some []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -250,7 +254,8 @@ func (s *Set) Add(some []Address) error {
 	return errors.Join(faults...)
 }
 
-// added handles the result of an addition. It lists the kernel's addresses only if this one exists already.
+// handleAddResult handles err, the kernel's response to adding target. If the address already exists, it is refreshed if it is in
+// ownedBefore, and reported as foreign otherwise. Only this case may need a listing of the kernel's addresses.
 func (s *Set) added(w placed, err error, before ledger, changed *changes) error {
 	if err == nil {
 		s.remember(w)
@@ -273,7 +278,7 @@ func (s *Set) added(w placed, err error, before ledger, changed *changes) error 
 	return s.put([]placed{w}, have, changed)
 }
 
-// disclaim removes a foreign address from the state file again.
+// releaseOwnership removes an address from the state file after it has turned out to be foreign.
 func (s *Set) disclaim(e entry) error {
 	left := s.owned.copy()
 	left.remove(e)
@@ -284,10 +289,10 @@ func (s *Set) disclaim(e entry) error {
 	return nil
 }
 
-// changes is what one Apply did, for the log.
+// changeLog collects the addresses that one call of Apply or Add has added and removed.
 type changes struct {
 	added, removed []string
-	fresh          []placed // what added names
+	fresh          []placed // the same addresses as in added
 }
 
 func (c *changes) add(w placed) {
@@ -301,8 +306,8 @@ func (c changes) tell(log *slog.Logger) {
 	}
 }
 
-// Held lists those of ours that the kernel has, with the interface's present name and the lifetime that is left
-// (at least a nanosecond, so that it is not taken for "for ever").
+// Held returns the owned addresses that exist in the kernel, each with the current name of its interface and its remaining lifetime.
+// An address that is about to expire has a lifetime of at least a nanosecond, because 0 means that it never expires.
 func (s *Set) Held() ([]Address, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -319,9 +324,11 @@ func (s *Set) Held() ([]Address, error) {
 	return held, nil
 }
 
-// Changes gets a token when somebody else removed an address of ours, when one expired, and when an interface
-// that an Address named or Link was asked for came, went, lost an IPv4 address, or changed its carrier, name, MTU or hardware address.
-// Run must run.
+// Changes returns a channel that is signalled, while Run is running, when:
+//   - an owned address expires or is removed by another program;
+//   - a watched interface appears, disappears, loses an IPv4 address, or changes its carrier, name, MTU or hardware address.
+//
+// An interface is watched once its name has been used in an Address or passed to Link.
 func (s *Set) Changes() <-chan struct{} { return s.changes }
 
 // Link returns the state of an interface now. The error wraps [ErrNoLink] if there is none.
@@ -331,6 +338,7 @@ func (s *Set) Link(name string) (Link, error) {
 	return s.link(name)
 }
 
+// link looks up an interface and starts watching it. The caller holds s.mu.
 func (s *Set) link(name string) (Link, error) {
 	found, err := s.kernel.LinkByName(name)
 	var missing netlink.LinkNotFoundError
@@ -347,12 +355,12 @@ func (s *Set) link(name string) (Link, error) {
 }
 
 func linkOf(a *netlink.LinkAttrs) Link {
-	// The kernel sets IFF_RUNNING by the carrier and, where there is one, the supplicant (RFC 2863).
+	// IFF_RUNNING is the operational state of RFC 2863. It reflects the carrier and, if one is used, the 802.1X supplicant.
 	const up = unix.IFF_UP | unix.IFF_RUNNING
 	return Link{Name: a.Name, Index: a.Index, Up: a.RawFlags&up == up, HardwareAddr: a.HardwareAddr, MTU: a.MTU}
 }
 
-// placed is a desired address with the link that it belongs on.
+// resolvedAddress is a desired address together with the index of its interface.
 type placed struct {
 	Address
 	index int
@@ -362,13 +370,13 @@ func (p placed) entry() entry {
 	return entry{Interface: p.Interface, Index: p.index, IP: p.IP, Bits: p.Bits}
 }
 
-// spot identifies an address on an interface, where the kernel allows an IPv6 address only once.
+// addressKey identifies an IP on an interface. It has no prefix length, because the kernel allows an IPv6 address only once per interface.
 type spot struct {
 	index int
 	ip    netip.Addr
 }
 
-// place checks the desired addresses and finds their links.
+// resolveAll validates the desired addresses and looks up their interfaces. Invalid, foreign and duplicate addresses yield errors.
 func (s *Set) place(desired []Address, have inventory) ([]placed, []error) {
 	var wanted []placed
 	var faults []error
@@ -407,6 +415,7 @@ func (s *Set) placeOne(a Address, links map[string]Link) (placed, error) {
 	return placed{Address: a, index: l.Index}, nil
 }
 
+// normalize validates an address, unmaps an IPv4-mapped IP, and fills in the default prefix length.
 func canonical(a Address) (Address, error) {
 	a.IP = a.IP.Unmap()
 	switch {
@@ -426,7 +435,8 @@ func canonical(a Address) (Address, error) {
 	return a, nil
 }
 
-// claim writes into the state file what will be added. What cannot be claimed is left out of the result.
+// recordOwnership writes new addresses to the state file, and returns the addresses that may now be sent to the kernel. If the write
+// fails, it returns only the addresses that were already owned.
 func (s *Set) claim(wanted []placed) ([]placed, error) {
 	var old, fresh []placed
 	for _, w := range wanted {
@@ -451,7 +461,7 @@ func (s *Set) claim(wanted []placed) ([]placed, error) {
 	return wanted, nil
 }
 
-// put adds the addresses, or refreshes them.
+// addOrRefresh sends each wanted address to the kernel, unless it is up to date.
 func (s *Set) put(wanted []placed, have inventory, changed *changes) error {
 	var due []placed
 	var faults []error
@@ -468,7 +478,7 @@ func (s *Set) put(wanted []placed, have inventory, changed *changes) error {
 	return errors.Join(append(faults, s.replace(due, have, changed))...)
 }
 
-// lasts says that the kernel has the address as it is wanted.
+// isUpToDate reports whether the kernel has the address, and its lifetime needs no refresh yet.
 func (s *Set) lasts(w placed, have inventory) bool {
 	there, ok := have.find(w)
 	if !ok || w.Lifetime == 0 || there.lifetime == 0 {
@@ -476,10 +486,11 @@ func (s *Set) lasts(w placed, have inventory) bool {
 	}
 	last := s.given[w.entry()]
 	age := time.Since(last.began)
-	// The kernel counts whole seconds. A lifetime that another program shortened is refreshed.
+	// The last condition detects a lifetime that another program has shortened. It allows one second, because the kernel rounds.
 	return last.lifetime == w.Lifetime && age < w.Lifetime/refreshDivisor && there.lifetime >= w.Lifetime-age-time.Second
 }
 
+// replace does the equivalent of "ip addr replace" for each address.
 func (s *Set) replace(due []placed, have inventory, changed *changes) error {
 	var faults []error
 	for part := range slices.Chunk(due, bulkSize) {
@@ -503,7 +514,7 @@ func (s *Set) replace(due []placed, have inventory, changed *changes) error {
 
 func (s *Set) remember(w placed) { s.given[w.entry()] = term{w.Lifetime, time.Now()} }
 
-// addError describes the kernel's refusal; nil stays nil.
+// addError wraps the kernel's error from adding an address. It returns nil if err is nil.
 func addError(w placed, err error) error {
 	switch {
 	case err == nil:
@@ -514,8 +525,8 @@ func addError(w placed, err error) error {
 	return fmt.Errorf("add %s: %w", w, err)
 }
 
-// makeRoom takes an IPv6 address of ours off that has another prefix length: the kernel has an IPv6 address
-// only once on an interface, whatever its prefix length.
+// removeOtherPrefix removes the IPv6 address of target if the interface has it with another prefix length. The kernel allows an IPv6
+// address only once per interface, whatever its prefix length.
 func (s *Set) makeRoom(w placed, have inventory, changed *changes) error {
 	if w.IP.Is4() {
 		return nil
@@ -529,7 +540,7 @@ func (s *Set) makeRoom(w placed, have inventory, changed *changes) error {
 	return errors.Join(faults...)
 }
 
-// dropAllBut removes what is ours and not wanted, from the kernel first and then from the state file.
+// removeUnwanted removes the owned addresses that are not in wanted, first from the kernel and then from the state file.
 func (s *Set) dropAllBut(wanted []placed, have inventory, changed *changes) error {
 	keep := map[entry]bool{}
 	for _, w := range wanted {
@@ -557,14 +568,14 @@ func (s *Set) dropAllBut(wanted []placed, have inventory, changed *changes) erro
 		delete(s.given, old[i])
 	}
 	s.owned = left
-	// A state file that names too much is harmless: what it names is looked up in the kernel.
+	// If this write fails, the stale entries in the file are harmless, because entries are always checked against the kernel.
 	return errors.Join(append(faults, store(s.path, left))...)
 }
 
-// drop removes what the entries name, and gives an error for each, nil where all is gone.
+// removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
 func (s *Set) drop(old []entry, keep map[entry]bool, have inventory, changed *changes) []error {
 	var listed, unlisted []kernelAddress
-	var ofListed, ofUnlisted []int // the entries that they belong to
+	var ofListed, ofUnlisted []int // for each address above, the index of its entry in stale
 	for i, e := range old {
 		for _, p := range have.byIP[e.IP] {
 			if e.names(p) && !keep[p.entry()] {
@@ -573,7 +584,7 @@ func (s *Set) drop(old []entry, keep map[entry]bool, have inventory, changed *ch
 			}
 		}
 		if have.partial && !keepsAt(keep, e) {
-			// It may exist without being listed. Removing a missing one is not an error.
+			// The kernel's listing is incomplete, so the address may exist without being listed. Removing a missing address is harmless.
 			unlisted = append(unlisted, e.asKernel())
 			ofUnlisted = append(ofUnlisted, i)
 		}
@@ -598,7 +609,7 @@ func keepsAt(keep map[entry]bool, e entry) bool {
 	return false
 }
 
-// remove gives an error for each, nil where it is gone.
+// remove calls removeAll, and records the removed addresses in changed.
 func (s *Set) remove(some []kernelAddress, changed *changes) []error {
 	faults := removeAll(s.bulk, some, s.rest)
 	for i, err := range faults {
@@ -609,8 +620,8 @@ func (s *Set) remove(some []kernelAddress, changed *changes) []error {
 	return faults
 }
 
-// Cleanup removes all addresses that the state file names, and then the file. It is for systemd's ExecStopPost
-// and needs no Set. Without a state file there is nothing to do. What fails stays in the file.
+// Cleanup removes all addresses that the state file lists, and then the file. It is meant for systemd's ExecStopPost, and needs no
+// Set. A missing state file is not an error. If an address cannot be removed, the file stays.
 func Cleanup(stateFile string) error {
 	owned, err := load(stateFile)
 	if err != nil {
@@ -647,7 +658,7 @@ func Cleanup(stateFile string) error {
 	return statefile.Remove(stateFile)
 }
 
-// removeAll gives an error for each, nil where it is gone.
+// removeAll removes addresses from the kernel. It returns one error per address, which is nil if the address is gone.
 func removeAll(b *bulk, some []kernelAddress, rest func()) []error {
 	requests := make([]*nl.NetlinkRequest, len(some))
 	for i, p := range some {
@@ -655,7 +666,7 @@ func removeAll(b *bulk, some []kernelAddress, rest func()) []error {
 	}
 	faults := make([]error, len(some))
 	for i, a := range b.do(requests, rest) {
-		// It went by itself in the meantime, or its link did.
+		// These two errors mean that the address or its interface has already disappeared.
 		if a.err != nil && !errors.Is(a.err, unix.EADDRNOTAVAIL) && !errors.Is(a.err, unix.ENODEV) {
 			faults[i] = fmt.Errorf("remove %s: %w", some[i], a.err)
 		}
@@ -663,7 +674,7 @@ func removeAll(b *bulk, some []kernelAddress, rest func()) []error {
 	return faults
 }
 
-// maxLifetime is the kernel's: seconds in 32 bits, the highest of which means for ever.
+// maxLifetime is the longest finite lifetime. The kernel stores seconds in 32 bits, and reserves the highest value for infinity.
 const maxLifetime = (math.MaxUint32 - 1) * time.Second
 
 // forever is the kernel's INFINITY_LIFE_TIME.
@@ -683,18 +694,18 @@ func request(w placed) *netlink.Addr {
 		a.Flags |= unix.IFA_F_NODAD
 		return a
 	}
-	// For IPv4 "deprecated" changes nothing but what ip addr shows.
+	// An IPv4 address is not marked as deprecated, because that would only change the output of "ip addr".
 	a.PreferedLft = a.ValidLft
 	if w.Interface == loopback {
-		// Otherwise an interface without an address would use it in ARP requests (inet_select_addr), and neighbours would take this host for
-		// the owner.
+		// With a wider scope, an interface without an address would use this VIP as the sender of its ARP requests (see the kernel's
+		// inet_select_addr). Neighbours would then send the VIP's traffic to this host.
 		a.Scope = unix.RT_SCOPE_HOST
 	}
 	return a
 }
 
-// Run reads what the kernel reports on addresses and links, until ctx ends or the Set is closed. It returns nil
-// then, and an error if the socket breaks.
+// Run reads the kernel's address and link events and signals Changes. It returns nil when ctx ends or the Set is closed, and an error
+// if the socket fails.
 func (s *Set) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, s.closeEvents)
 	defer stop()

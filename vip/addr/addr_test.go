@@ -33,7 +33,8 @@ var (
 	host6 = netip.MustParsePrefix("2001:db8::2/64")
 )
 
-// host is a namespace with one interface and a Set in it.
+// host is a network namespace with one interface, and an addr.Set that manages virtual IP addresses (VIPs) on it. The Set records the
+// addresses that it adds in a state file. All other addresses are "foreign" to it.
 type host struct {
 	*netns.Namespace
 	t     *testing.T
@@ -53,12 +54,13 @@ func newHost(t *testing.T, addresses ...netip.Prefix) *host {
 	return h
 }
 
-// open is what a new process does.
+// openSet creates another Set with the same state file, as a restarted process would.
 func (h *host) open() *addr.Set {
 	h.t.Helper()
 	return h.openWith(nil)
 }
 
+// openSetWithYield also sets the callback with which the Set yields the CPU during long operations.
 func (h *host) openWith(rest func()) *addr.Set {
 	h.t.Helper()
 	var set *addr.Set
@@ -80,7 +82,7 @@ func (h *host) apply(desired ...addr.Address) {
 	}
 }
 
-// want asserts on the kernel: what the interface has, but for link-local addresses.
+// wantAddresses checks that the interface has exactly the given addresses, ignoring link-local addresses.
 func (h *host) want(iface string, prefixes ...string) {
 	h.t.Helper()
 	var have []string
@@ -94,7 +96,7 @@ func (h *host) want(iface string, prefixes ...string) {
 	}
 }
 
-// kernel is the kernel's address with the IP.
+// kernelAddress returns the kernel's record of an IP, with its flags and lifetimes.
 func (h *host) kernel(ip netip.Addr) netlink.Addr {
 	h.t.Helper()
 	list, err := h.Netlink().AddrList(h.Link(h.t, iface), netlink.FAMILY_ALL)
@@ -157,7 +159,7 @@ func TestApplyAddsRefreshesAndRemoves(t *testing.T) {
 	h.apply(lasting[1])
 	h.want(iface, "192.0.2.2/24", "2001:db8::2/64", "2001:db8::10/128")
 	if h.stateNames(vip4) || !h.stateNames(vip6) {
-		t.Error("the state file names what is gone, or not what is there")
+		t.Error("the state file should list only the remaining IPv6 VIP")
 	}
 	h.apply()
 	h.want(iface, "192.0.2.2/24", "2001:db8::2/64")
@@ -190,7 +192,7 @@ func TestAddLeavesTheOthersAlone(t *testing.T) {
 		t.Errorf("got %v, want ErrForeign", err)
 	}
 	if h.stateNames(foreign.IP) || h.stateNames(host6.Addr()) {
-		t.Error("the state file names what is not ours")
+		t.Error("the state file lists a foreign address")
 	}
 	if err := add(addr.Address{IP: vip4, Interface: "eth7"}); !errors.Is(err, addr.ErrNoLink) {
 		t.Errorf("got %v, want ErrNoLink", err)
@@ -213,7 +215,7 @@ func TestAnAddressExpiresUnlessItIsRefreshed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, a := range held { // a busy machine's may be gone already
+	for _, a := range held { // on a busy machine, the addresses may have expired already
 		if a.Lifetime <= 0 || a.Lifetime > time.Second {
 			t.Errorf("%s lives for %s, want at most 1 s", a, a.Lifetime)
 		}
@@ -239,7 +241,8 @@ func TestPrefixesChange(t *testing.T) {
 	}
 }
 
-// A VIP with a prefix that came before the host's own address of that network is the primary one.
+// If a VIP is added before the host's own address in the same subnet, the VIP is the primary address. Without the sysctl
+// promote_secondaries, removing the VIP would remove the host's address too.
 func TestRemovingAVIPTakesNoOtherAddressAlong(t *testing.T) {
 	h := newHost(t)
 	var settings []addr.Sysctl
@@ -257,7 +260,7 @@ func TestRemovingAVIPTakesNoOtherAddressAlong(t *testing.T) {
 func TestANewProcessAdoptsAndSweeps(t *testing.T) {
 	h := newHost(t, host4)
 	h.apply(on(vip4), on(vip6))
-	h.set.Close() // kill -9
+	h.set.Close() // leaves the addresses behind, like kill -9
 	h.set = h.open()
 	held, err := h.set.Held()
 	if err != nil || len(held) != 2 {
@@ -291,7 +294,8 @@ func TestOnlyWhatTheStateFileNamesIsRemoved(t *testing.T) {
 	h.want(iface, "192.0.2.2/24", "192.0.2.10/32")
 }
 
-// A process that died between writing the state file and the kernel leaves a name without an address.
+// The test disables IPv6, so that adding the address fails after the state file has been written. A crash between the two steps has
+// the same result, and the next process must cope with an entry whose address does not exist.
 func TestTheStateFileIsWrittenBeforeAnAddress(t *testing.T) {
 	h := newHost(t)
 	h.Sysctl(t, "net/ipv6/conf/"+iface+"/disable_ipv6", "1")
@@ -330,7 +334,7 @@ func TestWithoutAStateFileNothingIsAdded(t *testing.T) {
 	if got := h.kernel(vip4).ValidLft; got < 3500 {
 		t.Errorf("the address was not refreshed: %d s", got)
 	}
-	// Removing goes on, and says that the file could not follow.
+	// Addresses are still removed, but Apply reports that it could not update the file.
 	if err := h.set.Apply(nil); err == nil {
 		t.Error("no error although the state file could not be written")
 	}
@@ -364,7 +368,7 @@ func TestCleanupRemovesAllAndTheFile(t *testing.T) {
 	h := newHost(t, host4)
 	h.apply(on(vip4), on(vip6))
 	h.set.Close()
-	for range 2 { // the second finds nothing, and that is not an error
+	for range 2 { // the second call has nothing to remove, and must succeed too
 		if err := h.Do(func() error { return addr.Cleanup(h.state) }); err != nil {
 			t.Fatal(err)
 		}
@@ -377,6 +381,7 @@ func TestCleanupRemovesAllAndTheFile(t *testing.T) {
 
 func TestAddressesThatAreRefused(t *testing.T) {
 	h := newHost(t)
+	// Each key is a part of the expected error. The valid address in the same call must still be applied.
 	for want, a := range map[string]addr.Address{
 		"without an IP":     {Interface: iface},
 		"unicast":           {IP: netip.MustParseAddr("224.0.0.18"), Interface: iface},
@@ -421,28 +426,29 @@ func (h *host) watch() func(what string) {
 		select {
 		case <-h.set.Changes():
 		case <-time.After(limit):
-			h.t.Fatal("told nothing: " + what)
+			h.t.Fatal("no change was signalled: " + what)
 		}
 	}
 }
 
 func TestChangesOfOthersAreTold(t *testing.T) {
 	h := newHost(t, host4)
-	// Older kernels report the carrier of a new cable up to a second later, and that is a change.
+	// Older kernels report the carrier of a new veth pair up to a second late, which would cause an unexpected signal.
 	netns.Eventually(t, limit, "the link has its carrier", func() bool { return h.Link(t, iface).Attrs().RawFlags&syscall.IFF_RUNNING != 0 })
 	changed := h.watch()
 	h.apply(on(vip4), on(vip6))
 	longer := on(vip4)
 	longer.Lifetime = time.Minute
 	h.apply(longer, on(vip6))
-	// The address is not added again here: if its removal is read after that, it counts as a change, which costs one more Apply.
+	// This removes vip6. It must not be added again yet, because the Set might then mistake the pending removal event for an external
+	// change. That would only cause an extra Apply in production, but would fail this test.
 	h.apply(longer)
-	// Marker: all events of before are read when this one is.
+	// Events arrive in order, so once this removal is signalled, the Set has handled all earlier events.
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
 	changed("a VIP deleted by hand")
 	select {
 	case <-h.set.Changes():
-		t.Error("what Apply did was told as a change")
+		t.Error("a change by Apply itself was signalled")
 	default:
 	}
 	h.apply(on(vip4), on(vip6))
@@ -454,7 +460,7 @@ func TestChangesOfOthersAreTold(t *testing.T) {
 		l, err := h.set.Link(iface)
 		return err == nil && !l.Up
 	})
-	// The kernel takes IPv6 addresses off with the link.
+	// The kernel removed the IPv6 VIP when the link went down, so Apply must add it again.
 	h.Up(t, iface)
 	changed("interface up")
 	netns.Eventually(t, limit, "the VIPs are back", func() bool {
@@ -465,7 +471,7 @@ func TestChangesOfOthersAreTold(t *testing.T) {
 	expiring.Lifetime = time.Second
 	h.apply(expiring)
 	for len(h.Addresses(t, iface)) > 1 {
-		changed("a VIP expired") // or what was left of the link's coming up
+		changed("a VIP expired") // the signal may also be a late one from the link coming up, hence the loop
 	}
 }
 
@@ -484,7 +490,7 @@ func TestAddressesOfOthersAreNotTold(t *testing.T) {
 	}
 	select {
 	case <-h.set.Changes():
-		t.Error("an address or a link of somebody else was told as a change")
+		t.Error("an unrelated address or link caused a signal")
 	default:
 	}
 }
@@ -504,7 +510,7 @@ func TestAnInterfaceIsRenamed(t *testing.T) {
 		_, err := h.set.Link(iface)
 		return errors.Is(err, addr.ErrNoLink)
 	})
-	// The configuration still says eth0: nothing of ours may stay on what it is called now.
+	// The desired addresses still name eth0, so the VIPs must be removed from the renamed interface.
 	if err := h.set.Apply([]addr.Address{on(vip4), on(vip6)}); !errors.Is(err, addr.ErrNoLink) {
 		t.Errorf("got %v, want ErrNoLink", err)
 	}
@@ -543,7 +549,7 @@ func TestAnInterfaceIsDeletedAndMadeAnew(t *testing.T) {
 		t.Errorf("got %v, want ErrNoLink", err)
 	}
 	netns.Veth(t, netns.End{Namespace: h.Namespace, Interface: iface}, netns.End{Namespace: netns.New(t), Interface: iface})
-	changed("made anew")
+	changed("recreated")
 	h.apply(on(vip4), on(vip6))
 	h.want(iface, "192.0.2.10/32", "2001:db8::10/128")
 	after, err := h.set.Link(iface)
@@ -556,8 +562,8 @@ func TestAnInterfaceIsDeletedAndMadeAnew(t *testing.T) {
 	}
 }
 
-// A thousand addresses that come in groups, one after the other, cost the kernel a thousand times an address, and not that of all
-// before them again with each group. It rests again and again meanwhile.
+// The desired set grows to 1,000 addresses in steps of 25. Apply must send each address to the kernel only once, instead of refreshing
+// all earlier addresses at each step. It must also yield the CPU regularly.
 func TestAThousandAddresses(t *testing.T) {
 	const count, group = 1000, 25
 	h := newHost(t)
@@ -580,16 +586,16 @@ func TestAThousandAddresses(t *testing.T) {
 		t.Errorf("the kernel was given an address %d times, want %d", got, count)
 	}
 	if rests < count/group {
-		t.Errorf("rested %d times, want %d", rests, count/group)
+		t.Errorf("yielded %d times, want %d", rests, count/group)
 	}
 	rests = 0
 	h.apply()
 	if rests < count/100 || len(h.Addresses(t, iface)) != 0 {
-		t.Errorf("rested %d times while %d addresses went; %d are left", rests, count, len(h.Addresses(t, iface)))
+		t.Errorf("yielded %d times while removing %d addresses; %d are left", rests, count, len(h.Addresses(t, iface)))
 	}
 }
 
-// additions counts how often the kernel is given a VIP, new or not.
+// watchAdditions subscribes to address events. The returned function counts how often a VIP has been added or refreshed since then.
 func (h *host) additions() (told func() int) {
 	h.t.Helper()
 	updates, done := make(chan netlink.AddrUpdate), make(chan struct{})
@@ -603,10 +609,10 @@ func (h *host) additions() (told func() int) {
 		h.t.Helper()
 		defer func() {
 			close(done)
-			for range updates { // until nobody sends any more
+			for range updates { // drain the channel until the subscription closes it
 			}
 		}()
-		h.AddAddress(h.t, iface, marker) // what is read before it happened before it
+		h.AddAddress(h.t, iface, marker) // events arrive in order, so the marker's event ends the count
 		defer h.RemoveAddress(h.t, iface, marker)
 		for n := 0; ; n++ {
 			u := <-updates
@@ -657,14 +663,14 @@ func TestSysctls(t *testing.T) {
 			t.Errorf("%s: %+v, want it untouched the second time", key, s)
 		}
 	}
-	// The stricter value of an administrator stays; a wrong one that we may not lower is told.
+	// An administrator's stricter value is kept. A wrong value for all interfaces is not changed, but causes a warning.
 	h.Sysctl(t, "net/ipv4/conf/"+iface+"/arp_ignore", "2")
 	if s := read()["net.ipv4.conf.eth0.arp_ignore"]; s.Changed || s.Err != nil {
 		t.Errorf("arp_ignore=2 was touched: %+v", s)
 	}
 	h.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "8")
 	if s := read()["net.ipv4.conf.all.arp_ignore"]; !strings.Contains(s.Complaint(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
-		t.Errorf("complaint %q, want the command", s.Complaint())
+		t.Errorf("warning %q, want the command", s.Complaint())
 	}
 }
 
@@ -690,10 +696,10 @@ func TestSysctlsThatCannotBeSet(t *testing.T) {
 		}
 		return
 	}
-	t.Error("arp_ignore was not looked at")
+	t.Error("arp_ignore was not checked")
 }
 
-// readOnlySysctls is what ProtectKernelTunables=yes of systemd does, for this thread.
+// makeSysctlsReadOnly mounts /proc/sys read-only for this thread, as systemd's ProtectKernelTunables=yes does.
 func readOnlySysctls() error {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("unshare: %w", err)
@@ -719,8 +725,11 @@ func TestSysctlsOfNamesThatAreNone(t *testing.T) {
 	}
 }
 
-// The kernel says that it has an IPv6 address before it takes packets to it, and Apply must not: the address is announced next. That
-// the loopback has it already, for connections of before a move, is not enough: the interface does not hear neighbours ask yet.
+// The kernel acknowledges a new IPv6 address before it accepts packets for it. Apply must wait for the local route, because its caller
+// announces the address right away.
+//
+// In the second pass, the loopback interface already has the addresses, as it does while connections drain after a VIP has moved.
+// Apply must still wait for eth0, which does not receive neighbour solicitations for the address until then.
 func TestTheKernelTakesPacketsToWhatWasAdded(t *testing.T) {
 	h := newHost(t, host4, host6)
 	const rounds, many = 20, 50

@@ -13,25 +13,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bulkSize is how many requests go to the kernel in one call. The kernel handles them at the calling thread's priority, and needs about 0.5 ms
-// for 32 new addresses.
+// batchSize is the number of requests per system call. The kernel handles them at the calling thread's priority, and needs about 0.5
+// ms for 32 new addresses.
 const bulkSize = 32
 
-// bulk is a netlink socket for many requests in a row. netlink.Handle costs a system call and 64 KiB of garbage for each, and the garbage
-// collector of a real-time process takes every core.
+// batchSocket is a netlink socket that sends many requests in one system call. netlink.Handle would need a system call and a 64 KiB
+// allocation for each request. That matters because this process runs at real-time priority, so its garbage collector would keep other
+// processes off all cores.
 type bulk struct {
-	mu     sync.Mutex // guards the rest
-	fd     int        // -1: closed
-	buffer []byte     // of one answer
+	mu     sync.Mutex // guards the fields below
+	fd     int        // -1 after close
+	buffer []byte     // receives one response at a time
 }
 
-// answerBytes holds an answer: an error with the request in it, or a route.
+// responseBufferBytes is large enough for either kind of response: a route, or an error that echoes the request.
 const answerBytes = 8 << 10
 
-// answerTimeout bounds the wait for an answer, which the kernel has written before the call of the request returns.
+// responseTimeout is only a safeguard. The kernel queues its response before the call that sends the request returns.
 const answerTimeout = 5 // seconds
 
-// openBulk opens it in the network namespace of the calling thread.
+// openBatchSocket opens the socket in the network namespace of the calling thread.
 func openBulk() (*bulk, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
@@ -50,18 +51,19 @@ func (b *bulk) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.fd >= 0 {
-		_ = unix.Close(b.fd) // nothing was written
+		_ = unix.Close(b.fd) // the socket has no unsent data that could be lost
 		b.fd = -1
 	}
 }
 
-// answer is the kernel's answer to one request.
+// response is the kernel's response to one request.
 type answer struct {
 	err  error
-	data []byte // the payload of a query's answer, or nil
+	data []byte // the payload if the request was a query, otherwise nil
 }
 
-// do sends the requests, bulkSize in one call, and gives the answers in their order. Between two calls it rests.
+// sendAll sends the requests in batches, and returns one response per request, in the same order. It calls yield after each batch. If
+// the socket fails, the current batch and all later requests get that error.
 func (b *bulk) do(requests []*nl.NetlinkRequest, rest func()) []answer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -79,7 +81,8 @@ func (b *bulk) do(requests []*nl.NetlinkRequest, rest func()) []answer {
 	return answers
 }
 
-// once makes one call. Only the last request asks for an acknowledgement, because failures are reported anyway. The error is about the socket.
+// sendBatch sends the requests in one system call and fills in responses. Only the last request asks for an acknowledgement, because
+// the kernel reports failures anyway. sendBatch itself returns an error only if the socket fails.
 func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 	var text []byte
 	index := make(map[uint32]int, len(requests))
@@ -109,7 +112,7 @@ func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 		for _, m := range messages {
 			i, known := index[m.Header.Seq]
 			switch {
-			case !known: // an answer to an earlier, abandoned call
+			case !known: // a late response to an earlier batch that failed
 			case m.Header.Type != unix.NLMSG_ERROR:
 				answers[i].data = append([]byte{}, m.Data...)
 			default:
@@ -122,18 +125,18 @@ func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 	}
 }
 
-// errorOf reads a struct nlmsgerr (netlink(7)).
+// parseNetlinkError reads a struct nlmsgerr (see netlink(7)). The error code 0 is an acknowledgement, and yields nil.
 func errorOf(data []byte) error {
 	if len(data) < 4 {
 		return unix.EBADMSG
 	}
-	if number := int32(binary.NativeEndian.Uint32(data)); number != 0 { //nolint:gosec // it is signed there
+	if number := int32(binary.NativeEndian.Uint32(data)); number != 0 { //nolint:gosec // the kernel's field is signed
 		return unix.Errno(-number)
 	}
 	return nil
 }
 
-// addressRequest is what netlink.Handle's AddrAdd, AddrReplace and AddrDel send.
+// addressRequest builds the same request as the methods AddrAdd, AddrReplace and AddrDel of netlink.Handle.
 func addressRequest(kind, flags int, a *netlink.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(kind, flags)
 	ip := a.IP.To4()
@@ -144,38 +147,40 @@ func addressRequest(kind, flags int, a *netlink.Addr) *nl.NetlinkRequest {
 	}
 	bits, _ := a.Mask.Size()
 	head := nl.NewIfAddrmsg(family)
-	head.Index, head.Prefixlen, head.Scope = uint32(a.LinkIndex), uint8(bits), uint8(a.Scope) //nolint:gosec // as the kernel gave them
+	head.Index, head.Prefixlen, head.Scope = uint32(a.LinkIndex), uint8(bits), uint8(a.Scope) //nolint:gosec // the values fit these fields
 	r.AddData(head)
 	r.AddData(nl.NewRtAttr(unix.IFA_LOCAL, ip))
 	r.AddData(nl.NewRtAttr(unix.IFA_ADDRESS, ip))
-	if family == nl.FAMILY_V4 && bits < 31 { // RFC 3021
+	if family == nl.FAMILY_V4 && bits < 31 { // /31 (RFC 3021) and /32 have no broadcast address
 		broadcast := binary.BigEndian.AppendUint32(nil, binary.BigEndian.Uint32(ip)|^binary.BigEndian.Uint32(a.Mask))
 		r.AddData(nl.NewRtAttr(unix.IFA_BROADCAST, broadcast))
 	}
 	if a.Flags != 0 {
-		r.AddData(nl.NewRtAttr(unix.IFA_FLAGS, binary.NativeEndian.AppendUint32(nil, uint32(a.Flags)))) //nolint:gosec // bits
+		r.AddData(nl.NewRtAttr(unix.IFA_FLAGS, binary.NativeEndian.AppendUint32(nil, uint32(a.Flags)))) //nolint:gosec // the flags fit in 32 bits
 	}
 	if a.ValidLft > 0 {
-		life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: uint32(a.ValidLft), Prefered: uint32(a.PreferedLft)}} //nolint:gosec,misspell // 32 bits, see maxLifetime; the name is netlink's
+		//nolint:gosec,misspell // maxLifetime keeps the values within 32 bits, and the field names come from the kernel
+		life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: uint32(a.ValidLft), Prefered: uint32(a.PreferedLft)}}
 		r.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, life.Serialize()))
 	}
 	return r
 }
 
-// routeQuestion asks for the route to an address on one interface, because the loopback may have the address, too.
+// routeQuery builds a route lookup for ip. The lookup is limited to the interface with the given index, because the loopback interface
+// may have the same address.
 func routeQuestion(ip netip.Addr, index int) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_GETROUTE, 0)
 	family := unix.AF_INET
 	if ip.Is6() {
 		family = unix.AF_INET6
 	}
-	r.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: uint8(family), Dst_len: uint8(ip.BitLen())}}) //nolint:gosec // small
+	r.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: uint8(family), Dst_len: uint8(ip.BitLen())}}) //nolint:gosec // both fit in a byte
 	r.AddData(nl.NewRtAttr(unix.RTA_DST, ip.AsSlice()))
-	r.AddData(nl.NewRtAttr(unix.RTA_OIF, binary.NativeEndian.AppendUint32(nil, uint32(index)))) //nolint:gosec // the kernel's
+	r.AddData(nl.NewRtAttr(unix.RTA_OIF, binary.NativeEndian.AppendUint32(nil, uint32(index)))) //nolint:gosec // an index fits in 32 bits
 	return r
 }
 
-// isLocal reads the answer to routeQuestion.
+// isLocal reports whether the response to a routeQuery is a local route, which means that the kernel accepts packets for the IP.
 func (a answer) isLocal() bool {
 	return a.err == nil && len(a.data) >= unix.SizeofRtMsg && nl.DeserializeRtMsg(a.data).Type == unix.RTN_LOCAL
 }

@@ -11,15 +11,16 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// kernelAddress is an address as the kernel has it.
+// kernelAddress is an IP address that is currently configured on an interface, as listed through netlink.
 type kernelAddress struct {
-	index    int
+	index    int // the index of the interface
 	iface    string
 	ip       netip.Addr
 	bits     int
-	lifetime time.Duration // what is left of it; 0: for ever
+	lifetime time.Duration // the remaining lifetime; 0 if the address never expires
 }
 
+// entry converts the address to an entry of the state file, which lists the addresses that this package has added.
 func (p kernelAddress) entry() entry {
 	return entry{Interface: p.iface, Index: p.index, IP: p.ip, Bits: p.bits}
 }
@@ -28,18 +29,19 @@ func (p kernelAddress) ipNet() *net.IPNet {
 	return &net.IPNet{IP: p.ip.AsSlice(), Mask: net.CIDRMask(p.bits, p.ip.BitLen())}
 }
 
-// String writes the address as ip(8) has it, with the interface.
+// String formats the address, for example as "192.0.2.10/32 on eth0".
 func (p kernelAddress) String() string {
 	return netip.PrefixFrom(p.ip, p.bits).String() + " on " + p.iface
 }
 
-// inventory is all addresses of the kernel at one moment.
+// inventory is a snapshot of the addresses on all interfaces.
 type inventory struct {
 	list    []kernelAddress
 	byIP    map[netip.Addr][]kernelAddress
-	partial bool // so much changed meanwhile that some may be missing
+	partial bool // concurrent changes interrupted the listing, so addresses may be missing
 }
 
+// find returns the address that has the same IP, interface and prefix length as target.
 func (i inventory) find(w placed) (kernelAddress, bool) {
 	for _, p := range i.byIP[w.IP] {
 		if p.index == w.index && p.bits == w.Bits {
@@ -49,9 +51,11 @@ func (i inventory) find(w placed) (kernelAddress, bool) {
 	return kernelAddress{}, false
 }
 
-// dumps is how often an interrupted dump is tried. Many new IPv6 addresses keep changing for a moment, which interrupts it.
+// maxDumpAttempts limits the retries of a netlink dump (listing). The kernel interrupts a dump when addresses change, and new IPv6
+// addresses keep changing state for a moment.
 const dumps = 10
 
+// listAddresses reads all addresses from the kernel. If every attempt is interrupted, it returns the last result, marked as partial.
 func present(kernel *netlink.Handle) (inventory, error) {
 	var list []netlink.Addr
 	var links []netlink.Link
@@ -98,6 +102,6 @@ func lifetimeOf(a netlink.Addr) time.Duration {
 	if uint32(a.ValidLft) == forever {
 		return 0
 	}
-	// Zero seconds left is not for ever.
+	// An address that expires within a second must not get the lifetime 0, which means that it never expires.
 	return max(time.Duration(uint32(a.ValidLft))*time.Second, time.Nanosecond)
 }

@@ -14,7 +14,8 @@ import (
 	"headgate/vip/addr"
 )
 
-// childState tells the test's own binary to be the process that is killed; it holds the state file.
+// childStateEnv is an environment variable with the path of a state file. If it is set, the test binary runs as the child process that
+// TestKilledAtAnyMoment kills.
 const childState = "HEADGATE_TEST_ADDR_STATE"
 
 func TestMain(m *testing.M) {
@@ -31,7 +32,7 @@ func child(state string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Println(netns.ChildRuns)
+	fmt.Println(netns.ChildRuns) // tells the parent that the child has started
 	var all []addr.Address
 	for v4, v6, i := vip4, vip6, 0; i < 20; i++ {
 		v4, v6 = v4.Next(), v6.Next()
@@ -46,8 +47,8 @@ func child(state string) error {
 	}
 }
 
-// Killed at any moment it leaves nothing that the state file does not name, and Cleanup or the next process
-// finds all of it.
+// A process is killed at a random moment while it changes virtual IP addresses. Every address that it leaves in the kernel must be
+// listed in its state file, so that Cleanup or the next process can remove the address.
 func TestKilledAtAnyMoment(t *testing.T) {
 	h := newHost(t, host4, host6)
 	const rounds = 20
@@ -75,7 +76,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 				t.Fatal(err)
 			}
 			h.want(iface, "192.0.2.2/24", "2001:db8::2/64")
-		default: // the next child finds it
+		default: // leave the addresses for the next child process
 		}
 	}
 	if left == 0 {

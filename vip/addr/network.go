@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// loopback holds the addresses that this host answers for without announcing them.
+// loopback is the interface for virtual IPs (VIPs) on which this host accepts packets without announcing them to its neighbours.
 const loopback = "lo"
 
-// others are the addresses that are not ours, by the index of their interface.
+// foreignAddresses lists, by interface index, the addresses that are not VIPs of this Set, such as the host's own address.
 type others map[int][]netip.Prefix
 
 func (s *Set) others(have inventory) others {
@@ -34,19 +34,21 @@ func (o others) haveIPv4(index int) bool {
 	return slices.ContainsFunc(o[index], func(p netip.Prefix) bool { return p.Addr().Is4() })
 }
 
-// outward says that the interface has an IPv4 address which is not just for the link.
+// hasRoutableIPv4 reports whether the interface has an IPv4 address that is not link-local.
 func (o others) outward(index int) bool {
 	return slices.ContainsFunc(o[index], func(p netip.Prefix) bool { return p.Addr().Is4() && !p.Addr().IsLinkLocalUnicast() })
 }
 
-// cover says that the interface is in the VIP's network by an address of its own.
+// hasSubnetOf reports whether the VIP lies in the subnet of a foreign address on the same interface.
 func (o others) cover(w placed) bool {
 	return slices.ContainsFunc(o[w.index], func(p netip.Prefix) bool { return p.Contains(w.IP) })
 }
 
-// Hold prepares an interface for IPv4 VIPs, as Apply does. When its last IPv4 address goes, the kernel removes all its routes, including the
-// administrator's (fib_disable_ip). So an interface without another address gets a link-local one, which other hosts also use to forward
-// drained connections. The error wraps [ErrNoLink] if there is no such interface.
+// PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
+//
+// When an interface loses its last IPv4 address, the kernel removes all its routes, including the administrator's (see
+// fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address. Other hosts also forward draining
+// connections to that address after a VIP has moved. The error wraps [ErrNoLink] if there is no such interface.
 func (s *Set) Hold(iface string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,6 +63,8 @@ func (s *Set) Hold(iface string) error {
 	return s.hold(l, s.others(have))
 }
 
+// syncPlaceholder adds the placeholder address if the interface has no IPv4 address except VIPs. It removes the placeholder once the
+// interface has a routable address again.
 func (s *Set) hold(l Link, there others) error {
 	own := netip.PrefixFrom(holder(l.HardwareAddr), linkLocalBits)
 	held := slices.Contains(there[l.Index], own)
@@ -88,33 +92,36 @@ func (s *Set) hold(l Link, there others) error {
 	return nil
 }
 
-// linkLocalBits is that of 169.254.0.0/16: with arp_ignore=2 the kernel answers only who asks from the same network.
+// linkLocalBits is the prefix length of the placeholder address. It covers all of 169.254.0.0/16, because with arp_ignore=2 the kernel
+// responds only to ARP requests from the same subnet.
 const linkLocalBits = 16
 
-// holder derives an address in 169.254.0.0/16 from the hardware address, without the first and last 256 (RFC 3927 section 2.1).
+// placeholderAddress derives an address in 169.254.0.0/16 from the hardware address. It avoids the first and last 256 addresses, which
+// are reserved (RFC 3927 section 2.1).
 func holder(hardware net.HardwareAddr) netip.Addr {
 	h := fnv.New32a()
 	_, _ = h.Write(hardware) // documented never to fail
 	const reserved, rest = 256, 1<<16 - 2*256
 	n := reserved + h.Sum32()%rest
-	return netip.AddrFrom4([4]byte{169, 254, byte(n >> 8), byte(n)}) //nolint:gosec // its bytes
+	return netip.AddrFrom4([4]byte{169, 254, byte(n >> 8), byte(n)}) //nolint:gosec // splits n into two bytes
 }
 
-// network is one that VIPs bring to an interface.
+// vipSubnet is the subnet of a VIP, on the interface with the given index.
 type network struct {
 	prefix netip.Prefix
 	index  int
 }
 
 const (
-	// networkMetric ranks our routes after those of other programs.
+	// subnetRouteMetric is high, so that the routes of other programs take precedence.
 	networkMetric = 4096
-	// networkStays is how long the network of an IPv6 VIP stays after it: connections go on being answered after a planned move.
+	// ipv6RouteLifetime is how long the route to the subnet of an IPv6 VIP outlives the VIP. The host needs the route to respond on
+	// existing connections after a planned move of the VIP.
 	networkStays = 10 * time.Minute
 )
 
-// connect adds routes to the networks of VIPs, if the interface has no other address in them. An IPv4 route has a VIP as its source, so the
-// kernel removes it once the VIP has left the host. An IPv6 route expires.
+// addSubnetRoutes adds a route to the subnet of each VIP, unless the interface has a foreign address in that subnet. The routes need
+// no cleanup. An IPv4 route has a VIP as its source, so the kernel removes it together with the VIP. An IPv6 route expires.
 func (s *Set) connect(wanted []placed, there others) error {
 	var faults []error
 	seen := map[network]bool{}
@@ -131,8 +138,9 @@ func (s *Set) connect(wanted []placed, there others) error {
 	return errors.Join(faults...)
 }
 
-// Mute says why an IPv4 VIP without a prefix could not answer from the interface; "" if it could. It needs a route, or an address of the host
-// there, which a lost DHCP lease removes.
+// UnreachableReason explains why the host could not respond to clients of a /32 IPv4 VIP on the interface. It returns "" if the host
+// could respond. Such a VIP has no subnet route, so it depends on another route or address of the host. These can vanish, for example
+// when a DHCP lease expires.
 func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,6 +166,7 @@ func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("list the routes: %w", err)
 	}
+	// A default route is enough, and so is a route through this interface to a destination that is not link-local.
 	if slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		return r.Dst == nil || r.Dst.IP.IsUnspecified() || r.LinkIndex == l.Index && !r.Dst.IP.IsLinkLocalUnicast()
 	}) {
@@ -166,10 +175,10 @@ func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 	return iface + " has neither an IPv4 address of its own nor a route", nil
 }
 
-// Recheck signals Changes.
+// Recheck signals the Changes channel, so that its reader checks the addresses and interfaces again.
 func (s *Set) Recheck() { s.notify() }
 
-// route is the request for a route to the network; source is a VIP in it.
+// routeRequest builds the netlink request that adds a route to the subnet. source is a VIP in that subnet.
 func (n network) route(source netip.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWROUTE, unix.NLM_F_CREATE|unix.NLM_F_REPLACE)
 	m := nl.NewRtMsg()
@@ -180,7 +189,7 @@ func (n network) route(source netip.Addr) *nl.NetlinkRequest {
 	}
 	r.AddData(m)
 	r.AddData(nl.NewRtAttr(unix.RTA_DST, n.prefix.Addr().AsSlice()))
-	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(n.index)))) //nolint:gosec // as the kernel gave it
+	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(n.index)))) //nolint:gosec // an index fits in 32 bits
 	r.AddData(nl.NewRtAttr(unix.RTA_PRIORITY, nl.Uint32Attr(networkMetric)))
 	if source.Is4() {
 		r.AddData(nl.NewRtAttr(unix.RTA_PREFSRC, source.AsSlice()))

@@ -12,25 +12,28 @@ import (
 	"headgate/internal/statefile"
 )
 
-// schema is that of the state file.
+// schemaVersion is the format version of the state file. The file lists the addresses that this package has added to interfaces, so
+// that a later process can tell them from the addresses of other programs.
 const schema = 1
 
-// stateFileMode lets everybody read it: it holds no secret.
+// stateFileMode is world-readable, because the file contains no secrets.
 const stateFileMode = 0o644
 
-// entry names an address of ours.
+// entry is one address in the state file.
 type entry struct {
 	Interface string     `json:"interface"`
-	Index     int        `json:"index"`
+	Index     int        `json:"index"` // the index of the interface
 	IP        netip.Addr `json:"ip"`
-	Bits      int        `json:"bits"`
+	Bits      int        `json:"bits"` // the prefix length
 }
 
+// matches reports whether the entry describes the kernel's address. Either the index or the name of the interface must match, because
+// a renamed interface keeps its index, and a recreated interface keeps its name.
 func (e entry) names(p kernelAddress) bool {
 	return e.IP == p.ip && e.Bits == p.bits && (e.Index == p.index || e.Interface == p.iface)
 }
 
-// asKernel is the address where it was added.
+// toKernelAddress returns the address with the interface name and index that it had when it was added.
 func (e entry) asKernel() kernelAddress {
 	return kernelAddress{index: e.Index, iface: e.Interface, ip: e.IP, bits: e.Bits}
 }
@@ -39,7 +42,7 @@ func (e entry) valid() bool {
 	return e.Interface != "" && e.Index > 0 && e.IP.IsValid() && e.Bits > 0 && e.Bits <= e.IP.BitLen()
 }
 
-// ledger lists our addresses.
+// ledger holds the entries of the state file in memory, indexed by IP.
 type ledger map[netip.Addr][]entry
 
 func (l ledger) add(e entry) {
@@ -50,13 +53,12 @@ func (l ledger) add(e entry) {
 
 func (l ledger) has(e entry) bool { return slices.Contains(l[e.IP], e) }
 
-// owns says whether the kernel's address is ours. An interface that was renamed keeps its index, one that was
-// made again its name.
+// owns reports whether this package has added the kernel's address.
 func (l ledger) owns(p kernelAddress) bool {
 	return slices.ContainsFunc(l[p.ip], func(e entry) bool { return e.names(p) })
 }
 
-// foreign finds an address of somebody else where ours should go.
+// checkNotForeign returns an error that wraps ErrForeign if another program has already added the IP of target to its interface.
 func (l ledger) foreign(w placed, have inventory) error {
 	for _, p := range have.byIP[w.IP] {
 		if p.index == w.index && !l.owns(p) {
@@ -92,7 +94,7 @@ func (l ledger) copy() ledger {
 	return other
 }
 
-// list is in the order of the addresses, so that equal ledgers give equal files.
+// list returns the entries sorted by IP, so that equal ledgers produce equal files.
 func (l ledger) list() []entry {
 	all := []entry{}
 	for _, ip := range slices.SortedFunc(maps.Keys(l), netip.Addr.Compare) {
@@ -106,10 +108,10 @@ type stateFile struct {
 	Addresses []entry `json:"addresses"`
 }
 
-// errState says that a file is not a state file of ours.
+// errInvalidState means that the state file is damaged or has an unknown format.
 var errState = errors.New("not a state file of VIP addresses")
 
-// load reads the state file; without one nothing is ours.
+// loadState reads the state file. A missing file yields an empty ledger.
 func load(path string) (ledger, error) {
 	owned, err := statefile.Read(path, parse)
 	if owned == nil {
@@ -136,6 +138,7 @@ func parse(text []byte) (ledger, error) {
 	return owned, nil
 }
 
+// loadOrSetAside is like loadState, but renames an invalid file, logs a warning, and continues with an empty ledger.
 func loadOrRefuse(path string, log *slog.Logger) (ledger, error) {
 	owned, err := load(path)
 	if errors.Is(err, errState) {
@@ -145,7 +148,7 @@ func loadOrRefuse(path string, log *slog.Logger) (ledger, error) {
 	return owned, err
 }
 
-// store replaces the state file: fsync, then rename, so that a crash leaves the old one or the new one.
+// saveState replaces the state file atomically (fsync, then rename), so that a crash leaves either the old or the new file.
 func store(path string, owned ledger) error {
 	text, err := json.Marshal(stateFile{Schema: schema, Addresses: owned.list()})
 	if err != nil {

@@ -12,19 +12,19 @@ import (
 	"strings"
 )
 
-// Sysctl is a setting of the kernel that a VIP needs.
+// Sysctl is the result of checking one kernel setting that virtual IP addresses (VIPs) depend on.
 type Sysctl struct {
-	Key     string // as sysctl(8) has it
-	Have    string // its value now, after Sysctls
+	Key     string // in the notation of sysctl(8), for example "net.ipv4.ip_nonlocal_bind"
+	Have    string // the effective value after EnsureSysctls has run
 	Want    string
-	Changed bool  // Sysctls set it
-	Err     error // why it is not as wanted and could not be set; nil if all is well
+	Changed bool  // EnsureSysctls has changed the value
+	Err     error // why the setting could not be read or corrected; nil on success
 
-	why  string
-	path string
+	why  string // the consequence of a wrong value, for the warning
+	path string // relative to /proc/sys
 }
 
-// Complaint is what to tell the administrator, with the command that fixes it; "" if all is well.
+// Warning returns a message for the administrator, including the command that fixes the setting. It is "" if the setting is correct.
 func (s Sysctl) Complaint() string {
 	if s.Err == nil {
 		return ""
@@ -33,22 +33,23 @@ func (s Sysctl) Complaint() string {
 		s.Key, s.Have, s.Want, s.why, command(s.path, s.Want), s.Err)
 }
 
-// AboutARP says whether the setting is one of those that keep a host from answering for a VIP of another.
+// AffectsARP reports whether this is one of the settings that keep a host from responding to ARP for another host's VIP.
 func (s Sysctl) AboutARP() bool { return strings.Contains(s.path, "/arp_") }
 
-// interfaceName is what may stand in a path below /proc/sys: what the kernel takes for a name, and no dots alone.
+// interfaceName matches the names that the kernel accepts for an interface. A name becomes part of a path below /proc/sys, so
+// EnsureSysctls also rejects "." and "..".
 var interfaceName = regexp.MustCompile(`^[^/\s:]{1,15}$`)
 
-// Sysctls looks at the settings that VIPs on the interface need and sets those that are not so, where it may
-// (it may not in a unit with ProtectKernelTunables). It returns every setting that it looked at; what could not
-// be set has an Err and a Complaint. Settings of IPv6 are left out where the kernel has none.
+// EnsureSysctls checks the kernel settings that VIPs on the interface need, and corrects wrong values. It returns one result per
+// setting. If a setting cannot be written, for example under systemd's ProtectKernelTunables, its result has an Err and a Warning.
+// IPv6 settings are skipped if the kernel has no IPv6.
 //
-//   - arp_ignore=1, arp_announce=2: a host answers ARP for a VIP only on the interface that has it, and never
-//     names a VIP as the sender of its own requests. For both the kernel takes the higher one of "all" and the interface.
-//   - promote_secondaries=1: taking a VIP with a prefix off takes no other address of its network with it.
-//   - ip_nonlocal_bind=1, for IPv4 and IPv6: the proxy may listen on a VIP that another host has.
+//   - arp_ignore=1, arp_announce=2: the host responds to ARP for a VIP only on the interface that has the VIP, and never uses a VIP
+//     as the sender of its ARP requests. The kernel uses the higher of the values for "all" and for the interface.
+//   - promote_secondaries=1: removing a VIP does not remove the other addresses in its subnet.
+//   - ip_nonlocal_bind=1, for IPv4 and IPv6: the proxy may listen on a VIP that is currently on another host.
 //
-// The error is about the name of the interface alone; it wraps [ErrNoLink] if there is no such interface.
+// The function itself fails only if the interface name is invalid, or with [ErrNoLink] if there is no such interface.
 func Sysctls(iface string) ([]Sysctl, error) {
 	if !interfaceName.MatchString(iface) || iface == "." || iface == ".." {
 		return nil, fmt.Errorf("interface %q: a name has 1 to 15 characters, without spaces, slashes and colons", iface)
@@ -65,23 +66,24 @@ func Sysctls(iface string) ([]Sysctl, error) {
 	return all, nil
 }
 
-// rule is one setting: good values, and where it is read and set.
+// sysctlRule describes the required value of one setting.
 type rule struct {
-	path string
-	also string // a second place; the higher value counts
-	want string
+	path string // relative to /proc/sys
+	also string // the same setting for all interfaces, or ""; the higher of the two values applies
+	want string // the value to write if the current value is not acceptable
 	good []string
-	why  string
+	why  string // the consequence of a wrong value
 }
 
 const confs, confOfAll = "net/ipv4/conf/", "net/ipv4/conf/all/"
 
-// arpIgnore may be 2, which is stricter than 1 and still answers the networks of the interface. 3 to 8 hide the VIP or answer for others.
+// arpIgnoreRule also accepts the value 2, with which the kernel responds only to ARP requests from the interface's own subnets. The
+// values 3 to 8 would hide the VIP, or respond for addresses of other interfaces.
 func arpIgnore(iface string) rule {
 	return rule{confs + iface + "/arp_ignore", confOfAll + "arp_ignore", "1", []string{"1", "2"}, "else hosts answer ARP for a VIP that is not theirs"}
 }
 
-// strict says that the stricter one of two good values is in force.
+// hasStricterValue reports whether the effective value is acceptable but differs from want. That is the case for arp_ignore=2.
 func (r rule) strict() bool {
 	value, err := r.effective()
 	return err == nil && value != r.want && slices.Contains(r.good, value)
@@ -97,7 +99,7 @@ func rules(iface string) []rule {
 	}
 }
 
-// enforce looks and sets; false if the kernel has no such setting.
+// enforce reads the setting and corrects it if needed. It returns false if the kernel has no such setting.
 func (r rule) enforce() (Sysctl, bool) {
 	s := Sysctl{Key: dotted(r.path), Want: r.want, why: r.why, path: r.path}
 	have, err := r.effective()
@@ -117,7 +119,7 @@ func (r rule) enforce() (Sysctl, bool) {
 	}
 	s.Changed = true
 	if s.Have, s.Err = r.effective(); s.Err == nil && !slices.Contains(r.good, s.Have) {
-		// The setting for all interfaces is higher, and is not ours to lower.
+		// The value for all interfaces overrides the value that was just written. Lowering it is left to the administrator.
 		s.Key = dotted(r.also)
 		s.path = r.also
 		s.Changed = false
@@ -149,10 +151,11 @@ func readNumber(path string) (int, error) {
 
 func sysctlFile(path string) string { return filepath.Join("/proc/sys", path) }
 
-// command is what the administrator runs.
+// sysctlCommand returns the shell command with which an administrator can set the value.
 func command(path, value string) string { return "sysctl -w " + dotted(path) + "=" + value }
 
-// dotted writes the key as sysctl(8) does: a dot in the name of an interface becomes a slash.
+// sysctlKey converts a path to the notation of sysctl(8) by swapping slashes and dots. For example, "conf/eth0.5/arp_ignore" becomes
+// "conf.eth0/5.arp_ignore".
 func dotted(path string) string {
 	return strings.NewReplacer("/", ".", ".", "/").Replace(path)
 }

@@ -17,10 +17,11 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// eventBytes is the receive buffer of the subscription: some thousand addresses may come and go at once.
+// eventBufferBytes is the size of the event socket's receive buffer. It is large because thousands of addresses may change at once.
 const eventBytes = 1 << 20
 
-// listener reads events of the kernel.
+// eventSocket is a netlink socket that receives the kernel's address and link events. A Set uses it to notice when one of its virtual
+// IP addresses (VIPs) is removed, or when an interface changes.
 type listener = events.Conn
 
 func subscribe() (*listener, error) {
@@ -41,16 +42,18 @@ func subscribe() (*listener, error) {
 // withoutNewAddresses is a BPF filter that drops RTM_NEWADDR. Otherwise each refresh of a thousand addresses would wake this process a
 // thousand times.
 func withoutNewAddresses() []bpf.RawInstruction {
-	const typeAt = 4 // in a struct nlmsghdr, in the host's byte order; the filter reads the network's
+	// This is the offset of the message type in struct nlmsghdr. The field has host byte order, but BPF loads it in network byte order,
+	// so the value to compare is converted in the same way.
+	const typeAt = 4
 	kind := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.RTM_NEWADDR))
 	program, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: typeAt, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(kind), SkipTrue: 1},
-		bpf.RetConstant{Val: math.MaxUint32},
-		bpf.RetConstant{Val: 0},
+		bpf.RetConstant{Val: math.MaxUint32}, // accept the whole message
+		bpf.RetConstant{Val: 0},              // drop the message
 	})
 	if err != nil {
-		panic(err) // a constant
+		panic(err) // cannot happen, because the program is constant
 	}
 	return program
 }
@@ -71,7 +74,7 @@ func (s *Set) listen() error {
 		case err != nil:
 			return fmt.Errorf("read events of addresses and links: %w", err)
 		}
-		s.rest() // a thousand addresses that leave are a thousand events
+		s.rest() // yield the CPU, because removing many addresses causes a long burst of events
 		for _, m := range messages {
 			if s.concerns(m) {
 				s.notify()
@@ -82,12 +85,12 @@ func (s *Set) listen() error {
 
 func (s *Set) notify() { wakeup.Send(s.changes) }
 
-// concerns reports whether an event affects our addresses. Apply's own changes do not: it takes an address out of the ledger before the event
-// is read, and additions are filtered out.
+// isRelevant reports whether an event affects a VIP or a watched interface. Changes that Apply makes itself do not count: Apply
+// deletes a removed address from s.owned before the event is handled, and the BPF filter drops additions.
 func (s *Set) concerns(m events.Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch m.Header.Type { //nolint:exhaustive // the rest concerns nobody
+	switch m.Header.Type { //nolint:exhaustive // other message types are irrelevant
 	case unix.RTM_DELADDR:
 		return s.lost(m.Data)
 	case unix.RTM_NEWLINK:
@@ -109,14 +112,14 @@ func (s *Set) asked(index int) bool {
 	return false
 }
 
-// lost says whether a removed address was ours, or one that ours depend on.
+// isRelevantRemoval reports whether an RTM_DELADDR message is about a VIP, or about an address that a VIP may depend on.
 func (s *Set) lost(data []byte) bool {
 	if len(data) < unix.SizeofIfAddrmsg {
 		return false
 	}
 	head := nl.DeserializeIfAddrmsg(data)
 	if head.Family == unix.AF_INET && head.Prefixlen < 32 && s.asked(int(head.Index)) {
-		return true // perhaps the one that VIPs without a prefix need: see Mute
+		return true // a /32 VIP may have needed the subnet route of this address; see UnreachableReason
 	}
 	attributes, err := nl.ParseRouteAttr(data[head.Len():])
 	if err != nil {
@@ -141,7 +144,7 @@ func (s *Set) lost(data []byte) bool {
 
 func parseLink(m events.Message) (Link, bool) {
 	if len(m.Data) < unix.SizeofIfInfomsg || nl.DeserializeIfInfomsg(m.Data).Family != unix.AF_UNSPEC {
-		// A bridge reports on its ports with the same message and another family.
+		// Bridges send the same message type for their ports, but with another address family. Those messages are ignored.
 		return Link{}, false
 	}
 	header := unix.NlMsghdr{Len: m.Header.Length, Type: uint16(m.Header.Type), Flags: uint16(m.Header.Flags), Seq: m.Header.Sequence, Pid: m.Header.PID}
@@ -152,8 +155,8 @@ func parseLink(m events.Message) (Link, bool) {
 	return linkOf(link.Attrs()), true
 }
 
-// linkChanged compares the link with what was last reported on it. An interface that was renamed is gone under
-// its old name.
+// updateLink stores the new state of a watched interface, and reports whether it has changed. A renamed interface is recorded as
+// missing under its old name.
 func (s *Set) linkChanged(now Link) bool {
 	changed := false
 	for name, last := range s.links {
@@ -169,6 +172,7 @@ func (s *Set) linkChanged(now Link) bool {
 	return changed
 }
 
+// markLinkDeleted records that an interface is missing, and reports whether it was watched.
 func (s *Set) linkGone(gone Link) bool {
 	last, asked := s.links[gone.Name]
 	if !asked || last.Index != gone.Index {
