@@ -1,5 +1,6 @@
-// Package arp announces IPv4 VIPs on one interface, probes for them, and reports conflicting claims (RFC 826, RFC 5227). It sets no address
-// and decides nothing. daemon/vipd runs it.
+// Package arp implements the ARP side of IPv4 virtual IP addresses (VIPs) on one interface. It announces a VIP, probes whether another
+// host uses it, and reports address conflicts (RFC 826, RFC 5227). It neither configures addresses nor chooses their owner: the VIP
+// process in daemon/vipd does that.
 package arp
 
 import (
@@ -19,23 +20,24 @@ import (
 	"headgate/vip/ether"
 )
 
-// Conflict is the claim of somebody else on a watched VIP.
+// Conflict reports that another host uses a watched VIP.
 type Conflict = addrconflict.Conflict
 
-// ErrNotIPv4 says that the address is not one that ARP is for.
+// ErrNotIPv4 is returned for an address that is not IPv4.
 var ErrNotIPv4 = errors.New("ARP is for IPv4 addresses")
 
 const (
-	// probes and probeWait compress the schedule of RFC 5227. A neighbour answers in about 0.1 ms, and the RFC's 4 to 7 s would be an outage.
+	// probeCount and probeWait are much shorter than the schedule of RFC 5227. A neighbour replies in about 0.1 ms, and waiting the RFC's
+	// 4 to 7 s during a failover would be an outage.
 	probes    = 2
 	probeWait = 20 * time.Millisecond
 
-	// frameBytes holds an ARP packet with its header and padding; longer frames are cut off, which costs nothing.
+	// frameBytes is the size of the receive buffer. It fits an ARP packet with header and padding, so longer frames can safely be truncated.
 	frameBytes = 128
 )
 
-// Link is ARP on one interface. It follows the interface's name, so it survives its re-creation, and needs no IPv4 address there. Its methods
-// may be called from any goroutine.
+// Link sends and receives ARP packets on one interface, which needs no IPv4 address. Link identifies the interface by name, so it
+// keeps working if the interface is deleted and created again. It is safe for concurrent use.
 type Link struct {
 	log    *slog.Logger
 	socket *ether.Socket
@@ -45,8 +47,8 @@ type Link struct {
 	reader sync.WaitGroup
 }
 
-// Open starts listening on the interface, in the network namespace of the calling thread; it needs CAP_NET_RAW.
-// The caller closes the Link. The error wraps ether.ErrNoInterface or ether.ErrNotEthernet where that is why.
+// Open starts listening on an interface in the network namespace of the calling thread. It needs CAP_NET_RAW, and the caller must
+// close the Link. For a missing or unsuitable interface, the error wraps ether.ErrNoInterface or ether.ErrNotEthernet.
 func Open(iface string, log *slog.Logger) (*Link, error) {
 	socket, err := ether.Open(iface, uint16(ethernet.EtherTypeARP))
 	if err != nil {
@@ -57,7 +59,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	return l, nil
 }
 
-// Close ends what Open started and returns when it has ended. Closing twice is not an error.
+// Close closes the socket and waits for the reading goroutine to exit. It may be called more than once.
 func (l *Link) Close() error {
 	var err error
 	l.once.Do(func() {
@@ -69,15 +71,15 @@ func (l *Link) Close() error {
 	return err
 }
 
-// Announce sends an ARP announcement (RFC 5227 section 3) in request form: neighbours that know the VIP take our
-// hardware address at once, even those that ignore replies which nobody asked for. It sends one packet; repeating
-// is the caller's. It does not look whether this host has the VIP.
+// Announce sends one gratuitous ARP packet (RFC 5227 section 3), so that neighbours update their cache entry for the VIP immediately.
+// The packet is a request, because some neighbours ignore unsolicited replies. Announce does not repeat the packet, and does not check
+// that this host has the VIP.
 func (l *Link) Announce(vip netip.Addr) error {
 	return l.request(vip, vip)
 }
 
-// Probe asks whether anybody has the VIP, by two ARP probes (RFC 5227 section 2.1.1), and waits 20 ms after each.
-// It returns the hardware address of the first who claims it and true, or false if nobody does.
+// Probe checks whether another host uses the VIP. It sends up to two ARP probes (RFC 5227 section 2.1.1), and waits 20 ms after each.
+// It returns the hardware address of the first host that responds and true, or false if no host responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
 	answer, stop := l.book.Probe(vip.Unmap())
 	defer stop()
@@ -101,11 +103,11 @@ func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, boo
 	return nil, false, nil
 }
 
-// Watch sets the VIPs whose announcements by others are conflicts, in place of those of before.
+// Watch replaces the set of VIPs for which conflicts are reported.
 func (l *Link) Watch(vips []netip.Addr) { l.book.Watch(vips) }
 
-// Conflicts gives the newest claim of each watched VIP by somebody else: any ARP packet that names the VIP as
-// its sender's address (RFC 5227 section 2.4) with another hardware address than ours. It may be left unread.
+// Conflicts returns a channel with the latest conflict for each watched VIP. A conflict is any ARP packet that has the VIP as its
+// sender address and comes from another hardware address (RFC 5227 section 2.4). The caller need not read the channel.
 func (l *Link) Conflicts() <-chan Conflict { return l.book.Conflicts() }
 
 func (l *Link) request(sender, target netip.Addr) error {
@@ -124,7 +126,8 @@ func (l *Link) request(sender, target netip.Addr) error {
 	return l.socket.Send(frame)
 }
 
-// request is an ARP request to everybody. Nobody reads its target hardware address (RFC 5227 section 2.1.1).
+// buildRequest returns the Ethernet frame of a broadcast ARP request. The target hardware address is zero, because receivers ignore it
+// (RFC 5227 section 2.1.1).
 func request(own net.HardwareAddr, sender, target netip.Addr) ([]byte, error) {
 	unknown := make(net.HardwareAddr, len(own))
 	packet, err := arp.NewPacket(arp.OperationRequest, own, sender, unknown, target)
@@ -161,23 +164,23 @@ func (l *Link) listen() {
 	}
 }
 
-// The parts of an ARP packet of IPv4 over Ethernet (RFC 826), and where they begin in a frame.
+// These are the sizes in bytes of the parts of an ARP frame for IPv4 over Ethernet (RFC 826).
 const (
-	headerBytes = 14
+	headerBytes = 14 // the Ethernet header
 	packetBytes = 28
-	hardware    = 6 // bytes
-	protocol    = 4 // bytes
+	hardware    = 6
+	protocol    = 4
 )
 
-// claim reads who claims which address: the sender's addresses of an ARP packet, request or reply.
-// A probe names no sender and claims nothing.
+// parseSender returns the sender's IP and hardware address from an ARP request or reply. It returns false for an invalid frame, and
+// for a probe, whose sender IP is 0.0.0.0.
 func claim(frame []byte) (netip.Addr, net.HardwareAddr, bool) {
 	if len(frame) < headerBytes+packetBytes {
 		return netip.Addr{}, nil, false
 	}
 	// The rest of the frame is padding.
 	payload := frame[headerBytes : headerBytes+packetBytes]
-	if payload[4] != hardware || payload[5] != protocol {
+	if payload[4] != hardware || payload[5] != protocol { // the packet's two address length fields
 		return netip.Addr{}, nil, false
 	}
 	var packet arp.Packet

@@ -32,11 +32,12 @@ var (
 	client = netip.MustParsePrefix("192.0.2.100/24")
 )
 
-// lab is two edge hosts without an IPv4 address of their own, and a client, on one LAN.
+// lab is a LAN of three network namespaces: the host under test (local), a second host that competes for the virtual IP address
+// (rival), and a client. Only the client has an IPv4 address at the start.
 type lab struct {
 	t               *testing.T
 	lan             *netns.LAN
-	ours, rival, us *netns.Namespace // us is the client's side of the network
+	ours, rival, us *netns.Namespace
 }
 
 func newLab(t *testing.T) *lab {
@@ -66,7 +67,7 @@ func open(t *testing.T, n *netns.Namespace) *arp.Link {
 	return link
 }
 
-// resolve makes the client ask for the VIP.
+// resolveVIP makes the client look up the VIP with ARP, by sending a UDP datagram to it.
 func (l *lab) resolve() {
 	l.t.Helper()
 	err := l.us.Do(func() error {
@@ -83,6 +84,7 @@ func (l *lab) resolve() {
 	}
 }
 
+// clientResolvesTo reports whether the client's ARP cache maps the VIP to the host n.
 func (l *lab) clientKnows(n *netns.Namespace) bool {
 	return l.us.Neighbour(l.t, iface, vip).String() == n.HardwareAddr(l.t, iface).String()
 }
@@ -105,11 +107,12 @@ func TestAnAnnouncementChangesANeighbourAtOnce(t *testing.T) {
 	if !l.clientKnows(l.rival) {
 		t.Fatal("the client learned of the move without an announcement")
 	}
-	announce(t, link) // one: a neighbour that ignored it would ask nobody
+	announce(t, link) // one packet must suffice; the client sends no further ARP request
 	netns.Eventually(t, limit, "the client knows us", func() bool { return l.clientKnows(l.ours) })
 }
 
-// owner probes until somebody answers: on a busy machine the 2 × 20 ms may pass before an answer is read.
+// probeForOwner probes until a host responds, and returns that host's hardware address. It retries because, on a busy machine, a
+// probe's 2 × 20 ms can pass before the reply is read.
 func owner(t *testing.T, link *arp.Link, ip netip.Addr) string {
 	t.Helper()
 	var by net.HardwareAddr
@@ -124,7 +127,7 @@ func owner(t *testing.T, link *arp.Link, ip netip.Addr) string {
 	return by.String()
 }
 
-// questions waits until the rival has heard so many ARP requests for the VIP.
+// expectRequests returns a channel that receives nil once the rival has seen count ARP requests for the VIP, or an error after a timeout.
 func (l *lab) questions(count int) <-chan error {
 	l.t.Helper()
 	var socket *ether.Socket
@@ -146,7 +149,7 @@ func (l *lab) questions(count int) <-chan error {
 				heard <- err
 				return
 			}
-			if n >= 42 && [4]byte(b[38:42]) == vip.As4() {
+			if n >= 42 && [4]byte(b[38:42]) == vip.As4() { // the target IP address of the ARP packet
 				count--
 			}
 		}
@@ -164,13 +167,13 @@ func TestProbe(t *testing.T) {
 		t.Errorf("nobody has it, got %s, %t, %v", by, found, err)
 	}
 	if err := <-asked; err != nil {
-		t.Errorf("a second question, as the first may be lost: %v", err)
+		t.Errorf("want two probes, because the first may be lost: %v", err)
 	}
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	if got := owner(t, link, netip.AddrFrom16(vip.As16())); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
-	// Being the owner ourselves is not an answer.
+	// A probe must not report the local host's own address as in use.
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 32))
 	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	if by, found, err = link.Probe(t.Context(), vip); err != nil || found {
@@ -204,7 +207,7 @@ func conflict(t *testing.T, link *arp.Link) arp.Conflict {
 	case c := <-link.Conflicts():
 		return c
 	case <-time.After(limit):
-		t.Fatal("no conflict was told")
+		t.Fatal("no conflict was reported")
 		return arp.Conflict{}
 	}
 }
@@ -213,7 +216,7 @@ func noConflict(t *testing.T, link *arp.Link) {
 	t.Helper()
 	select {
 	case c := <-link.Conflicts():
-		t.Errorf("told a conflict: %+v", c)
+		t.Errorf("unexpected conflict: %+v", c)
 	default:
 	}
 }
@@ -228,14 +231,16 @@ func TestConflicts(t *testing.T) {
 	noConflict(t, link)
 
 	link.Watch([]netip.Addr{vip, second})
-	announce(t, link) // our own
+	announce(t, link) // the host's own announcement is no conflict
+	// The rival's probe is no conflict either.
 	if _, _, err := other.Probe(t.Context(), vip); err != nil {
-		t.Fatal(err) // to ask for it claims nothing
+		t.Fatal(err)
 	}
 	l.settle(link, other)
 	noConflict(t, link)
 
-	// Nobody reads, and nothing stops. The kernel drops what it has no room for, so the single one comes first.
+	// A flood of conflicts must not block the link while the channel is unread. The kernel drops packets when its buffer is full, so the
+	// single announcement of the second VIP is sent before the flood.
 	if err := other.Announce(second); err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +260,8 @@ func TestConflicts(t *testing.T) {
 	noConflict(t, link)
 }
 
-// settle returns when link has heard all that other sent before: the announcement of a marker comes after those.
+// awaitDelivery waits until link has processed all packets that rivalLink has sent so far. The rival announces a marker address until
+// link sees it, and packets arrive in order.
 func (l *lab) settle(link, other *arp.Link) {
 	l.t.Helper()
 	marker := netip.MustParseAddr("192.0.2.99")
@@ -289,10 +295,10 @@ func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
 	if err := link.Announce(vip); !errors.Is(err, ether.ErrNoInterface) {
 		t.Errorf("got %v, want ErrNoInterface", err)
 	}
-	// The reader looks every 100 ms, and must go on looking.
+	// The link's reader checks for the interface every 100 ms. Let several checks fail, to prove that it keeps trying.
 	time.Sleep(250 * time.Millisecond)
 	l.lan.Join(t, l.ours, iface)
-	// Nothing is sent: the reader itself must find the new interface.
+	// The local link sends nothing here, so its reader must find the new interface on its own.
 	netns.Eventually(t, limit, "a conflict on the new interface", func() bool {
 		announce(t, other)
 		select {
@@ -365,7 +371,7 @@ func TestOpenAndAddressesThatAreRefused(t *testing.T) {
 	}
 }
 
-// Each of a thousand addresses that come at once is heard.
+// When a thousand addresses are announced in a burst, the other host must report a conflict for each of them.
 func TestAThousandAnnouncements(t *testing.T) {
 	l := newLab(t)
 	link, other := open(t, l.ours), open(t, l.rival)
@@ -374,7 +380,7 @@ func TestAThousandAnnouncements(t *testing.T) {
 		left[netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)})] = true
 	}
 	other.Watch(slices.Collect(maps.Keys(left)))
-	for len(left) > 0 { // the kernel drops what it has no room for: an owner announces again
+	for len(left) > 0 { // repeat the announcements that the kernel has dropped
 		for ip := range left {
 			if err := link.Announce(ip); err != nil {
 				t.Fatal(err)
@@ -391,7 +397,7 @@ func TestAThousandAnnouncements(t *testing.T) {
 	}
 }
 
-// A tagged or foreign link type has other frames: the packets of a VXLAN and a macvlan are plain Ethernet.
+// Virtual interfaces such as macvlan carry plain Ethernet frames, so probing must work on them too.
 func TestOtherKindsOfEthernet(t *testing.T) {
 	l := newLab(t)
 	parent := l.ours.Link(t, iface)

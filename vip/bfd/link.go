@@ -19,16 +19,16 @@ import (
 	"headgate/internal/rawio"
 )
 
-// The UDP ports that routers send to.
+// These are the well-known UDP ports for BFD control packets.
 const (
 	SingleHopPort = 3784
 	MultihopPort  = 4784
 )
 
-// Link is a session with its sockets.
+// Link runs a session of Bidirectional Forwarding Detection (BFD) with one router, and owns the session's sockets.
 //
-// It receives through a raw socket, and binds no well-known port. A UDP socket would take the packets of a BIRD on this host, and keep FRR's
-// bfdd from starting.
+// It receives through a raw socket instead of binding the well-known UDP port, so that it can coexist with a routing daemon on this
+// host. A bound UDP socket would steal the packets meant for BIRD, and would prevent FRR's bfdd from starting.
 type Link struct {
 	session *session
 	in      *net.IPConn
@@ -53,7 +53,7 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 	if peer.Multihop {
 		l.to = netip.AddrPortFrom(l.to.Addr(), MultihopPort)
 	}
-	network := "ip6:17"
+	network := "ip6:17" // a raw socket for IP protocol 17, UDP
 	if local.Is4() {
 		network = "ip4:17"
 	}
@@ -72,10 +72,12 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 	return l, nil
 }
 
-// filter passes the packets for a port. Over a single hop they must have a hop limit of 255 (RFC 5881 section 5).
+// socketFilter returns a BPF program that accepts only UDP packets for the session's port. In a single-hop session, packets must also
+// have a hop limit of 255 (RFC 5881 section 5).
 func filter(to netip.AddrPort) []unix.SockFilter {
 	const networkHeader = 0xfff00000 // SKF_NET_OFF
-	// The data of a raw socket begins at the IP header with IPv4, and after it with IPv6.
+	// The first instruction loads the offset of the UDP header. With IPv6 that offset is 0, because a raw socket's data begins after the
+	// IP header. With IPv4, the data includes the IP header.
 	findUDP := unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_IMM}
 	hopLimit := uint32(networkHeader + 7)
 	if to.Addr().Is4() {
@@ -88,16 +90,17 @@ func filter(to netip.AddrPort) []unix.SockFilter {
 	}
 	return []unix.SockFilter{
 		findUDP,
-		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: 2},
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(to.Port()), Jf: 3},
-		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: hopLimit},
-		{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: least, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: 0xffff},
-		{Code: unix.BPF_RET | unix.BPF_K},
+		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: 2},                         // load the destination port
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(to.Port()), Jf: 3}, // drop if it differs
+		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: hopLimit},                  // load the hop limit
+		{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: least, Jf: 1},             // drop if it is too low
+		{Code: unix.BPF_RET | unix.BPF_K, K: 0xffff},                                  // accept
+		{Code: unix.BPF_RET | unix.BPF_K},                                             // drop
 	}
 }
 
-// openSender binds a port from 49152 on (RFC 5881 section 4). It is not connected, so an ICMP error costs no packet.
+// openSender binds a random source port between 49152 and 65535 (RFC 5881 section 4). The socket is not connected, because a connected
+// socket would fail its next send after an ICMP error.
 func openSender(ctx context.Context, local netip.Addr) (*net.UDPConn, error) {
 	config := net.ListenConfig{Control: Control(func(fd int) error { return MarkAsControl(fd, local) })}
 	for tries := 1; ; tries++ {
@@ -119,7 +122,8 @@ func Control(set func(fd int) error) func(string, string, syscall.RawConn) error
 	}
 }
 
-// MarkAsControl gives a socket's packets the class of network control (DSCP CS6), and the hop limit that GTSM checks (RFC 5082).
+// MarkAsControl marks a socket's packets as network control traffic (DSCP CS6). It also sets their hop limit to 255, which routers
+// with TTL security require (GTSM, RFC 5082).
 func MarkAsControl(fd int, local netip.Addr) error {
 	level := unix.IPPROTO_IPV6
 	hopLimit := unix.IPV6_UNICAST_HOPS
@@ -132,15 +136,15 @@ func MarkAsControl(fd int, local netip.Addr) error {
 	return errors.Join(unix.SetsockoptInt(fd, level, hopLimit, 255), unix.SetsockoptInt(fd, level, class, 0xc0))
 }
 
-// Status may be called from any goroutine.
+// Status returns the current state of the session. It may be called from any goroutine.
 func (l *Link) Status() Status { return *l.status.Load() }
 
-// Run keeps the session until ctx ends, and then tells the router that it is turned off. It calls failed when a session that was up
-// goes down, and changed after Status().Broken has changed. Neither may block.
+// Run maintains the session until ctx is canceled, and then sends AdminDown to the router. It calls onFailure when a session that was
+// up goes down, and onChange after Status().Broken has changed. Neither callback may block.
 func (l *Link) Run(ctx context.Context, failed, changed func()) error {
 	defer l.out.Close()
 	defer l.in.Close()
-	defer context.AfterFunc(ctx, func() { _ = l.in.Close() })() // ends a read
+	defer context.AfterFunc(ctx, func() { _ = l.in.Close() })() // interrupts a blocked read
 	in, err := rawio.New(l.in)
 	if err != nil {
 		return err
@@ -150,12 +154,12 @@ func (l *Link) Run(ctx context.Context, failed, changed func()) error {
 		if now := time.Now(); !now.Before(s.nextPacket()) {
 			l.send(s.periodic(now))
 		}
-		// After a pause of this process, a read can time out although packets wait. So the router is judged only by a read that began
-		// after the detection time, and whose deadline was not over already.
+		// If this process was paused, a read can time out even though packets are waiting. The router is therefore declared down only if a
+		// read that started after the detection time still finds nothing. The minimum of 1 ms ensures that the read is really attempted.
 		began := time.Now()
-		_ = l.in.SetReadDeadline(time.Now().Add(max(time.Until(s.wake()), time.Millisecond))) // it only fails once ctx has ended
+		_ = l.in.SetReadDeadline(time.Now().Add(max(time.Until(s.wake()), time.Millisecond))) // fails only after ctx is canceled
 		n, err := in.Read(buffer)
-		// Other errors are ICMP messages about earlier packets.
+		// Errors other than the timeout are ignored, because they stem from ICMP messages about earlier packets.
 		hasFailed := err == nil && l.receive(buffer[:n]) || errors.Is(err, os.ErrDeadlineExceeded) && s.expire(began)
 		wasBroken := l.Status().Broken
 		l.publish()
@@ -171,10 +175,11 @@ func (l *Link) Run(ctx context.Context, failed, changed func()) error {
 	return nil
 }
 
+// handlePacket processes a packet from the raw socket, and reports whether it signals a failure of the path.
 func (l *Link) receive(data []byte) (failed bool) {
 	headers := 8 // UDP
 	if l.to.Addr().Is4() && len(data) > 0 {
-		headers += int(data[0]&0xf) * 4
+		headers += int(data[0]&0xf) * 4 // the length of the IPv4 header
 	}
 	var h packet.BFDHeader
 	if len(data) < headers || h.UnmarshalBinary(data[headers:]) != nil || !l.session.accepts(h) {
@@ -189,7 +194,7 @@ func (l *Link) receive(data []byte) (failed bool) {
 	return failed
 }
 
-// send ignores errors: to the router they are lost packets, which is what BFD is there to notice.
+// send transmits a control packet. It ignores errors, because the router sees them as packet loss, which BFD exists to detect.
 func (l *Link) send(h packet.BFDHeader) {
 	if data, err := h.MarshalBinary(); err == nil {
 		_, _ = l.out.WriteToUDPAddrPort(data, l.to)

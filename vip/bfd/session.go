@@ -1,5 +1,6 @@
-// Package bfd runs one session of Bidirectional Forwarding Detection in asynchronous mode (RFC 5880), over one hop (RFC 5881) or several
-// (RFC 5883). It has no echo function, demand mode or authentication. vip/bgp runs one for each peer that asks for it.
+// Package bfd runs one session of Bidirectional Forwarding Detection in asynchronous mode (RFC 5880), over one hop (RFC 5881) or
+// several (RFC 5883). It has no echo function, demand mode or authentication. vip/bgp runs a session for each BGP peer that has BFD
+// enabled. Section numbers without an RFC refer to RFC 5880.
 package bfd
 
 import (
@@ -14,22 +15,24 @@ import (
 // slowInterval is the shortest transmit interval of a session that is not up (section 6.8.3).
 const slowInterval = time.Second
 
-// session is the state machine. It is given the time, and touches no socket.
+// session is the BFD state machine. It performs no I/O and reads no clock: the caller passes in packets and the current time.
 type session struct {
 	timers        bgpconfig.BFD
 	discriminator uint32
 
 	state      packet.StateType
 	diagnostic packet.DiagnosticType
-	polling    bool
+	polling    bool             // a poll sequence is in progress (section 6.5)
 	failed     bool             // the session was up, has failed, and has not come up since
 	disabled   bool             // the router's last packet said AdminDown
-	remote     packet.BFDHeader // the last packet
+	remote     packet.BFDHeader // the last packet from the router
 	heard      time.Time        // zero once the detection time is over
-	sent       time.Time        // zero: a packet is due at once
-	jitter     time.Duration    // percent of the interval
+	sent       time.Time        // zero if a packet is due immediately
+	jitter     time.Duration    // the next pause, in percent of the transmit interval
 }
 
+// newSession returns a session in the state Down. Section 6.8.1 requires a non-zero discriminator, and an initial value of 1 for the
+// router's receive interval.
 func newSession(timers bgpconfig.BFD) *session {
 	return &session{timers: timers, discriminator: rand.Uint32() | 1, state: packet.StateDown, remote: packet.BFDHeader{RequiredMinRxInterval: 1}}
 }
@@ -43,11 +46,12 @@ func (s *session) desiredInterval() time.Duration {
 	return max(s.timers.Transmit, slowInterval)
 }
 
+// transmitInterval returns the negotiated time between two packets to the router.
 func (s *session) interval() time.Duration {
 	return max(s.desiredInterval(), micros(s.remote.RequiredMinRxInterval))
 }
 
-// nextPacket is when a periodic packet is due. It is far away if the router wants none.
+// nextPacketTime returns when the next periodic packet is due. If the router has asked for no packets, that time is far in the future.
 func (s *session) nextPacket() time.Time {
 	if s.remote.RequiredMinRxInterval == 0 {
 		return s.sent.Add(time.Hour)
@@ -60,7 +64,7 @@ func (s *session) expiry() time.Time {
 	return s.heard.Add(time.Duration(s.remote.DetectTimeMultiplier) * max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval)))
 }
 
-// wake is when the session has something to do.
+// nextWakeup returns when the next packet is due or the detection time ends, whichever comes first.
 func (s *session) wake() time.Time {
 	if next := s.nextPacket(); s.heard.IsZero() || next.Before(s.expiry()) {
 		return next
@@ -76,7 +80,8 @@ func (s *session) header() packet.BFDHeader {
 	}
 }
 
-// periodic returns the packet that is due, and draws the pause after it (section 6.8.7).
+// periodicPacket returns the periodic packet and records it as sent. The pause until the next packet is chosen at random between 75%
+// and 90% of the interval (section 6.8.7).
 func (s *session) periodic(now time.Time) packet.BFDHeader {
 	s.sent, s.jitter = now, 75+rand.N[time.Duration](16)
 	h := s.header()
@@ -84,7 +89,7 @@ func (s *session) periodic(now time.Time) packet.BFDHeader {
 	return h
 }
 
-// accepts makes the checks of section 6.8.6.
+// accepts reports whether a packet is valid and belongs to this session (section 6.8.6).
 func (s *session) accepts(h packet.BFDHeader) bool {
 	if h.Version != 1 || h.DetectTimeMultiplier == 0 || h.Multipoint || h.AuthPresent || h.MyDiscriminator == 0 {
 		return false
@@ -92,7 +97,8 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 	return h.YourDiscriminator == s.discriminator || h.YourDiscriminator == 0 && (h.State == packet.StateDown || h.State == packet.StateAdminDown)
 }
 
-// receive takes an accepted packet, and reports whether the path has failed. A router that turns BFD off is no failure (RFC 5882 section 3.2).
+// receive applies an accepted packet to the state machine, and reports whether the path has failed. AdminDown, by which the router
+// turns BFD off, does not count as a failure (RFC 5882 section 3.2).
 func (s *session) receive(h packet.BFDHeader, now time.Time) (failed bool) {
 	s.remote = h
 	s.heard = now
@@ -114,7 +120,7 @@ func (s *session) receive(h packet.BFDHeader, now time.Time) (failed bool) {
 	return false
 }
 
-// expire ends a session whose router is silent, and reports whether the path has failed.
+// expire takes the session down if no packet has arrived within the detection time. It returns true if the session was up until then.
 func (s *session) expire(now time.Time) (failed bool) {
 	if s.heard.IsZero() || now.Before(s.expiry()) {
 		return false
@@ -127,13 +133,17 @@ func (s *session) expire(now time.Time) (failed bool) {
 	return failed
 }
 
-// broken reports that the path has failed and is not known to work again. A session that was never up proves nothing, because the router
-// may not run BFD. Neither does one that the router has turned off (RFC 5882 section 4.1).
+// broken reports whether the path has failed and has not recovered since. It is false for a session that was never up, because the
+// router may not run BFD at all. It is also false while the router has turned the session off (RFC 5882 section 4.1).
 func (s *session) broken() bool { return s.failed && !s.disabled }
 
-// enter changes the state. Coming up shortens the transmit interval, which takes a poll sequence.
+// setState changes the state, and makes the next packet due immediately. Entering Up starts a poll sequence, because the transmit
+// interval becomes shorter.
 func (s *session) enter(state packet.StateType, why packet.DiagnosticType) {
 	if state != s.state {
-		s.state, s.diagnostic, s.polling, s.sent = state, why, state == packet.StateUp, time.Time{}
+		s.state = state
+		s.diagnostic = why
+		s.polling = state == packet.StateUp
+		s.sent = time.Time{}
 	}
 }

@@ -11,7 +11,8 @@ import (
 
 var start = time.Unix(1000, 0)
 
-// pair brings up a session at 50 ms x 3 with one at 20 ms to send, 100 ms to receive, x 5.
+// establishedPair returns two BFD sessions with different timers, which have exchanged packets until both are up. In these tests, the
+// methods receive and expire return true if they detect a failure of the path.
 func pair(t *testing.T) (a, b *session) {
 	t.Helper()
 	a = newSession(bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3})
@@ -20,8 +21,8 @@ func pair(t *testing.T) (a, b *session) {
 		t.Errorf("a session that is down sends every %s", a.interval())
 	}
 	for range 3 {
-		for _, way := range [][2]*session{{a, b}, {b, a}} {
-			if h := way[0].periodic(start); !way[1].accepts(h) || way[1].receive(h, start) {
+		for _, direction := range []struct{ from, to *session }{{a, b}, {b, a}} {
+			if h := direction.from.periodic(start); !direction.to.accepts(h) || direction.to.receive(h, start) {
 				t.Fatalf("refused or failed: %+v", h)
 			}
 		}
@@ -34,6 +35,7 @@ func pair(t *testing.T) (a, b *session) {
 
 func TestTimersAreNegotiated(t *testing.T) {
 	a, b := pair(t)
+	// The router receives at most every 100 ms, and jitter shortens that interval to between 75% and 90%.
 	if pause := a.nextPacket().Sub(start); pause < 75*time.Millisecond || pause > 90*time.Millisecond {
 		t.Errorf("the next packet is due after %s", pause)
 	}
@@ -42,6 +44,7 @@ func TestTimersAreNegotiated(t *testing.T) {
 	if !a.periodic(start).Poll || a.receive(final, start) || a.periodic(start).Poll {
 		t.Error("the poll sequence does not last until the final packet")
 	}
+	// The detection time is the router's multiplier of 5 times the local receive interval of 50 ms.
 	if a.expire(start.Add(249*time.Millisecond)) || !a.expire(start.Add(250*time.Millisecond)) {
 		t.Error("the detection time is not 5 x 50 ms")
 	}
@@ -62,7 +65,7 @@ func TestPacketsOfOtherSessionsAreRefused(t *testing.T) {
 	a, b := pair(t)
 	for name, change := range map[string]func(*packet.BFDHeader){
 		"another discriminator": func(h *packet.BFDHeader) { h.YourDiscriminator++ },
-		"up without one":        func(h *packet.BFDHeader) { h.YourDiscriminator = 0 },
+		"up, no discriminator":  func(h *packet.BFDHeader) { h.YourDiscriminator = 0 },
 		"no multiplier":         func(h *packet.BFDHeader) { h.DetectTimeMultiplier = 0 },
 		"authentication":        func(h *packet.BFDHeader) { h.AuthPresent = true },
 	} {

@@ -12,11 +12,12 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// fault says why a session is down, and what to do about it.
+// fault is an error that tells the operator why a BGP session is down, and how to fix it.
 type fault struct {
 	kind    bgpconfig.Fault
 	message string
-	// ifRefused is set if the router has said why it will refuse further connections. It is the message for those.
+	// refusalMessage is set if the router has given a reason for which it will also refuse later connections, such as a prefix limit. It
+	// is shown when those connections fail.
 	ifRefused string
 }
 
@@ -27,14 +28,14 @@ func failf(kind bgpconfig.Fault, format string, args ...any) error {
 }
 
 const (
-	dialTimeout  = 2500 * time.Millisecond // two SYNs
+	dialTimeout  = 2500 * time.Millisecond // long enough for one retransmission of the SYN
 	probeTimeout = 1500 * time.Millisecond
 )
 
-// connect dials the peer, and explains a failure.
+// connect opens the TCP connection to a peer, and translates a failure into advice for the operator.
 //
-// TCP drops segments with a wrong signature silently, and does not answer signed ones at a closed port either. So after a timeout an unsigned
-// connection is tried, which carries no message.
+// With a password (TCP MD5 or TCP-AO), a wrong password and a closed port both look like a timeout, because the router silently drops
+// the signed segments. To tell these cases apart, connect then tries a connection without a password, on which it sends no data.
 func connect(ctx context.Context, p bgpconfig.Peer, at site, password bgpconfig.Password) (*net.TCPConn, error) {
 	conn, err := dial(ctx, p, at.source, password, dialTimeout)
 	if isTimeout(err) && password != "" {
@@ -67,6 +68,7 @@ func isTimeout(err error) bool {
 	return errors.As(err, &e) && e.Timeout()
 }
 
+// rejectedFault returns the fault for a router that closes the connection before the session is established.
 func rejected(at site) error {
 	return failf(bgpconfig.Rejected, "the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", at.source)
 }

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// notified explains a NOTIFICATION of the router.
+// explainNotification converts a BGP NOTIFICATION from the router into an error that tells the operator what to fix.
 func (s *session) notified(n *packet.BGPNotification) error {
 	what := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode)
 	refusesOpen := n.ErrorCode == packet.BGP_ERROR_OPEN_MESSAGE_ERROR
@@ -29,10 +29,10 @@ func (s *session) notified(n *packet.BGPNotification) error {
 	return failf(bgpconfig.ProtocolError, "the router reports an error: %s; see its log", what)
 }
 
-// ceased explains why the router has ended or refused a session on purpose (RFC 4486).
+// explainCease handles a Cease notification, by which the router deliberately ends or refuses a session (RFC 4486).
 //
-// After a prefix limit or a shutdown, most routers close further connections without a message. The reason is kept for those, because
-// they look exactly like connections from an unknown neighbor.
+// After a prefix limit or a shutdown, most routers close further connections without a message, exactly as they do for an unknown
+// neighbor. The returned fault therefore also carries the message to show for these later failures.
 func (s *session) ceased(n *packet.BGPNotification) error {
 	reason := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode).String()
 	advice := ""

@@ -7,14 +7,16 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// offer holds the parts of this host's OPEN that are adapted to a router which has refused an earlier one.
+// openOptions holds the parameters of this host's BGP OPEN message that are adjusted automatically if the router rejects the message.
 type offer struct {
 	holdTime time.Duration
-	// extended selects the format of RFC 9072, and heardExtended says whether the router's last OPEN had it.
+	// sendExtended selects the extended format for optional parameters (RFC 9072). routerSentExtended records whether the router's last
+	// OPEN used that format.
 	extended, heardExtended bool
 }
 
-// adaptOffer reports whether the next attempt sends another OPEN, which may cure the error. Such an error is not shown as a fault.
+// adjustOpenOptions changes the OPEN message for the next attempt if that might fix err. It returns true if it has changed something.
+// The caller then retries without reporting err to the operator.
 func (p *peer) adaptOffer(err error) bool {
 	f, is := errors.AsType[*fault](err)
 	if !is || p.status().Established {
@@ -27,15 +29,17 @@ func (p *peer) adaptOffer(err error) bool {
 		p.offer.holdTime = longer
 		return true
 	case f.kind == bgpconfig.ProtocolError && p.offer.extended != p.offer.heardExtended:
-		// With extended-optional-parameters, FRR 8.4 reads only the format that it sends, although RFC 9072 requires both.
+		// With the option extended-optional-parameters, the routing daemon FRR 8.4 accepts only the format that it sends, although RFC 9072
+		// requires it to accept both. So use the router's format.
 		p.offer.extended = p.offer.heardExtended
 		return true
 	}
 	return false
 }
 
-// longerHoldTime returns what to offer after a router has refused a hold time that the user did not choose, or 0 if nothing is left.
-// These are the defaults of MetalLB's native mode and of FRR, so a router that accepted MetalLB accepts one of them.
+// longerHoldTime returns the next hold time to try after the router has refused one, or 0 if there is no longer candidate. The
+// candidates are the defaults of MetalLB's native mode (90 s) and of FRR (180 s), so a router that has peered with MetalLB accepts one
+// of them.
 func longerHoldTime(refused time.Duration) time.Duration {
 	for _, next := range []time.Duration{90 * time.Second, 180 * time.Second} {
 		if next > refused {

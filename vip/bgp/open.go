@@ -20,7 +20,7 @@ func wireFamily(f bgpconfig.Family) packet.Family {
 	return packet.RF_IPv6_UC
 }
 
-// offered lists the families that this host offers.
+// offeredFamilies returns the address families that this host offers to the router. The default is both IPv4 and IPv6.
 func (s *session) offered() []bgpconfig.Family {
 	if len(s.peer.Families) > 0 {
 		return s.peer.Families
@@ -28,13 +28,14 @@ func (s *session) offered() []bgpconfig.Family {
 	return []bgpconfig.Family{bgpconfig.IPv4, bgpconfig.IPv6}
 }
 
-// routerID is an IPv4 address of this host, or else made from its name (RFC 6286).
+// routerID returns this host's BGP identifier: the configured ID, or else a local IPv4 address, or else a value derived from the host
+// name. RFC 6286 allows identifiers that are not real addresses.
 func (s *session) routerID() netip.Addr {
 	hash := sha256.Sum256([]byte(s.peer.speaker.host))
 	return cmp.Or(s.peer.RouterID, s.at.own[bgpconfig.IPv4], netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}))
 }
 
-// open exchanges OPEN and KEEPALIVE messages.
+// handshake establishes the BGP session by exchanging OPEN and KEEPALIVE messages with the router.
 func (s *session) open() error {
 	own, err := s.ownOpen()
 	if err != nil {
@@ -54,7 +55,8 @@ func (s *session) open() error {
 	if err := s.negotiate(theirs); err != nil {
 		return err
 	}
-	_ = s.write(packet.NewBGPKeepAliveMessage()) // if the router has closed the connection, what it sent before says why
+	// Ignore a write error. If the router has closed the connection, the next read returns its NOTIFICATION with the reason.
+	_ = s.write(packet.NewBGPKeepAliveMessage())
 	if message, err = s.read(); err != nil {
 		return err
 	}
@@ -99,13 +101,13 @@ func (s *session) prefersIPv6NextHop() bool {
 	return s.peer.Unnumbered() || !s.at.own[bgpconfig.IPv4].IsValid()
 }
 
-// negotiate checks the router's OPEN, and settles families and next hops.
+// negotiate validates the router's OPEN, and chooses the session's address families and next hops.
 func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	p := s.peer
 	if s.asn, err = packet.ValidateOpenMsg(open, 0, p.LocalASN, s.routerID()); err != nil {
 		return s.refuse(err)
 	}
-	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN {
+	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN { // ASN 0 accepts any external peer
 		s.notify(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
 		return failf(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router", s.asn, s.asn)
 	}
@@ -119,7 +121,8 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	for family, a := range s.at.own {
 		s.nextHops[family] = []netip.Addr{a}
 	}
-	if local := s.at.source.WithZone(""); local.Is6() && local.IsLinkLocalUnicast() { // RFC 2545 section 3
+	// A link-local address is sent as the second IPv6 next hop, after the global address (RFC 2545 section 3).
+	if local := s.at.source.WithZone(""); local.Is6() && local.IsLinkLocalUnicast() {
 		s.nextHops[bgpconfig.IPv6] = []netip.Addr{cmp.Or(s.at.own[bgpconfig.IPv6], local), local}
 	}
 	if s.prefersIPv6NextHop() && takesIPv6NextHop { // RFC 8950
@@ -128,6 +131,8 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	return nil
 }
 
+// readCapabilities returns the router's address families, and whether it accepts IPv6 next hops for IPv4 routes. It also records
+// whether the router supports four-octet ASNs.
 func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Family, takesIPv6NextHop bool) {
 	for _, parameter := range open.OptParams {
 		list, is := parameter.(*packet.OptionParameterCapability)
@@ -147,7 +152,7 @@ func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Fami
 			}
 		}
 	}
-	if families == nil { // a router without RFC 4760
+	if families == nil { // a router without multiprotocol extensions (RFC 4760) supports only IPv4
 		families = []packet.Family{packet.RF_IPv4_UC}
 	}
 	return families, takesIPv6NextHop

@@ -9,9 +9,11 @@ import (
 )
 
 const (
-	// fixedFields is the size of an OPEN's version, AS, hold time and identifier. The optional parameters follow.
+	// fixedFieldsSize is the size of the version, AS, hold time and identifier in a BGP OPEN message. These fields are followed by one
+	// length byte and the optional parameters.
 	fixedFields = 9
-	// extendedFormat is the type of a first parameter that says that all lengths of parameters take two bytes (RFC 9072 section 2).
+	// extendedFormat is a marker in the place of the first parameter's type. It signals the extended format, in which the lengths of the
+	// optional parameters take two bytes instead of one (RFC 9072 section 2).
 	extendedFormat = 255
 )
 
@@ -20,7 +22,7 @@ func isExtended(body []byte) bool {
 	return len(body) > fixedFields+1 && body[fixedFields] != 0 && body[fixedFields+1] == extendedFormat
 }
 
-// extendedOpen is an OPEN with one optional parameter that is sent in the extended format.
+// extendedOpen wraps an OPEN message that has exactly one optional parameter, and serializes it in the extended format.
 type extendedOpen struct{ packet.BGPBody }
 
 // Serialize implements packet.BGPBody.
@@ -29,6 +31,9 @@ func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
+	// The part after the fixed fields is rewritten as follows, with sizes in bytes:
+	// standard: total length (1), type (1), length (1), value
+	// extended: 255, marker, total length (2), type (1), length (2), value
 	kind := usual[fixedFields+1]
 	value := usual[fixedFields+3:]
 	body := append(slices.Clone(usual[:fixedFields]), 255, extendedFormat)
@@ -39,8 +44,8 @@ func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, e
 
 // parseOpen decodes the body of an OPEN message (RFC 4271 section 4.2), with only those capabilities that a session uses.
 //
-// gobgp's own decoder does not know the extended format of RFC 9072. It also refuses the whole message if it cannot decode any one
-// capability, such as the software version, whose format has changed between drafts.
+// The decoder of the gobgp library is not used, because it lacks the extended format of RFC 9072. It also rejects the whole message if
+// it cannot decode a single capability, such as the software version, whose format has changed between drafts.
 func parseOpen(body []byte) (*packet.BGPOpen, error) {
 	if len(body) <= fixedFields {
 		return nil, packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH, nil, "short OPEN")
@@ -82,7 +87,7 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 	return open, nil
 }
 
-// usedCapabilities decodes those capabilities of a parameter that readCapabilities looks at, and skips the others unread.
+// decodeUsedCapabilities decodes the three kinds of capability that a session uses, and skips all others without parsing them.
 func usedCapabilities(data []byte) (list []packet.ParameterCapabilityInterface, err error) {
 	for len(data) > 0 {
 		_, rest, ok := cutWithLength(data[1:], 1)
@@ -107,7 +112,8 @@ func malformedOpen() error {
 	return packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, 0, nil, "a parameter of the OPEN is longer than the message")
 }
 
-// cutWithLength splits off a value that follows its length, which takes lengthBytes. ok is false if the data is too short.
+// cutLengthPrefixed splits a length-prefixed value off the start of data. The length is a big-endian number of lengthBytes bytes. ok
+// is false if data is too short.
 func cutWithLength(data []byte, lengthBytes int) (value, rest []byte, ok bool) {
 	if len(data) < lengthBytes {
 		return nil, nil, false

@@ -16,38 +16,39 @@ import (
 	"headgate/vip/bfd"
 )
 
-// The pause before the next connection doubles from the first to the second.
+// The delay between connection attempts starts at minRetryDelay, and doubles up to maxRetryDelay.
 const (
 	firstRetry = 100 * time.Millisecond
 	lastRetry  = 3 * time.Second
 )
 
-// penalty is how long a router may turn a neighbor away after an error, as BIRD does. That must not hide the error itself.
+// routerPenaltyTime is how long a router may reject a neighbor's connections after an error, as BIRD does. During this time, the
+// status keeps showing the original error instead of the rejections.
 const penalty = 5 * time.Minute
 
-// peer connects to one router again and again.
+// peer maintains the BGP session with one router. It reconnects after each failure, and runs BFD (fast failure detection) if configured.
 type peer struct {
 	bgpconfig.Peer
 	speaker   *Speaker
 	log       *slog.Logger
 	stop      func()
-	outdated  chan struct{} // capacity 1: the session reads what is wanted now
-	pathDown  chan struct{} // capacity 1: BFD has failed
+	outdated  chan struct{} // capacity 1; tells the session to update its announcements
+	pathDown  chan struct{} // capacity 1; tells the session that BFD has failed
 	stopBFD   func()
-	watched   [2]netip.Addr // this host and the router, as BFD knows them
+	watched   [2]netip.Addr // the local and the router's address of the BFD session
 	refusedAt time.Time     // when the last OPEN was refused
-	ifRefused string        // see fault.ifRefused; it lasts until a session is established
+	ifRefused string        // explains rejected connections until a session is established
 	offer     offer
-	link      linkState
+	link      linkState // router advertisements for unnumbered BGP
 
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	state    bgpconfig.Session
-	password bgpconfig.Password // of the last connection
+	password bgpconfig.Password // the password of the last connection attempt
 	bfd      *bfd.Link
 	conn     *net.TCPConn                          // nil unless established
-	carried  []bgpconfig.Family                    // by conn
-	sent     map[netip.Prefix]bgpconfig.Attributes // replaced, never changed
-	revision uint64                                // of sent
+	carried  []bgpconfig.Family                    // the negotiated families that have a next hop
+	sent     map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
+	revision uint64                                // the version of the speaker's desired state that sent reflects
 }
 
 func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
@@ -88,7 +89,7 @@ func (p *peer) run(ctx context.Context) {
 	}
 }
 
-// attempt connects, and returns why the session did not come up or has ended.
+// runSession connects to the router and runs one session. It returns the reason why the session failed to start or has ended.
 func (p *peer) attempt(ctx context.Context) error {
 	var s *session
 	err := p.speaker.Within(func() error {
@@ -120,15 +121,18 @@ func (p *peer) attempt(ctx context.Context) error {
 	return s.run(ctx)
 }
 
-// watchPath keeps BFD running from the source address. It outlives sessions, because some routers accept none before BFD is up. It outlives
-// ctx until run returns: FRR takes the end of BFD for a failure, and then drops the routes of a session that has not closed yet.
+// ensureBFD starts BFD if it is configured, and restarts it if either address has changed. BFD keeps running between BGP sessions,
+// because some routers accept a session only while BFD is up.
+//
+// BFD also ignores the cancellation of ctx, and stops only when run returns. Otherwise FRR would treat the end of BFD as a failure,
+// and drop the routes before the BGP session has been closed properly.
 func (p *peer) watchPath(ctx context.Context, router bgpconfig.Peer, at site) error {
 	ends := [2]netip.Addr{at.source, router.Address.Addr()}
 	if ends == p.watched {
 		return nil
 	}
 	if p.BFD != (bgpconfig.BFD{}) {
-		router.Multihop = router.Multihop || at.distant // an internal peer may be distant without that setting
+		router.Multihop = router.Multihop || at.distant // an iBGP peer may be several hops away without that setting
 		link, err := bfd.Open(ctx, at.source, router)
 		if err != nil {
 			return err
@@ -174,10 +178,10 @@ func (p *peer) up(s *session) {
 	p.speaker.pathsChanged()
 }
 
-// down records a failure, and logs it unless it is the same as before.
+// markDown records in the status why the session is down. It logs the fault unless the previous fault was of the same kind.
 func (p *peer) down(ctx context.Context, err error, level slog.Level) {
 	f := &fault{kind: bgpconfig.LocalError, message: err.Error()}
-	errors.As(err, &f)
+	errors.As(err, &f) // replaces f if err is a fault
 	was := p.status()
 	switch {
 	case f.ifRefused != "":
@@ -185,6 +189,7 @@ func (p *peer) down(ctx context.Context, err error, level slog.Level) {
 	case f.kind == bgpconfig.Rejected && p.ifRefused != "":
 		f = &fault{kind: bgpconfig.Rejected, message: p.ifRefused}
 	case f.kind == bgpconfig.Rejected && p.Interface() != "":
+		// The router may know this host only by its interface. Send IPv6 router advertisements, so that it learns the address.
 		p.link.advertising = true
 	}
 	switch f.kind {
@@ -234,8 +239,9 @@ func (p *peer) status() bgpconfig.Session {
 	return state
 }
 
-// pathIsBroken reports that BFD was up, has failed, and has not recovered. TCP may still pass, for example if one link of a bundle is bad.
-// The session is not held back as RFC 5882 section 4.1 suggests, because some routers run BFD only while it is up. Its routes are.
+// pathIsBroken reports whether BFD was up, has failed, and has not recovered. TCP may still work, for example if only one link of a
+// bundle is bad. RFC 5882 section 4.1 suggests keeping the BGP session down in this state, but some routers run BFD only while that
+// session is up. So the session is established, and its routes are withheld instead.
 func (p *peer) pathIsBroken() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -254,14 +260,15 @@ func (p *peer) routes() map[netip.Prefix]bgpconfig.Attributes {
 	return p.sent
 }
 
-// delivered reports whether the peer has got a revision, or has no session.
+// delivered reports whether the router's TCP stack has acknowledged the updates up to a revision. It is also true if there is no session.
 func (p *peer) delivered(revision uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.conn == nil || p.revision >= revision && acknowledged(p.conn)
 }
 
-// passwordChanged is false for a file that cannot be read: the session that works is kept.
+// passwordChanged reports whether the password differs from the one used for the last connection. It returns false if the password
+// file cannot be read, so that a working session is kept.
 func (p *peer) passwordChanged() bool {
 	password, err := readPassword(p.Peer)
 	p.mu.Lock()

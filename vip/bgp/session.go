@@ -23,19 +23,20 @@ const (
 	openTimeout = 10 * time.Second
 	// closeTimeout is how long the router gets to read the last message.
 	closeTimeout = 300 * time.Millisecond
-	// settleTime is how long a new process that announces nothing yet holds back the End-of-RIB marker. At the marker, a router drops the
-	// routes that it has kept from the process before.
+	// endOfRIBDelay is how long a newly started process delays the End-of-RIB marker if it has nothing to announce yet. On that marker, a
+	// router with graceful restart drops the routes that it has kept from the previous process.
 	settleTime = 5 * time.Second
 )
 
-// session is one TCP connection to a peer.
+// session is one BGP connection to a router, from the OPEN message until the connection closes. It only sends routes, and discards the
+// routes that it receives.
 type session struct {
 	peer *peer
 	conn *net.TCPConn
 	in   *bufio.Reader
 	at   site
 
-	// As negotiated.
+	// These fields are negotiated during the handshake.
 	asn         uint32
 	fourOctets  bool
 	holdTime    time.Duration
@@ -43,26 +44,26 @@ type session struct {
 	nextHops    map[bgpconfig.Family][]netip.Addr
 	established bool
 
-	sent     map[netip.Prefix]bgpconfig.Attributes
-	complete bool // the End-of-RIB marker has been sent
+	sent     map[netip.Prefix]bgpconfig.Attributes // the routes that the router currently has from this host
+	complete bool
 }
 
 func newSession(p *peer, conn *net.TCPConn, at site) *session {
 	return &session{peer: p, conn: conn, in: bufio.NewReaderSize(conn, 1<<16), at: at, holdTime: openTimeout}
 }
 
-// run returns why the session has ended.
+// run establishes the session and keeps it running. It returns the reason why the session has ended.
 func (s *session) run(ctx context.Context) error {
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	defer s.conn.Close()
-	// Once ctx ends, nothing waits for a silent router for longer than this.
+	// Close the connection closeTimeout after ctx is canceled, so that an unresponsive router cannot block the shutdown.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(closeTimeout, func() { _ = s.conn.Close() }) })()
 	if err := s.open(); err != nil {
 		return err
 	}
 	select {
-	case <-s.peer.pathDown: // from before this session
+	case <-s.peer.pathDown: // discard a BFD failure from before this session
 	default:
 	}
 	s.established = true
@@ -73,11 +74,13 @@ func (s *session) run(ctx context.Context) error {
 	return s.speak(ctx, ended, refresh)
 }
 
+// sendLoop sends route updates and keepalives until the session ends. readErr delivers the error that ends readLoop, and refresh
+// signals that the router has requested all routes again.
 func (s *session) speak(ctx context.Context, ended <-chan error, refresh <-chan struct{}) error {
 	keepalive := time.NewTicker(cmp.Or(s.holdTime/3, time.Minute))
 	defer keepalive.Stop()
 	settled := time.After(time.Until(s.peer.speaker.started.Add(settleTime)))
-	advertise := s.peer.link.timer()
+	advertise := s.peer.link.timer() // repeats the IPv6 router advertisement for unnumbered BGP
 	err := s.update()
 	for err == nil {
 		select {
@@ -114,17 +117,18 @@ func (s *session) speak(ctx context.Context, ended <-chan error, refresh <-chan 
 	}
 }
 
-// leave ends the session in order. Without a NOTIFICATION, a router with graceful restart keeps the routes.
+// shutdown closes the session cleanly. For a graceful restart it omits the NOTIFICATION, so that the router keeps the routes.
 func (s *session) leave(ended <-chan error) {
 	if s.peer.GracefulRestart == 0 || !s.peer.speaker.keepRoutes.Load() {
 		s.notify(packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, nil)
 	}
 	if s.conn.CloseWrite() == nil {
-		<-ended // closing with unread data would reset the connection before the router has read
+		// Wait until the router closes its side. Closing with unread data would reset the connection before the router has read everything.
+		<-ended
 	}
 }
 
-// listen reads until the session ends.
+// readLoop reads the router's messages until the session ends, and signals each ROUTE-REFRESH on refresh.
 func (s *session) listen(refresh chan struct{}) error {
 	for {
 		message, err := s.read()
@@ -142,7 +146,8 @@ func (s *session) listen(refresh chan struct{}) error {
 
 // read returns the next message. An UPDATE is skipped unread and yields nil, and a NOTIFICATION is an error.
 func (s *session) read() (packet.BGPBody, error) {
-	if s.in.Buffered() < packet.BGP_MAX_MESSAGE_LENGTH { // a full table does not set a timer for each message
+	// Renew the hold timer only if the read may block. This avoids setting a timer for each message of a full routing table.
+	if s.in.Buffered() < packet.BGP_MAX_MESSAGE_LENGTH {
 		deadline := time.Time{}
 		if s.holdTime > 0 {
 			deadline = time.Now().Add(s.holdTime)
@@ -186,7 +191,7 @@ func (s *session) read() (packet.BGPBody, error) {
 	return message.Body, nil
 }
 
-// broken explains an error of the connection, if there is one.
+// explainIOError converts a read or write error into a fault for the operator. It returns nil for nil.
 func (s *session) broken(err error) error {
 	switch {
 	case err == nil:
@@ -200,7 +205,7 @@ func (s *session) broken(err error) error {
 	return failf(bgpconfig.Lost, "the connection to the router has ended: %v", err)
 }
 
-// refuse tells the router what is wrong with its message.
+// rejectMessage sends a NOTIFICATION that tells the router what is wrong with its message, and returns the corresponding fault.
 func (s *session) refuse(err error) error {
 	e := &packet.MessageError{TypeCode: packet.BGP_ERROR_MESSAGE_HEADER_ERROR}
 	errors.As(err, &e)
@@ -208,7 +213,7 @@ func (s *session) refuse(err error) error {
 	return failf(bgpconfig.ProtocolError, "the router has sent an invalid message: %v", err)
 }
 
-// notify sends the last message of a session, if the connection still takes it.
+// sendNotification sends a NOTIFICATION, which is the last message of a session. It ignores errors, because the connection may be gone.
 func (s *session) notify(code, subcode uint8, data []byte) {
 	if message, err := packet.NewBGPNotificationMessage(code, subcode, data).Serialize(); err == nil {
 		_ = s.conn.SetWriteDeadline(time.Now().Add(closeTimeout))
@@ -216,7 +221,7 @@ func (s *session) notify(code, subcode uint8, data []byte) {
 	}
 }
 
-// write sends messages in one piece. A router that reads nothing for the hold time loses the session (RFC 9687).
+// write sends the messages in a single write. It fails if the router accepts no data for the hold time, which ends the session (RFC 9687).
 func (s *session) write(messages ...*packet.BGPMessage) error {
 	var data []byte
 	for _, m := range messages {

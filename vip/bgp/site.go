@@ -12,19 +12,20 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// site is how this host is connected to a peer.
+// peerPath describes how this host reaches a BGP peer, according to the kernel's routing table.
 type site struct {
 	source netip.Addr
-	// own holds this host's next hop in each family in which the interface of source has an address.
+	// localAddresses holds at most one address of each family from the interface that has source. These addresses are announced as the
+	// next hops of this host's routes.
 	own map[bgpconfig.Family]netip.Addr
-	// link and nextHop are where packets to the peer go.
+	// linkIndex and nextHop are the outgoing interface and the next hop for packets to the peer.
 	link    int
 	nextHop net.IP
 	// distant is set if packets to the peer go through a gateway.
 	distant bool
 }
 
-// locate asks the kernel for the way to a peer.
+// findPeerPath looks up the kernel's route to a peer. It rejects an external peer behind a gateway unless multihop is configured.
 func locate(p bgpconfig.Peer) (site, error) {
 	to := p.Address.Addr()
 	routes, err := netlink.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{Oif: to.Zone(), SrcAddr: p.Source.AsSlice()})
@@ -53,7 +54,8 @@ func locate(p bgpconfig.Peer) (site, error) {
 	return at, err
 }
 
-// ownAddresses picks an address of each family from the interface that has the source. VIPs expire, so a permanent address comes first.
+// pickLocalAddresses picks one address of each family from the interface that has source. It must avoid virtual IP addresses (VIPs),
+// which can move to another host. VIPs are configured with a short lifetime, so it prefers the address with the longest lifetime.
 func ownAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, error) {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && len(all) == 0 { // a list that was interrupted by a change is good enough
@@ -81,9 +83,9 @@ func ownAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, error) {
 	return own, nil
 }
 
-// nextHopIsSilent reports whether the neighbour towards the peer does not answer ARP or NDP.
+// nextHopIsSilent reports whether the next hop towards the peer fails to respond to ARP or NDP.
 func (at site) nextHopIsSilent() bool {
-	neighbours, _ := netlink.NeighList(at.link, netlink.FAMILY_ALL) // without the list nothing is known
+	neighbours, _ := netlink.NeighList(at.link, netlink.FAMILY_ALL) // on an error, the empty list yields false
 	return slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool {
 		return n.IP.Equal(at.nextHop) && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0
 	})

@@ -1,7 +1,9 @@
-// Package bgp announces addresses to routers (RFC 4271). The VIP process runs it, and decides what is announced when.
+// Package bgp announces virtual IP addresses (VIPs) to routers over BGP (RFC 4271). Its caller, headgate's VIP process, decides which
+// addresses to announce and when.
 //
-// It only speaks: it listens on no port, and discards the routes of its peers unread. So nothing that a peer sends reaches the kernel or
-// another peer, or takes memory. gobgp encodes and checks the messages; docs/design/0041-bgp.md says why its server is not used.
+// The package only sends routes. It listens on no port, and discards the routes of its peers without parsing them. These routes
+// therefore never reach the kernel or another peer, and use no memory. The gobgp library encodes and validates the messages.
+// docs/design/0041-bgp.md explains why gobgp's server is not used.
 package bgp
 
 import (
@@ -21,31 +23,32 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Speaker holds the sessions of one host. Its methods may be called from any goroutine.
+// Speaker manages all BGP sessions of one host. Its configuration is a plan, which lists the peers and says which addresses each host
+// may announce to them. It is safe for concurrent use.
 type Speaker struct {
-	// Within runs a function that opens sockets. It may be replaced before Run, to open them in another network namespace.
+	// InNamespace wraps every function that opens sockets. Replace it before Run to open the sockets in another network namespace.
 	Within func(open func() error) error
 
 	host       string
 	log        *slog.Logger
 	started    time.Time
-	configured chan struct{} // capacity 1: Run reads the newest plan
-	changed    chan struct{} // capacity 1: the reader asks for the newest state
+	configured chan struct{} // capacity 1; tells Run that there is a new plan
+	changed    chan struct{} // capacity 1; returned by Changed
 	keepRoutes atomic.Bool
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	wanted wanted
 	peers  []*peer // sorted by name; only Run replaces the list
 }
 
-// wanted is what the peers should hear.
+// desiredState determines the routes that are announced to the peers. Its revision increases with each change.
 type wanted struct {
 	plan      bgpconfig.Plan
 	addresses []netip.Addr
 	revision  uint64
 }
 
-// New makes a speaker without peers. host selects what the plan has for single hosts.
+// New returns a speaker without peers. host is the name of this host, which selects the host-specific parts of a plan.
 func New(host string, log *slog.Logger) *Speaker {
 	return &Speaker{
 		Within: func(open func() error) error { return open() },
@@ -53,7 +56,7 @@ func New(host string, log *slog.Logger) *Speaker {
 	}
 }
 
-// Configure replaces the plan. Only the sessions of peers whose settings or password have changed start anew.
+// Configure replaces the plan. A session is restarted only if the settings or the password of its peer have changed.
 func (s *Speaker) Configure(plan bgpconfig.Plan) {
 	s.want(func(w *wanted) { w.plan = plan })
 	wakeup.Send(s.configured)
@@ -65,6 +68,7 @@ func (s *Speaker) Announce(addresses []netip.Addr) {
 	s.want(func(w *wanted) { w.addresses = slices.Clone(addresses) })
 }
 
+// updateDesired changes the desired state, and wakes up all sessions so that they update their routes.
 func (s *Speaker) want(change func(*wanted)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,8 +85,8 @@ func (s *Speaker) current() (wanted, []*peer) {
 	return s.wanted, s.peers
 }
 
-// Flush waits until the TCP of every established peer has acknowledged the updates of all earlier calls. Routers change their forwarding
-// tables a moment later.
+// Flush waits until every established peer has acknowledged, at the TCP level, the updates from all earlier calls. Routers change
+// their forwarding tables a moment later.
 func (s *Speaker) Flush(ctx context.Context) error {
 	w, peers := s.current()
 	for _, p := range peers {
@@ -90,27 +94,27 @@ func (s *Speaker) Flush(ctx context.Context) error {
 			select {
 			case <-ctx.Done():
 				return fmt.Errorf("send updates to BGP peer %s: %w", p.Name, ctx.Err())
-			case <-time.After(2 * time.Millisecond): // the kernel reports no acknowledgement
+			case <-time.After(2 * time.Millisecond): // poll, because the kernel does not signal acknowledgements
 			}
 		}
 	}
 	return nil
 }
 
-// Established reports whether any session is.
+// Established reports whether at least one session is established.
 func (s *Speaker) Established() bool { return s.Status().Established() }
 
-// Reach says how well routers can send the packets for an address to this host.
+// Reachability says whether routers could send an address's traffic to this host if the host announced that address.
 type Reach int
 
-// The values of Reach, from worst to best.
+// These are the values of Reachability, from worst to best.
 const (
 	Unreached Reach = iota // no established session would carry the route
 	Doubtful               // only sessions whose BFD has failed would carry it
-	Reached
+	Reached                // a healthy session would carry it
 )
 
-// Reach returns the result for the best session.
+// Reachability returns the best result for an address over all sessions.
 func (s *Speaker) Reach(a netip.Addr) Reach {
 	w, peers := s.current()
 	best := Unreached
@@ -126,7 +130,8 @@ func (s *Speaker) Reach(a netip.Addr) Reach {
 	return best
 }
 
-// pathsChanged makes all sessions check their routes, because those of a peer whose BFD has failed depend on the other peers.
+// pathsChanged makes all sessions recompute their routes. This is needed because the routes that are sent to a peer with failed BFD
+// depend on the state of the other peers.
 func (s *Speaker) pathsChanged() {
 	s.want(func(*wanted) {})
 	wakeup.Send(s.changed)
@@ -148,7 +153,7 @@ func (s *Speaker) Status() bgpconfig.Status {
 	return status
 }
 
-// Routes returns what the peers have been sent, sorted by prefix.
+// Routes returns the routes that are currently announced, each with the peers that have received it, sorted by prefix.
 func (s *Speaker) Routes() []bgpconfig.Route {
 	type key struct {
 		prefix     netip.Prefix
@@ -181,12 +186,13 @@ func (s *Speaker) Run(ctx context.Context) error {
 	}
 }
 
-// setPeers ends the old sessions before it starts new ones, because a router takes one session from an address.
+// setPeers makes the running peers match settings. It stops obsolete sessions before it starts new ones, because a router accepts only
+// one session from each address.
 func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	_, old := s.current()
 	var next, added []*peer
 	for _, one := range settings {
-		one.Hosts = nil // a change for other hosts is none for this one
+		one.Hosts = nil // a change in the list of hosts must not restart this host's session
 		if i := slices.IndexFunc(old, func(p *peer) bool { return reflect.DeepEqual(p.Peer, one) && !p.passwordChanged() }); i >= 0 {
 			next = append(next, old[i])
 		} else {
@@ -209,7 +215,8 @@ func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	}
 }
 
-// start runs a function in a goroutine. stop ends its context and waits for it; it may be called more than once.
+// startGoroutine calls run in a new goroutine. The returned function cancels run's context and waits until run has returned. It may be
+// called more than once.
 func start(ctx context.Context, run func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
