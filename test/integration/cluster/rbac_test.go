@@ -29,7 +29,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// configured is what the two sides of the test share: what `headgate rbac` reads, and what the daemon does.
+// newConfig returns the default headgate configuration with these settings. Tests use it both to generate RBAC roles and to run the
+// code that needs those roles.
 func configured(kubeconfig string, namespaces []string, defaultCertificate string) config.Config {
 	c := config.Default()
 	c.Kubeconfig, c.Namespaces, c.DefaultCertificate = kubeconfig, namespaces, defaultCertificate
@@ -47,7 +48,7 @@ data: {tls.crt: "", tls.key: ""}
 `, namespace, name)
 }
 
-// clientOf speaks with the rights of a kubeconfig.
+// clientOf returns a Kubernetes client that authenticates with the kubeconfig.
 func clientOf(t *testing.T, kubeconfig string) kubernetes.Interface {
 	t.Helper()
 	c, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
@@ -56,8 +57,8 @@ func clientOf(t *testing.T, kubeconfig string) kubernetes.Interface {
 	return kubernetes.NewForConfigOrDie(c)
 }
 
-// TestNamespacedRoles: with `headgate rbac --namespaces` everything works in those namespaces, and nothing can be read in
-// any other.
+// With the roles of `headgate rbac --namespaces`, headgate works fully in the listed namespaces. In other namespaces, it can read only
+// the Secret of the default certificate.
 func TestNamespacedRoles(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -131,6 +132,7 @@ func TestNamespacedRoles(t *testing.T) {
 	})
 }
 
+// assertNoAccess checks that the API server forbids the client's reads and writes in the namespace.
 func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string) {
 	t.Helper()
 	ctx, all := t.Context(), metav1.ListOptions{}
@@ -144,7 +146,7 @@ func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string
 		"deleting configmaps": func() error { return client.CoreV1().ConfigMaps(namespace).Delete(ctx, "any", metav1.DeleteOptions{}) },
 		"one secret": func() error {
 			if namespace == metav1.NamespaceAll {
-				return apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil) // there is no such request
+				return apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil) // a GET by name needs a namespace
 			}
 			_, err := client.CoreV1().Secrets(namespace).Get(ctx, "tls", metav1.GetOptions{})
 			return err
@@ -163,7 +165,7 @@ func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string
 	}
 }
 
-// rights runs `headgate check` and gives what it says must be fixed in the cluster.
+// clusterCheckFailures runs the checks of `headgate check`, and returns the failures that concern access to the cluster.
 func rights(t *testing.T, c config.Config) []string {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
@@ -176,18 +178,19 @@ func rights(t *testing.T, c config.Config) []string {
 		if l.Verdict == doctor.Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area) {
 			failed = append(failed, l.Message)
 			if l.Area == "rbac" && !strings.HasPrefix(l.Fix, "headgate rbac") {
-				t.Errorf("%q is mended by %q", l.Message, l.Fix)
+				t.Errorf("%q has the unexpected fix %q", l.Message, l.Fix)
 			}
 		}
 	}
 	if !seen["the clock agrees with the API server's"] {
-		t.Errorf("the clock was not looked at: %v", report.Lines)
+		t.Errorf("the clock was not checked: %v", report.Lines)
 	}
 	return failed
 }
 
-// TestEachRuleIsNeeded takes the verbs away one by one: each time something no longer works, and says which rule it
-// lacks. list is left out where a server streams it through the watch, as this one does (see rbac.Rules).
+// TestEachRuleIsNeeded shows that the generated roles are minimal. It removes one permission at a time, and expects headgate to report
+// the missing rule. "list" is only removed together with "watch", because this API server streams the initial list through the watch
+// (see rbac.Rules).
 func TestEachRuleIsNeeded(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -215,10 +218,11 @@ func TestEachRuleIsNeeded(t *testing.T) {
 	}
 }
 
-// takeAway are the sets of verbs to try without. With namespaces the whole rule is enough: the verbs are the same.
+// verbSetsToRemove returns the sets of verbs to remove from a rule, one set per subtest. Only the "cluster" variant removes single
+// verbs. The "namespaces" variant has the same verbs, so one subtest per rule is enough.
 func takeAway(rule rbac.Rule, variant string) [][]string {
 	if rule.OnlyName() == "kube-root-ca.crt" {
-		return nil // it is needed only when the CA is rotated
+		return nil // this rule is needed only when the cluster's CA is rotated
 	}
 	if slices.Contains(rule.Verbs, "watch") {
 		sets := [][]string{{"list", "watch"}}
@@ -237,7 +241,8 @@ func takeAway(rule rbac.Rule, variant string) [][]string {
 	return sets
 }
 
-// roles is the manifest, with one rule less some verbs.
+// rolesWithout returns headgate's roles as a JSON manifest, with the given verbs removed from the rule target. If target is nil, the
+// roles are complete.
 func roles(t *testing.T, options rbac.Options, less *rbac.Rule, verbs []string) string {
 	t.Helper()
 	text, err := rbac.JSON(options)
@@ -272,14 +277,14 @@ func roles(t *testing.T, options rbac.Options, less *rbac.Rule, verbs []string) 
 		}
 	}
 	if taken != 1 {
-		t.Fatalf("%+v stands %d times in the manifest", less, taken)
+		t.Fatalf("%+v occurs %d times in the manifest", less, taken)
 	}
 	text, err = json.Marshal(list)
 	product.Must(t, err)
 	return string(text)
 }
 
-// awaitRoles waits until the API server allows all rules: it authorizes from a cache, which lags behind a write.
+// awaitRoles waits until the API server allows all rules. It authorizes from a cache, so new roles take effect after a delay.
 func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
 	t.Helper()
 	client := clientOf(t, kubeconfig)
@@ -288,7 +293,7 @@ func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
 	}
 }
 
-// awaitRight waits until the API server has taken the change of the roles in.
+// awaitPermission waits until the API server allows (or, if wantAllowed is false, denies) each of the verbs on the rule's resource.
 func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string, want bool) {
 	t.Helper()
 	resource, sub, _ := strings.Cut(rule.Resource, "/")
@@ -310,7 +315,7 @@ func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs
 	})
 }
 
-// told runs what needs the rule, and waits for the word.
+// awaitMissingRuleReport starts the component that needs the rule, and waits until it reports that the permission is missing.
 func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string, rule rbac.Rule, without []string) {
 	t.Helper()
 	if slices.Equal(rule.Names, []string{"kubernetes"}) {
@@ -334,21 +339,21 @@ func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string
 			return
 		}
 		if _, ok := source.Snapshot(); ok {
-			t.Error("half a cluster counts as complete")
+			t.Error("the snapshot is ready although a required kind cannot be read")
 		}
 		if h := source.Health(); len(h.Forbidden) == 0 {
 			t.Errorf("health %+v", h)
 		}
 		return
 	}
-	// Each begins with no Lease and no status.
+	// The remaining rules are those of the status writer. Start without a Lease and without a status, so that it has to write both.
 	err := c.Client.CoordinationV1().Leases("headgate-system").Delete(t.Context(), "edge-status", metav1.DeleteOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
 		t.Fatal(err)
 	}
 	if rule.Kind == snapshot.KindEdgePolicy {
 		policy := edgePolicy(shop, "p", "maintenance: {}")
-		c.Delete(t, policy) // the host of an earlier case may have written its status when the rule came back
+		c.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
 		c.Apply(t, policy)
 		h := (&gatewayScene{Cluster: c, settings: configured(read.Kubeconfig, read.Namespaces, "")}).startHost(t, snapshot.EdgePolicies)
 		product.Mentions(t, "may not patch edgepolicies/status", h.log.String)
@@ -362,7 +367,7 @@ func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string
 		product.Mentions(t, "resources: [leases], verbs: [create]", e.log.String)
 	case "ingresses/status":
 		product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", e.log.String)
-	case "ingresses": // get
+	case "ingresses": // "get" is needed to clear the addresses at shutdown
 		hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 		e.stop()
 		product.Mentions(t, "an Ingress keeps its addresses", e.log.String)
@@ -371,6 +376,7 @@ func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string
 		i := findIngress(complete(t, e.source), shop, "a")
 		message := "told at " + time.Now().Format(time.RFC3339Nano)
 		e.setProblems(problemOf(i, problem.BackendNotFound, message))
+		// To make the writer patch an Event, let the problem end and then return.
 		if !slices.Contains(without, "create") {
 			product.Eventually(t, func() error {
 				if got := events(t, c, shop, i.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
@@ -385,7 +391,7 @@ func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string
 				}
 				return nil
 			})
-			e.setProblems(problemOf(i, problem.BackendNotFound, message)) // counted by a patch
+			e.setProblems(problemOf(i, problem.BackendNotFound, message))
 		}
 		product.Mentions(t, "resources: [events], verbs: [create, patch]", e.log.String)
 	default:

@@ -24,7 +24,7 @@ spec:
   rules: [{host: %[2]s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[2]s, port: {number: 80}}}}]}}]
 `
 
-// emptyPod responds with an empty page.
+// startEmptyPod starts an HTTP server that responds with an empty 200.
 func emptyPod(t *testing.T, ip string) (address string) {
 	listener, err := net.Listen("tcp", ip+":0")
 	product.Must(t, err)
@@ -34,7 +34,8 @@ func emptyPod(t *testing.T, ip string) (address string) {
 	return listener.Addr().String()
 }
 
-// aSecondClusterIsOperated runs the commands against a daemon whose home is a folder, and whose second cluster has the smallest roles.
+// testSecondClusterCommands tests the CLI against a daemon with two clusters. "blue" is a manifest folder that defines the routes (the
+// home cluster). "green" is a real cluster that only provides endpoints, with minimal roles. At first, green lacks the Service cart.
 func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 	shop := green.Namespace(t, "shop")
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
@@ -58,6 +59,7 @@ func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 	}
 	prints("clusters", "green does not serve "+shop+"/cart")
 	prints("check", "green: 1 of 2 Services are missing")
+	// compare can direct requests to one cluster only if its client address is listed in clusterTestNetworks.
 	prints("compare --cluster green --host web.test --rate 1000", "clusterTestNetworks")
 
 	g.Configure(settings + "clusterTestNetworks: [127.0.0.0/8]\nreach: {companions: true}")
@@ -65,6 +67,7 @@ func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 	g.Settle(t)
 	prints("compare --cluster green --host web.test --rate 1000", "with status 200")
 	prints("compare --cluster green --host cart.test --rate 1000", "differs")
+	// Shifting all traffic to green must point out the missing Service.
 	prints("clusters shift green=100", shop+"/cart")
 	product.Must(t, g.Command("clusters", "shift", "green=10").Run())
 	metrics := g.Scrape(t.Context()).Must(t).Body
@@ -74,6 +77,8 @@ func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 		}
 	}
 
+	// Now add cart to green. It is reached through a NodePort, so headgate must create a "companion" Service of that type. That fails
+	// until `bootstrap --companions` grants the permission.
 	_, err := green.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "worker"},
 		Status: corev1.NodeStatus{

@@ -10,8 +10,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestWithOneAPIServer runs, in turn, the cases that neither stop the server nor install kinds, and that use full rights or apply
-// the shipped roles first. A start costs more than most of them.
+// TestWithOneAPIServer runs many tests in sequence against one API server, because starting a server takes longer than most of them. A
+// test may be listed here if it neither stops the server nor installs CRDs. It must use the admin kubeconfig or apply the shipped
+// roles itself, because earlier tests change the roles.
 func TestWithOneAPIServer(t *testing.T) {
 	t.Parallel()
 	c := apiserver.Start(t)
@@ -40,7 +41,8 @@ func TestWithOneAPIServer(t *testing.T) {
 	}
 }
 
-// removeLeftovers deletes what the next case would see. The namespaces of a case take seconds to go.
+// removeLeftovers deletes the objects that would affect the next test. The previous test's namespaces are already being deleted, but
+// that takes seconds, so their Ingresses and Secrets are deleted directly.
 func removeLeftovers(t *testing.T, c *apiserver.Cluster) {
 	t.Helper()
 	ctx, now, all := t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}

@@ -25,6 +25,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file tests the status writer, which publishes the gateway's addresses in the status of Ingresses, and reports their problems as
+// Events. Of several edge hosts, only the holder of a Lease writes.
+//
+// statusAddresses returns the IP addresses and hostnames in the status of an Ingress.
 func addresses(t *testing.T, c *apiserver.Cluster, namespace, name string) []string {
 	t.Helper()
 	o, err := c.Client.NetworkingV1().Ingresses(namespace).Get(t.Context(), name, metav1.GetOptions{})
@@ -36,6 +40,7 @@ func addresses(t *testing.T, c *apiserver.Cluster, namespace, name string) []str
 	return list
 }
 
+// awaitStatusAddresses waits until the status of an Ingress lists exactly the wanted addresses, which may be none.
 func hasAddresses(t *testing.T, c *apiserver.Cluster, namespace, name string, want ...string) {
 	t.Helper()
 	product.Eventually(t, func() error {
@@ -46,6 +51,7 @@ func hasAddresses(t *testing.T, c *apiserver.Cluster, namespace, name string, wa
 	})
 }
 
+// patchStatus overwrites status.loadBalancer.ingress of an Ingress, as another controller would.
 func patchStatus(t *testing.T, c *apiserver.Cluster, namespace, name, ingress string) {
 	t.Helper()
 	_, err := c.Client.NetworkingV1().Ingresses(namespace).Patch(t.Context(), name, types.MergePatchType,
@@ -53,7 +59,7 @@ func patchStatus(t *testing.T, c *apiserver.Cluster, namespace, name, ingress st
 	product.Must(t, err)
 }
 
-// events are "type reason count: note" of one object, oldest first.
+// listEvents returns the Events of one object, oldest first, each as "TYPE REASON COUNT: NOTE".
 func events(t *testing.T, c *apiserver.Cluster, namespace, uid string) []string {
 	t.Helper()
 	list, err := c.Client.EventsV1().Events(namespace).List(t.Context(), metav1.ListOptions{})
@@ -73,7 +79,7 @@ func events(t *testing.T, c *apiserver.Cluster, namespace, uid string) []string 
 	return lines
 }
 
-// hasEvents ignores the order: Events that are due together are written in any.
+// awaitEvents waits until an object has exactly the wanted Events. It ignores their order, which is undefined for simultaneous Events.
 func hasEvents(t *testing.T, c *apiserver.Cluster, namespace, uid string, want ...string) {
 	t.Helper()
 	want = slices.Sorted(slices.Values(want))
@@ -92,6 +98,7 @@ func problemOf(i *snapshot.Ingress, reason problem.Reason, message string) probl
 	}
 }
 
+// testShippedRoles checks that packaging/rbac.yaml allows everything that the status writer does, and denies unrelated operations.
 func theShippedRoles(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
@@ -109,7 +116,7 @@ func theShippedRoles(t *testing.T, c *apiserver.Cluster) {
 		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
 		e.setProblems(problemOf(i, problem.BackendNotFound, "Service web does not exist"))
-		// The return is counted by a patch.
+		// When the problem returns, the writer increments the count of the existing Event.
 		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 2: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
 		e.stop()
@@ -195,14 +202,14 @@ func twoHosts(t *testing.T, c *apiserver.Cluster) {
 	two.setProblems(conflict)
 	hasEvents(t, c, shop, i.UID, "Warning HostConflict 1: a.test belongs to another Ingress")
 
-	// Another hand in the status is put right.
+	// The leader corrects a status that someone else has changed.
 	patchStatus(t, c, shop, "a", `[{"ip":"198.51.100.1"}]`)
 	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
-	// Order does not matter, and is no reason to write.
+	// The same addresses in a different order must not cause a write.
 	patchStatus(t, c, shop, "a", `[{"hostname":"edge.example.org"},{"ip":"192.0.2.10"}]`)
 	version := steadyVersion(t, c, shop, "a")
 
-	// The leader goes: the other takes over, keeps the addresses, and repeats no Event.
+	// When the leader stops, the second host takes over. It keeps the addresses and does not repeat the Event.
 	one.stop()
 	two.leads(t)
 	c.Apply(t, ingress(shop, "b", "b.test"))
@@ -212,13 +219,13 @@ func twoHosts(t *testing.T, c *apiserver.Cluster) {
 		t.Errorf("a status that is right must not be written again: version %s, then %s", version, now)
 	}
 
-	// The last one goes, and was told to clear.
+	// With ClearOnStop, the last host removes the addresses when it stops.
 	two.stop()
 	hasAddresses(t, c, shop, "a")
 	hasAddresses(t, c, shop, "b")
 }
 
-// steadyVersion is the resourceVersion once it has not changed for a second.
+// stableResourceVersion waits until an Ingress has not changed for a second, and returns its resourceVersion.
 func steadyVersion(t *testing.T, c *apiserver.Cluster, namespace, name string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
@@ -257,16 +264,18 @@ func anIngressThatIsNoLongerOurs(t *testing.T, c *apiserver.Cluster) {
 	}
 	changeClass("a", "other")
 	hasAddresses(t, c, shop, "a")
-	// Once: the other controller may publish what it likes, even the same.
+	// The status is cleared only once. After that, the other controller may publish any addresses, even the same as headgate's.
 	patchStatus(t, c, shop, "a", `[{"ip":"192.0.2.10"},{"hostname":"edge.example.org"}]`)
 	steadyVersion(t, c, shop, "a")
 	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
-	// What was never ours is not touched.
+	// An Ingress that never had headgate's class keeps its status.
 	hasAddresses(t, c, shop, "never", "192.0.2.10", "edge.example.org")
 	changeClass("a", "headgate")
 	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 }
 
+// eventsOncePerTransition checks that reporting the same problems repeatedly creates only one Event each, and that long messages are
+// truncated.
 func eventsOncePerTransition(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
@@ -281,7 +290,7 @@ func eventsOncePerTransition(t *testing.T, c *apiserver.Cluster) {
 	}
 	for range 5 {
 		e.setProblems(problems...)
-		c.Apply(t, ingress(shop, "other", "other.test")) // passes that change nothing for a
+		c.Apply(t, ingress(shop, "other", "other.test")) // triggers updates that do not concern Ingress a
 		c.Delete(t, ingress(shop, "other", "other.test"))
 	}
 	product.Eventually(t, func() error {
@@ -293,7 +302,7 @@ func eventsOncePerTransition(t *testing.T, c *apiserver.Cluster) {
 		}
 		return nil
 	})
-	// The same kind of Problem with other words is another Problem, and not the end of the first.
+	// A new message with the same reason gets its own Event. No Resolved Event is written for the old message.
 	e.setProblems(problemOf(i, problem.Unsupported, "annotation y is not served yet"), problems[1])
 	product.Eventually(t, func() error {
 		got := events(t, c, shop, i.UID)
@@ -321,7 +330,7 @@ func aRefusedWriteIsTold(t *testing.T, c *apiserver.Cluster) {
 	if strings.Count(e.log.String(), "the Lease cannot be used") != 1 {
 		t.Error("one refusal must be logged once")
 	}
-	// The rest is refused after the fact.
+	// Now revoke the permission to write statuses while the host is already the leader.
 	c.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n")
 	awaitRight(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"}, false)
 	c.Apply(t, ingress(shop, "b", "b.test"))

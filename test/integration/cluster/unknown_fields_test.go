@@ -8,7 +8,10 @@ import (
 	"headgate/test/kit/apiserver"
 )
 
-// The CRDs of this test keep every field, so they stand in for both Gateway API 1.2 and 1.7.
+// A listener may have fields from an older or newer Gateway API release that headgate does not know. headgate rejects the listener if
+// the field could restrict access, like filters or frontendValidation. It accepts a listener with a harmless unknown field, and
+// reports the field in an Event.
+// The test's CRDs preserve unknown fields, so they stand in for both Gateway API 1.2 and 1.7.
 func TestFieldsOfOtherGatewayAPIReleases(t *testing.T) {
 	t.Parallel()
 	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}

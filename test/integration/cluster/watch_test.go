@@ -16,6 +16,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// testSnapshotFollowsCluster checks which objects a kubewatch.Source reads, and how it applies changes. Its snapshots are immutable,
+// and an unchanged object keeps the same pointer from one snapshot to the next.
 func theSnapshotFollowsTheCluster(t *testing.T, c *apiserver.Cluster) {
 	shop, other, third := c.Namespace(t, "shop"), c.Namespace(t, "other"), c.Namespace(t, "third")
 	c.Apply(t, ingress(shop, "a", "a.test")+ingress(other, "b", "b.test")+ingress(third, "c", "c.test")+fmt.Sprintf(`
@@ -71,7 +73,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 	if !slices.ContainsFunc(s.Faults, func(f snapshot.Fault) bool {
 		return f.Key == snapshot.Key{Namespace: shop, Name: "names"} && strings.Contains(f.Message, "FQDN")
 	}) {
-		t.Errorf("a slice of names must be told, got %v", s.Faults)
+		t.Errorf("an EndpointSlice of type FQDN must be reported, got %v", s.Faults)
 	}
 	if got := source.APIServers(); !slices.Equal(got, []netip.Addr{netip.MustParseAddr("127.0.0.1")}) {
 		t.Errorf("API servers %v", got)
@@ -85,7 +87,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 		c.Apply(t, ingress(shop, "a", "changed.test"))
 		after := sees(t, source, hasHost(shop, "a", "changed.test"))
 		if findIngress(before, other, "b") != findIngress(after, other, "b") || before.Services[0] != after.Services[0] {
-			t.Error("what did not change must keep its pointer")
+			t.Error("an unchanged object must keep its pointer")
 		}
 		if host(findIngress(before, shop, "a")) != "a.test" {
 			t.Error("a snapshot must not change")
@@ -156,7 +158,7 @@ func TestAnOutageChangesNothing(t *testing.T) {
 	if s, ok := source.Snapshot(); !ok || s != before {
 		t.Error("an outage must not change the snapshot")
 	}
-	// Another source that starts meanwhile waits, and says why.
+	// A source that starts during the outage has no snapshot yet, and reports the connection error.
 	late, lateLog := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath})
 	product.Eventually(t, func() error {
 		if _, ok := late.Snapshot(); ok || late.Health().LastError != "connection refused" {
@@ -175,7 +177,7 @@ func TestAnOutageChangesNothing(t *testing.T) {
 	after := sees(t, source, hasHost(shop, "c", "c.test"))
 	sees(t, source, hasHost(shop, "b", ""))
 	if findIngress(before, shop, "a") != findIngress(after, shop, "a") {
-		t.Error("after a reconnect, what did not change must keep its pointer")
+		t.Error("after a reconnect, an unchanged object must keep its pointer")
 	}
 	complete(t, late)
 	if n := strings.Count(log.String(), "what was read last stays"); n != 1 {
@@ -193,6 +195,8 @@ func healthy(t *testing.T, source *kubewatch.Source, want bool) {
 	})
 }
 
+// testForbiddenReadIsReported removes the permission for EndpointSlices. The source must name the missing rule, and must not provide a
+// snapshot until the rule is back.
 func aRefusedReadIsTold(t *testing.T, c *apiserver.Cluster) {
 	kubeconfig := shippedRoles(t, c)
 	const role = `
@@ -218,7 +222,7 @@ rules:
 		return nil
 	})
 	if _, ok := source.Snapshot(); ok {
-		t.Error("half a cluster must not be complete")
+		t.Error("there must be no snapshot while a required kind cannot be read")
 	}
 	c.Apply(t, role+`- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}`)
 	product.Eventually(t, func() error {
@@ -229,6 +233,8 @@ rules:
 	})
 }
 
+// testKubeconfigIsReloaded replaces the kubeconfig of a running source. The source keeps its connection while the new file is
+// malformed or is rejected by the API server, and switches once the file works.
 func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
@@ -252,7 +258,7 @@ func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 	c.Apply(t, ingress(shop, "b", "b.test"))
 	sees(t, source, hasHost(shop, "b", "b.test"))
 
-	// Well-formed, and refused: the old connection stays.
+	// The file is now well-formed, but has an invalid token.
 	good := product.Read(t, first)
 	token := good[strings.Index(good, "token: ")+len("token: "):]
 	token, _, _ = strings.Cut(token, "\n")
@@ -266,10 +272,10 @@ func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 	c.Apply(t, ingress(shop, "c", "c.test"))
 	sees(t, source, hasHost(shop, "c", "c.test"))
 	if source.Client() != client {
-		t.Error("a kubeconfig that does not work must not be taken up")
+		t.Error("a kubeconfig that does not work must not be used")
 	}
 
-	// Another ServiceAccount takes over; the first one's rights are taken away.
+	// Switch to a second ServiceAccount, and then delete the first one.
 	c.Apply(t, "apiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: headgate-system, name: second}\n"+
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: second}\n"+
 		"roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: cluster-admin}\n"+
@@ -285,10 +291,10 @@ func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 	c.Apply(t, ingress(shop, "d", "d.test"))
 	after := sees(t, source, hasHost(shop, "d", "d.test"))
 	if findIngress(before, shop, "a") != findIngress(after, shop, "a") {
-		t.Error("with a new connection, what did not change must keep its pointer")
+		t.Error("with a new connection, an unchanged object must keep its pointer")
 	}
 	if strings.Contains(log.String(), token) {
-		t.Error("a token stands in the log")
+		t.Error("the log contains a token")
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package conformance runs the official conformance suite of Gateway API against headgate as users run it.
+// Package conformance runs the official Gateway API conformance suite against a complete headgate installation.
 package conformance
 
 import (
@@ -19,7 +19,7 @@ import (
 // results is the folder for the logs and the report.
 const results = "../../../build/conformance"
 
-// quick has tests of each profile.
+// quickTests matches a small selection of tests that covers every conformance profile.
 const quick = "HTTPRouteMatching|HTTPRouteHTTPSListener|HTTPRouteRequestMirror|BackendTLSPolicy|GRPCExactMethodMatching|" +
 	"TLSRouteSimpleSameNamespace|TCPRouteWeightedRouting|UDPRoute"
 
@@ -52,8 +52,10 @@ spec: {controllerName: headgate.io/ingress}`)
 	})
 }
 
-// runSuite names no feature, so the suite takes them from the status of the GatewayClass. Only subtests run in parallel:
-// the tests share namespaces, so one sees the ReferenceGrants of another and waits for its broken Gateways.
+// runSuite runs the conformance suite on the lab's client machine. It passes no list of features, so the suite reads them from the
+// status of the GatewayClass.
+// Only subtests run in parallel. The top-level tests share namespaces, so they would see each other's ReferenceGrants and wait for
+// each other's broken Gateways.
 func (l *lab) runSuite(t *testing.T, arguments ...string) {
 	ctx := t.Context()
 	if deadline, ok := t.Deadline(); ok { // leave time to show the log and to stop all processes
@@ -82,11 +84,12 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 }
 
 var (
-	heading = regexp.MustCompile(`^=== \w+ +(\S+)`)
-	verdict = regexp.MustCompile(`^ *--- (\w+): (\S+)`)
+	heading = regexp.MustCompile(`^=== \w+ +(\S+)`)     // "=== RUN   TestName"; captures the name
+	verdict = regexp.MustCompile(`^ *--- (\w+): (\S+)`) // "--- FAIL: TestName"; captures the result and the name
 )
 
-// failures gives the last lines of each test that failed. If there is no verdict, it gives the end of the log.
+// summarizeFailures returns the last 15 output lines of each failed test in a `go test -v` log. If the log reports no failed test, it
+// returns the end of the log.
 func failures(log string) string {
 	var text strings.Builder
 	lines, current := map[string][]string{}, ""

@@ -15,7 +15,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// shop is what the how-to expects to exist. On the page, `headgate bootstrap` creates the GatewayClass.
+// tutorialPrerequisites are the objects that the tutorial docs/start/first-gateway.md assumes. Its readers get the GatewayClass from
+// `headgate bootstrap`. The format arguments are the TLS certificate and key.
 const shop = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -42,7 +43,7 @@ kind: Pod
 metadata: {namespace: shop, name: web, labels: {app: web}}
 spec: {containers: [{name: web, image: "headgate.test/gateway-api/echo-basic:1"}]}`
 
-// firstGateway applies the manifests of the how-to and runs its curl command.
+// testFirstGatewayTutorial extracts the manifests and the curl command from the tutorial, and checks that they work.
 func (l *lab) firstGateway(t *testing.T) {
 	chain, key, err := cert.GenerateSelfSignedCertKey("shop.example.com", nil, nil)
 	must(t, err)

@@ -20,19 +20,21 @@ import (
 
 const (
 	nodeIP = "192.0.2.2"
-	pool   = "192.0.2.20-192.0.2.199"
-	// usable is in a pool that only serves those who ask for it; unusable is in none.
+	pool   = "192.0.2.20-192.0.2.199" // addresses that are assigned to Gateways automatically
+	// The suite requests these static Gateway addresses. usableAddress is in a pool without automatic assignment, and unusableAddress is
+	// in no pool.
 	usable, unusable = "192.0.2.200", "198.51.100.1"
 )
 
-// lab is one Ethernet with a node, a client and edge hosts. The node is the network namespace of the test. Its pods are
-// behind it, and headgate has to add the route to them.
+// lab is the network for the Gateway API conformance suite: a LAN that connects a Kubernetes node, a client, and the edge hosts that
+// run headgate. Each is a network namespace, and the node is the test's own. Pods are reachable only through the node, so headgate has
+// to add an IP route to them.
 type lab struct {
 	api      *apiserver.Cluster
 	lan      *netns.LAN
 	client   *netns.Namespace
-	programs string // the folder of the suite and of its pods
-	headgate string
+	programs string // directory with the binaries of the suite and of its pods
+	headgate string // path of the headgate binary
 }
 
 func must(t *testing.T, err error) {
@@ -72,6 +74,8 @@ func newLab(t *testing.T) *lab {
 	return l
 }
 
+// joinNode connects the test's own network namespace to the LAN, and makes it forward packets to the pods. It creates the interface in
+// a temporary namespace, and then moves it over.
 func (l *lab) joinNode(t *testing.T) {
 	own, err := kernel.Get()
 	must(t, err)
@@ -88,7 +92,8 @@ echo 1 >/proc/sys/net/ipv4/ip_forward`
 	}
 }
 
-// connect puts a machine on the LAN. The API server answers on its loopback, so that its kubeconfigs are valid there.
+// connect puts a machine on the LAN. It also relays the API server's loopback address into the machine, so that the cluster's
+// kubeconfigs work there.
 func (l *lab) connect(t *testing.T, machine *labhost.Host, ip string) *netns.Namespace {
 	host := machine.Namespace
 	l.lan.Join(t, host, "eth0", netip.MustParsePrefix(ip+"/24"))
@@ -102,7 +107,7 @@ func (l *lab) connect(t *testing.T, machine *labhost.Host, ip string) *netns.Nam
 	return host
 }
 
-// startEdge runs the VIP process and the daemon, which starts nginx and the stream process.
+// startEdge starts an edge host: the process that manages virtual IPs, and the daemon, which starts the proxies.
 func (l *lab) startEdge(t *testing.T, ip, settings string) {
 	host := l.connect(t, labhost.NewEdge(t, "edge"), ip)
 	dir := product.PublicDir(t)
@@ -125,7 +130,7 @@ loadBalancer:
 	l.api.Apply(t, output(t, host, command("rbac", "--gateway-services")))
 	must(t, os.Rename(l.api.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), filepath.Join(dir, "kubeconfig")))
 
-	// The log of nginx is judged before the stop, which may have to end connections by force.
+	// The cleanup below checks nginx's error log before these processes stop, because stopping may close connections by force.
 	vip := product.RunWith(t, host.Start, command("vip", "run"), t.TempDir())
 	daemon := product.RunWith(t, host.Start, command("run"), t.TempDir())
 	t.Cleanup(func() {

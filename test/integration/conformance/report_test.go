@@ -13,7 +13,8 @@ import (
 
 const published = "../../../docs/conformance"
 
-// runAll runs the whole suite, and compares its report with the published one.
+// runAll runs the whole Gateway API conformance suite, and compares its report with the report in docs/conformance. With -update, it
+// replaces that report instead.
 func (l *lab) runAll(t *testing.T) {
 	version := "unknown"
 	if out, err := exec.Command("git", "describe", "--tags", "--always", "--dirty").Output(); err == nil {
@@ -42,7 +43,7 @@ func (l *lab) runAll(t *testing.T) {
 	}
 }
 
-// outcome is what two reports of the same behaviour have in common.
+// comparableResults returns the parts of a report that do not vary between runs: the Gateway API version and the results by profile.
 func outcome(t *testing.T, path string) map[string]any {
 	var report struct {
 		GatewayAPIVersion string

@@ -26,7 +26,8 @@ func TestInChromium(t *testing.T) {
 	needs.OrSkip(t, needs.File("../../../web/node_modules", "make deps"), needs.Programs("chromium"))
 	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(), "--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
 	cmd.Dir, cmd.Env = "../../../web", append(os.Environ(), "HEADGATE_TEST_BINARY="+binary)
-	// VIPs get namespaces of their own: Chromium cancels its requests whenever an address of its host changes.
+	// The tests of virtual IP addresses run their two gateway hosts in separate network namespaces, because Chromium cancels its requests
+	// whenever an address changes in its own namespace.
 	lan := netns.NewLAN(t)
 	for number := 1; number <= 2; number++ {
 		host := labhost.NewEdge(t, "edge").Namespace
@@ -42,7 +43,7 @@ func TestInChromium(t *testing.T) {
 	}
 }
 
-// pathOf names a namespace for nsenter.
+// namespacePath returns a path with which nsenter can enter the network namespace. It is valid until the test ends.
 func pathOf(t *testing.T, n *netns.Namespace) string {
 	var file *os.File
 	err := n.Do(func() (err error) {

@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// site is a configuration with every kind of rule, host and fault. Names of services are those of backends.
+// siteManifests returns Services and Ingresses that cover every kind of path rule, hostname and backend failure. It starts a backend
+// for each working Service, which reports the Service's name in its responses.
 func site(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
@@ -44,6 +45,8 @@ spec: {ports: [{port: 80}]}
 	return b.String()
 }
 
+// ingressYAML returns an Ingress for one host. paths is a comma-separated list of "PATHTYPE PATH SERVICE", such as "Prefix /one one".
+// annotations is one ingress-nginx annotation without its prefix, and tls is a TLS hostname. Both may be empty.
 func ingressYAML(name, annotations, tls, host, paths string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "---\napiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: %s\n  annotations:\n    kubernetes.io/ingress.class: headgate\n", name)
@@ -74,6 +77,7 @@ spec:
       paths: [{path: /any, pathType: Prefix, backend: {service: {name: any, port: {number: 80}}}}]
 `
 
+// Building blocks of random requests. The "odd" values are unusual, and badSegments are invalid in a URL.
 var (
 	hosts = []string{
 		"plain.test", "narrow.test", "odd.test", "secure.test", "forced.test", "kept.test", "regex.test",
@@ -98,7 +102,7 @@ var (
 	}
 )
 
-// seldom draws from odd once in n times, else from usual.
+// drawMostlyUsual picks a random value. It picks from odd about once in n times, and otherwise from usual.
 func seldom(rt *rapid.T, what string, n int, usual, odd []string) string {
 	if rapid.IntRange(1, n).Draw(rt, what+" is odd") == n {
 		usual = odd
@@ -128,6 +132,7 @@ func requests(rt *rapid.T, overTLS bool) request {
 	return r
 }
 
+// drawTarget returns a random request target: usually a path with a query, and sometimes an absolute URL, "*" or a malformed target.
 func target(rt *rapid.T, host string) string {
 	path := "/"
 	for i := range rapid.IntRange(0, 4).Draw(rt, "segments") {
@@ -152,6 +157,7 @@ func target(rt *rapid.T, host string) string {
 	return path
 }
 
+// drawHostHeader usually returns host unchanged, and sometimes another spelling of it or an unusual value.
 func spelling(rt *rapid.T, host string) string {
 	switch rapid.IntRange(0, 15).Draw(rt, "spelling") {
 	case 0:
@@ -167,7 +173,8 @@ func spelling(rt *rapid.T, host string) string {
 	return host
 }
 
-// TestExplainSaysWhatHappens sends each request twice: to the gateway, and to explain.
+// `headgate explain` predicts how the gateway handles a request. This test compares the prediction with the real response for random
+// requests, with and without trusted forwarding headers.
 func TestExplainSaysWhatHappens(t *testing.T) {
 	met := map[string]int{}
 	for _, c := range []struct{ name, more, extra string }{
@@ -180,7 +187,8 @@ func TestExplainSaysWhatHappens(t *testing.T) {
 			for _, overTLS := range []bool{false, true} {
 				t.Run(fmt.Sprintf("tls=%t", overTLS), func(t *testing.T) {
 					rapid.Check(t, func(rt *rapid.T) {
-						for range 6 { // a hundred times; one request in 220 has the rarest outcome
+						// rapid runs this function 100 times. That is too few for the rarest outcome (1 request in 220), so send 6 requests per run.
+						for range 6 {
 							met[g.compare(rt, t.Context(), requests(rt, overTLS))]++
 						}
 					})
@@ -203,8 +211,8 @@ type tester interface {
 	Fatalf(format string, args ...any)
 }
 
-// compare fails where explain and the gateway differ, and names the kind of outcome.
-func (g *gateway) compare(t tester, ctx context.Context, r request) string { //nolint:revive // context-as-argument: as helpers of tests have it
+// compare fails the test if explain's prediction differs from the gateway's response. It returns the kind of outcome, such as "redirect".
+func (g *gateway) compare(t tester, ctx context.Context, r request) string { //nolint:revive // context-as-argument: test helpers take t first
 	happens, err := g.send(ctx, r)
 	if err != nil {
 		t.Fatalf("%s: the gateway: %v", r, err)

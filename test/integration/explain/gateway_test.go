@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 // gateway is one running headgate with its proxy.
 type gateway struct{ *product.Gateway }
 
-// start runs headgate over the manifests, with extra top-level keys in YAML, and returns once it is ready.
+// startGateway runs headgate with the manifests, and waits until it serves them. settings are additional lines of headgate.yaml.
 func start(t *testing.T, manifests, extra string) *gateway {
 	t.Helper()
 	g := &gateway{product.NewGateway(t, extra)}
@@ -36,14 +36,14 @@ func start(t *testing.T, manifests, extra string) *gateway {
 	return g
 }
 
-// request is a request for the gateway and for explain alike.
+// request is a raw HTTP request that a test both sends to the gateway and passes to explain.
 type request struct {
 	tls    bool
 	sni    string
 	method string
 	target string
-	header []string // Host among them
-	body   string   // what is sent of it
+	header []string // "Name: value" lines, including Host
+	body   string   // may be shorter than the Content-Length header says
 }
 
 // String shows the request as it is sent.
@@ -51,15 +51,15 @@ func (r request) String() string {
 	return fmt.Sprintf("tls=%t sni=%q %s %q %q", r.tls, r.sni, r.method, r.target, r.header)
 }
 
-// answer is what came back, from the gateway or from its backend.
+// observedResponse holds the parts of a response that explain predicts.
 type answer struct {
 	status   int
 	location string
-	backend  *received // nil: the gateway answered by itself
-	subject  string    // of the certificate
+	backend  *received // nil if the request did not reach a backend
+	subject  string    // subject of the server's TLS certificate
 }
 
-// String shows everything.
+// String includes all fields, so that responses can be compared as strings.
 func (a answer) String() string {
 	text := fmt.Sprintf("%d location=%q certificate=%q", a.status, a.location, a.subject)
 	if a.backend != nil {
@@ -68,7 +68,7 @@ func (a answer) String() string {
 	return text
 }
 
-// send gives the gateway the bytes of r on a connection of their own.
+// send writes the request verbatim to a new connection, so that it may be malformed, and reads the response.
 func (g *gateway) send(ctx context.Context, r request) (answer, error) {
 	var a answer
 	address := g.HTTP
@@ -82,7 +82,7 @@ func (g *gateway) send(ctx context.Context, r request) (answer, error) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if r.tls {
-		secure := tls.Client(conn, &tls.Config{ServerName: r.sni, InsecureSkipVerify: true}) //nolint:gosec // the certificate is looked at, not trusted
+		secure := tls.Client(conn, &tls.Config{ServerName: r.sni, InsecureSkipVerify: true}) //nolint:gosec // only the subject matters
 		if err := secure.HandshakeContext(ctx); err != nil {
 			return a, err
 		}
@@ -93,7 +93,7 @@ func (g *gateway) send(ctx context.Context, r request) (answer, error) {
 	if _, err := io.WriteString(conn, raw); err != nil {
 		return a, err
 	}
-	go func() { _, _ = io.WriteString(conn, r.body) }() // a body that is refused may be cut off
+	go func() { _, _ = io.WriteString(conn, r.body) }() // the write may fail if the gateway rejects the body
 	answers := bufio.NewReader(conn)
 	res, err := http.ReadResponse(answers, &http.Request{Method: r.method})
 	for err == nil && res.StatusCode == http.StatusContinue {
@@ -111,7 +111,7 @@ func (g *gateway) send(ctx context.Context, r request) (answer, error) {
 	return a, nil
 }
 
-// explain asks the daemon about r.
+// explain returns the daemon's prediction for the request.
 func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, error) {
 	scheme, address := "http", g.HTTP
 	if r.tls {
@@ -127,10 +127,11 @@ func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, 
 	return e, err
 }
 
-// received is what a backend got.
+// receivedRequest is a request as the backend called Name has received it.
 type received struct{ Name, Method, URI, Host string }
 
-// startBackend answers every request with what it got, byte by byte: net/http would refuse some of it.
+// startBackend starts a server that describes each request in the X-Received response header. It parses HTTP by hand, because net/http
+// would reject some of the test's requests.
 func startBackend(t *testing.T, name string) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

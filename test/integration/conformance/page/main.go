@@ -45,7 +45,7 @@ func (r report) Features() []string {
 	return slices.Compact(all)
 }
 
-// Supports is empty for a feature that does not belong to the profile.
+// Supports returns a cell of the feature table: "yes", "no", or "" if the feature does not belong to the profile.
 func (p profile) Supports(feature string) string {
 	switch {
 	case slices.Contains(p.Extended.SupportedFeatures, feature):
