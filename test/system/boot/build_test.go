@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// releases lists the earlier releases from which the tests can upgrade; the flag -release selects one.
+// releases lists the earlier releases from which the tests can upgrade; the flag -from selects one.
 // version is the package version that a build of the untagged commit got.
 var releases = map[string]struct{ commit, version string }{
 	"0.1": {"db51b5235537a4ff5668c662ad70ac027d20f75a", "0.0.0+85.gdb51b5235537"},
