@@ -17,8 +17,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestAHalfWorkingHostGivesWay runs a pair with all features, and causes one fault after the other on the host that owns the VIP, under
-// load. The other host stays healthy. So the pair must serve correctly again within 15 s, and the faulty host must not say that it is ok.
+// TestPartlyBrokenHostHandsOverTraffic runs two edge hosts with all features, under client load. It causes one fault after the other
+// on the first host, which holds the virtual IP address (VIP), while the second host stays healthy.
+// After each fault, clients must get correct responses again within 15 s, and `headgate status` on the faulty host must report the fault.
 func TestAHalfWorkingHostGivesWay(t *testing.T) {
 	variantOf(t, "TestStaleHostGivesWay in test/system/group")
 	if runApart(t) {
@@ -61,8 +62,10 @@ func (s *site) atRest(t *testing.T) {
 	s.awaitNoDifference(t)
 }
 
-// awaitNoDifference has to tell equal hosts from hosts that have not been compared yet, because a difference is reported only after it has
-// lasted for some seconds. So it makes a difference of its own, waits until both hosts report it, and demands that it is the only one.
+// awaitNoDifference checks that the hosts, which compare their configuration and state with each other, find no difference.
+//
+// An empty list of differences proves nothing, because a difference is reported only after it has lasted for some seconds. So the
+// function adds a marker file on one host, and waits until both hosts report that file as the only difference.
 func (s *site) awaitNoDifference(t *testing.T) {
 	t.Helper()
 	s.second.write(t, "/etc/headgate/plugins/marker.lua", greeterPlugin)
@@ -80,7 +83,8 @@ func (s *site) awaitNoDifference(t *testing.T) {
 	}
 }
 
-// awaitStatus waits until the host's status passes a check. `headgate status` prints it even if it exits with an error.
+// awaitStatus waits until the host's status passes a check. It ignores the exit code of `headgate status`, which is not 0 on a faulty
+// host.
 func (h *host) awaitStatus(t *testing.T, check func(admin.Status) error) {
 	t.Helper()
 	patiently(t, func() error {
@@ -113,7 +117,7 @@ func (h *host) awaitComplaint(t *testing.T, words ...string) {
 	})
 }
 
-// awaitHealthyPair waits until both hosts say ok, the first one has the VIP, and the router uses both.
+// awaitHealthyPair waits until both hosts report a healthy status and announce their BGP routes, and the first host holds the VIP.
 func (s *site) awaitHealthyPair(t *testing.T) {
 	t.Helper()
 	for _, h := range s.hosts() {
@@ -122,7 +126,7 @@ func (s *site) awaitHealthyPair(t *testing.T) {
 	s.awaitAddressesAt(t, s.first, s.second)
 }
 
-// awaitAddressesAt waits until exactly these hosts announce the routed addresses, and the first of them has the VIP.
+// awaitAddressesAt waits until exactly the given hosts announce the BGP routes, and only hosts[0] holds the VIP.
 func (s *site) awaitAddressesAt(t *testing.T, hosts ...*host) {
 	t.Helper()
 	patiently(t, func() error {
@@ -137,7 +141,8 @@ func (s *site) awaitAddressesAt(t *testing.T, hosts ...*host) {
 	routes(t, s.router, routedBalancerAddress, hosts...)
 }
 
-// expectHandover checks the invariant after a fault of the first host, whose status must mention the words.
+// expectHandover checks the result of a fault on the first host. That host's status must mention all the words, the second host must
+// take over all addresses, and no request may fail later than 15 s after the fault.
 func (s *site) expectHandover(t *testing.T, clients *crowd, fault moment, words ...string) {
 	t.Helper()
 	s.first.awaitComplaint(t, words...)
@@ -146,7 +151,8 @@ func (s *site) expectHandover(t *testing.T, clients *crowd, fault moment, words 
 	s.second.says(t, "headgate status", "")
 }
 
-// revokedToken has the same effect as an expired one, but a token is valid for at least ten minutes.
+// testRevokedToken revokes the first host's token for the API server, and then gives the pod a new address, which that host misses.
+// This simulates an expired token. A real expiry would take at least ten minutes.
 func (s *site) revokedToken(t *testing.T) {
 	config, err := clientcmd.BuildConfigFromFlags("", s.first.path(kubeconfigFile))
 	product.Must(t, err)
@@ -160,13 +166,14 @@ func (s *site) revokedToken(t *testing.T) {
 		}
 		return nil
 	})
-	s.apiServer.cut(s.first) // an open watch outlives its token by some minutes
+	s.apiServer.cut(s.first) // otherwise open watches would keep working for some minutes
 	fault := thisMoment()
 	s.movePod(t)
 	s.expectHandover(t, clients, fault, "the source cannot be read")
 }
 
-// rebootWhileStale: the host has the higher priority, and its proxy serves the state log with the old pod.
+// testRebootWhileStale reboots the first host while its token is still revoked. The host restores its saved state, which has the pod's
+// old address, so it must not take the VIP back despite its higher priority.
 func (s *site) rebootWhileStale(t *testing.T) {
 	clients := s.startCrowd(t)
 	fault := thisMoment()
@@ -180,7 +187,8 @@ func (s *site) rebootWhileStale(t *testing.T) {
 	s.awaitHealthyPair(t)
 }
 
-// awaitNoStateDifference is like awaitNoDifference for a first host that has built nothing. Its marker is a setting.
+// awaitNoStateDifference is like awaitNoDifference, but works while the first host has not read the cluster since it booted.
+// It uses a changed setting as the marker.
 func (s *site) awaitNoStateDifference(t *testing.T) {
 	t.Helper()
 	settings := s.second.read(t, configFile)
@@ -196,8 +204,9 @@ func (s *site) awaitNoStateDifference(t *testing.T) {
 	s.second.must(t, "headgate reload")
 }
 
-// typoAndLostLog: the host starts from the last accepted configuration, and keeps denying the banned client although the log file that
-// the same directives name is gone. It can serve, so it gets its addresses back.
+// testConfigTypoAndMissingLog reboots the host with a misspelled configuration key, and without the log file that its custom nginx
+// configuration names. The host must start with the last valid configuration, and keep applying the custom rule that denies a client.
+// It can serve correctly, so it must get its addresses back.
 func (s *site) typoAndLostLog(t *testing.T) {
 	clients := s.startCrowd(t)
 	settings := s.first.read(t, configFile)
@@ -233,7 +242,8 @@ func (s *site) fullDisk(t *testing.T) {
 	s.awaitHealthyPair(t)
 }
 
-// blockedAPIServer drops the host's packets, as a firewall does. No connection ends, so the host has to notice the silence.
+// testBlockedAPIServer drops all packets between the first host and the API server, as a firewall might.
+// No connection is closed, so the host must detect that the server no longer responds.
 func (s *site) blockedAPIServer(t *testing.T) {
 	_, port, err := net.SplitHostPort(s.apiServer.Addr().String())
 	product.Must(t, err)
@@ -248,7 +258,8 @@ func (s *site) blockedAPIServer(t *testing.T) {
 	product.Must(t, shell(t.Context(), "", "nft delete table ip block"))
 }
 
-// replacement sets up a new machine with the first host's address and configuration, but forgets the administrator's files.
+// testReplacementWithMissingFiles replaces the first host by a new machine with the same address and configuration.
+// The plugin, the custom nginx configuration and the GeoIP database are missing, so the new host must not take any traffic.
 func (s *site) replacement(t *testing.T) {
 	s.first.cut()
 	s.first = newHost(s.test, s.lab, "edge23", 41)
@@ -268,7 +279,8 @@ func (s *site) replacement(t *testing.T) {
 	s.expectHandover(t, clients, fault, "lacks")
 }
 
-// restore gives the replacement all that it lacks. The backup has the partner's priority, so the VIP may stay where it is.
+// testRestoreFromOtherHost supplies the missing files by restoring a backup of the second host.
+// The backup also contains that host's priority, so the VIP need not move back.
 func (s *site) restore(t *testing.T) {
 	const archive = "/root/backup.tar.gz"
 	clients := s.startCrowd(t)

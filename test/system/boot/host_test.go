@@ -21,8 +21,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The network of the lab. The API server and the backend have addresses of their own: the gateway refuses to proxy to an
-// API server.
+// The test hosts are attached to a bridge, on which the test process has two addresses.
+// The API server and the backend need different addresses, because headgate refuses to proxy requests to an API server's address.
 const (
 	bridge         = "edge0"
 	serverAddress  = "10.77.0.1"
@@ -32,29 +32,31 @@ const (
 // bootLimit is how long a host may take to boot, or to serve after a start, on a busy machine.
 const bootLimit = time.Minute
 
-// makeBridge makes the network, once for the process: it lies in the namespace of this process. Without a hardware address
-// of its own, a bridge takes that of a port and changes it when that host goes down, and the other host loses the backend.
+// makeBridge creates the bridge in this process's network namespace, once.
+// The bridge gets a fixed MAC address. Otherwise it would borrow the address of a host's port and change it when that host goes down,
+// and the remaining host could no longer reach the backend.
 var makeBridge = sync.OnceValue(func() error {
 	if os.Getenv(labFolder) == "" {
-		return errors.New("this is the network of the machine: begin the test with runApart")
+		return errors.New("the test has no network namespace of its own: call runInOwnProcess first")
 	}
 	return shell(context.Background(), "", `ip link add "$1" address 02:00:00:00:77:01 type bridge &&
 		ip addr add "$2/24" dev "$1" && ip addr add "$3/24" dev "$1" && ip link set "$1" up`,
 		bridge, serverAddress, backendAddress)
 })
 
-// host is one booted system.
+// host is a Debian system that is booted, with systemd, in a systemd-nspawn container.
 type host struct {
 	name, address string
-	root          string // its files, as it sees them
+	root          string // the folder that the host sees as /
 	cgroups       []string
 	nspawn        *exec.Cmd
 	ended         chan struct{} // closed when nspawn has ended
-	console       string        // a file
-	started       time.Time     // of the last boot
+	console       string        // the path of the file that receives the console output
+	started       time.Time     // when the last boot began
 }
 
-// newHost makes a host, lets each of prepare change its files, and boots it.
+// newHost creates and boots a host with the address 10.77.0.<lastOctet>. Its root folder is an overlay on the lab's base image.
+// The prepare functions can change the host's files before it boots.
 func newHost(t *testing.T, l lab, name string, number int, prepare ...func(*testing.T, *host)) *host {
 	t.Helper()
 	if err := makeBridge(); err != nil {
@@ -73,7 +75,7 @@ func newHost(t *testing.T, l lab, name string, number int, prepare ...func(*test
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(h.root, syscall.MNT_DETACH) })
 	h.write(t, "/etc/hostname", name+"\n")
-	h.write(t, "/etc/resolv.conf", "nameserver 127.0.0.1\n") // the tree has that of the machine that made it
+	h.write(t, "/etc/resolv.conf", "nameserver 127.0.0.1\n") // the base image has the build machine's resolv.conf
 	h.write(t, "/etc/apt/sources.list", "deb [trusted=yes] file:/repo ./\n")
 	h.write(t, "/etc/systemd/network/10-host0.network",
 		fmt.Sprintf("[Match]\nName=host0\n[Network]\nAddress=%s/24\nGateway=%s\nIPv6AcceptRA=no\n", h.address, serverAddress))
@@ -102,7 +104,7 @@ func newHost(t *testing.T, l lab, name string, number int, prepare ...func(*test
 	return h
 }
 
-// makeCgroups gives the host cgroups of its own: two guests in one kill each other's services.
+// makeCgroups gives the host its own cgroups, because two containers in the same cgroup would kill each other's services.
 func (h *host) makeCgroups(t *testing.T) {
 	t.Helper()
 	roots := []string{"/sys/fs/cgroup"}
@@ -111,14 +113,14 @@ func (h *host) makeCgroups(t *testing.T) {
 	}
 	for _, r := range roots {
 		dir := filepath.Join(r, fmt.Sprintf("headgate-boot-%d-%s", os.Getpid(), h.name))
-		if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // as cgroups are
+		if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // the usual mode of a cgroup
 			t.Fatal(err)
 		}
 		h.cgroups = append(h.cgroups, dir)
 	}
 }
 
-// removeCgroup removes a cgroup and those in it; who is still in one keeps it.
+// removeCgroup removes a cgroup and its children. A cgroup that still contains a process is left behind.
 func removeCgroup(dir string) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -129,7 +131,7 @@ func removeCgroup(dir string) {
 			removeCgroup(filepath.Join(dir, e.Name()))
 		}
 	}
-	_ = os.Remove(dir) // only a leftover in /sys
+	_ = os.Remove(dir) // a leftover cgroup does no harm
 }
 
 func (h *host) path(name string) string { return filepath.Join(h.root, name) }
@@ -157,19 +159,22 @@ func (h *host) read(t *testing.T, name string) string {
 // boot starts the host and waits until systemd has started everything.
 func (h *host) boot(t *testing.T, l lab) {
 	t.Helper()
-	console, err := os.OpenFile(h.console, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644) //nolint:gosec // what a machine says
+	console, err := os.OpenFile(h.console, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644) //nolint:gosec // the console log is not secret
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = console.Close() }() // nspawn has its own
+	defer func() { _ = console.Close() }() // nspawn has its own copy of the descriptor
+	// The script moves itself into the host's cgroups, and then executes systemd-nspawn.
+	// Its arguments are a placeholder, the number of cgroups, their paths, and the command.
 	join := `for c in "${@:3:$2}"; do echo $$ > "$c/cgroup.procs"; done; shift $(($2 + 2)); exec "$@"`
 	arguments := append([]string{"-c", join, "bash", "-", strconv.Itoa(len(h.cgroups))}, h.cgroups...)
 	arguments = append(arguments, "systemd-nspawn", "--quiet", "-D", h.root, "-M", h.name, "--boot", "--register=no", "--keep-unit",
 		"--network-bridge="+bridge, "--console=pipe", "--notify-ready=no", "--resolv-conf=off", "--timezone=off", "--link-journal=no",
 		"--bind-ro="+l.repository()+":/repo",
-		// nspawn forbids it, a host does not: with it nginx's listeners pass from a killed master to the next.
+		// headgate uses pidfd_getfd to pass nginx's listening sockets from a killed master to the next one. Real hosts allow this system
+		// call, but nspawn blocks it by default.
 		"--system-call-filter=pidfd_getfd")
-	h.nspawn = exec.CommandContext(context.WithoutCancel(t.Context()), "bash", arguments...) //nolint:gosec // see above
+	h.nspawn = exec.CommandContext(context.WithoutCancel(t.Context()), "bash", arguments...) //nolint:gosec // the test builds the arguments
 	h.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1")
 	h.nspawn.Stdout, h.nspawn.Stderr = console, console
 	h.nspawn.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -180,7 +185,7 @@ func (h *host) boot(t *testing.T, l lab) {
 	ended := make(chan struct{})
 	h.ended = ended
 	go func(cmd *exec.Cmd) {
-		_ = cmd.Wait() // how it ended is asked of ProcessState
+		_ = cmd.Wait() // the exit status stays available in ProcessState
 		close(ended)
 	}(h.nspawn)
 	h.awaitBoot(t)
@@ -195,14 +200,14 @@ func (h *host) awaitBoot(t *testing.T) {
 		}
 		return nil
 	})
-	// Once headgate is installed, its units may be what holds up the boot.
+	// Treat a timeout as a problem of the test machine only if headgate is not installed. Otherwise its units may have blocked the boot.
 	if _, notInstalled := os.Stat(h.path("/usr/bin/headgate")); err != nil && notInstalled != nil {
 		needs.SetupTimedOut(t, err)
 	}
 	product.Must(t, err)
 }
 
-// leader is the host's PID 1, in our namespace; 0 when there is none.
+// initPID returns the PID of the host's systemd, as the test process sees it. It returns 0 if the host is down.
 func (h *host) leader() int {
 	children, err := netns.Children(h.nspawn.Process.Pid)
 	if err != nil {
@@ -217,14 +222,14 @@ func (h *host) leader() int {
 	return 0
 }
 
-// run runs a command on the host and gives what it printed, standard error included.
+// run runs a command on the host, and returns its combined stdout and stderr.
 func (h *host) run(ctx context.Context, command ...string) (string, error) {
 	var out bytes.Buffer
 	err := h.runTo(ctx, &out, command...)
 	return out.String(), err
 }
 
-// runTo is like run, and what is printed goes to w as it comes.
+// runTo runs a command on the host as a transient systemd unit, and streams its output to w.
 func (h *host) runTo(ctx context.Context, w io.Writer, command ...string) error {
 	leader := h.leader()
 	if leader == 0 {
@@ -237,7 +242,7 @@ func (h *host) runTo(ctx context.Context, w io.Writer, command ...string) error 
 	return cmd.Run()
 }
 
-// must runs a line of the shell that must succeed.
+// mustRun runs a shell script that must succeed, and returns its output.
 func (h *host) must(t *testing.T, script string) string {
 	t.Helper()
 	out, err := h.run(t.Context(), "sh", "-c", script)
@@ -247,7 +252,7 @@ func (h *host) must(t *testing.T, script string) string {
 	return out
 }
 
-// fails runs a line of the shell that must not succeed, and gives its output.
+// mustFail runs a shell script that must exit with an error, and returns its output.
 func (h *host) fails(t *testing.T, script string) string {
 	t.Helper()
 	out, err := h.run(t.Context(), "sh", "-c", script)
@@ -258,23 +263,23 @@ func (h *host) fails(t *testing.T, script string) string {
 	return out
 }
 
-// apt installs as an administrator does who answers no questions.
+// apt runs apt-get non-interactively, with arguments such as "install headgate".
 func (h *host) apt(t *testing.T, what string) string {
 	t.Helper()
 	return h.must(t, "export DEBIAN_FRONTEND=noninteractive; apt-get -qq update && apt-get -y -qq "+what+" 2>&1")
 }
 
-// state is what systemd says of a unit: "active", "inactive", "failed" or "activating".
+// unitState returns the ActiveState of a systemd unit, such as "active", "inactive", "failed" or "activating".
 func (h *host) state(t *testing.T, unit string) string {
 	t.Helper()
-	out, _ := h.run(t.Context(), "systemctl", "show", "--value", "-p", "ActiveState", unit) // the word says it all
+	// on an error, the output matches no state
+	out, _ := h.run(t.Context(), "systemctl", "show", "--value", "-p", "ActiveState", unit)
 	return strings.TrimSpace(out)
 }
 
-// reboot has the host boot again.
 func (h *host) reboot(t *testing.T, l lab) {
 	t.Helper()
-	_, _ = h.run(t.Context(), "systemctl", "reboot") // the answer may not come any more
+	_, _ = h.run(t.Context(), "systemctl", "reboot") // the shutdown may kill the command
 	h.awaitEnd(t)
 	h.boot(t, l)
 }
@@ -288,19 +293,19 @@ func (h *host) awaitEnd(t *testing.T) {
 	}
 }
 
-// cut takes the power away: first from the network, or dying processes would say goodbye.
+// powerOff simulates a power failure. It takes the link down first, so that the dying processes cannot close their connections.
 func (h *host) cut() {
-	_ = exec.CommandContext(context.Background(), "ip", "link", "set", "vb-"+h.name, "down").Run() // it may be gone
+	_ = exec.CommandContext(context.Background(), "ip", "link", "set", "vb-"+h.name, "down").Run() // the link may be gone
 	if leader := h.leader(); leader > 1 {
-		_ = syscall.Kill(leader, syscall.SIGKILL) // likewise
+		_ = syscall.Kill(leader, syscall.SIGKILL) // the process may have exited already
 	}
 	if h.ended != nil {
 		<-h.ended
 	}
 }
 
-// stopped demands that nobody answers requests any more, and waits until the port is closed and no process has one of the names. A worker
-// may still be ending, or wait as a zombie for systemd, and the daemon's nginx -t listens for a moment.
+// assertStopped checks that the host serves no requests. It then waits until port 80 is closed and no process matches the pgrep pattern.
+// Waiting is necessary because a worker may still be exiting or be a zombie, and because the daemon's `nginx -t` briefly opens the port.
 func (h *host) stopped(t *testing.T, names string) {
 	t.Helper()
 	if get(newClient(h.address)) == nil {

@@ -15,7 +15,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// addBalancer publishes port 9000 of the shop's pods, and returns the address and port of the Service.
+// This file has stages of TestTheLifeOfACluster. Each stage causes an event in a real Kubernetes cluster, and checks how the two
+// edge hosts in front of it react. The test application, the "shop", has one pod on each node.
+
+// addLoadBalancer creates a LoadBalancer Service for port 9000 of the shop's pods, and returns its "IP:port".
 func (s *clusterSite) addBalancer(t *testing.T, name string) (address string) {
 	t.Helper()
 	s.cluster.Apply(t, `
@@ -39,6 +42,7 @@ func (s *clusterSite) addToSection(t *testing.T, section, line string) {
 	}
 }
 
+// testRecreatedServicesKeepAddresses deletes two Services, creates an unrelated one, and then recreates the two in reverse order.
 func (s *clusterSite) recreateServices(t *testing.T) {
 	s.addToSection(t, "loadBalancer", fmt.Sprintf("pools: [{name: lan, addresses: [%s-%s]}]", kubelab.Address(40), kubelab.Address(49)))
 	s.onEdges(t, "headgate reload")
@@ -57,11 +61,12 @@ func (s *clusterSite) recreateServices(t *testing.T) {
 	}
 }
 
-// editService matters up to Kubernetes 1.29, which drops ipMode from the status. That must not look like another controller.
+// testServiceEditsCauseNoConflict edits a Service repeatedly. Kubernetes 1.29 and older drop the field ipMode from the status that
+// headgate writes. headgate must not mistake that for another controller overwriting the status.
 func (s *clusterSite) editService(t *testing.T) {
 	for i := range 6 {
 		s.cluster.Kubectl(t, fmt.Sprint("-n shop annotate --overwrite service www edit=", i))
-		time.Sleep(2 * time.Second) // so that the status writer sees each edit by itself
+		time.Sleep(2 * time.Second) // lets headgate see each edit separately
 	}
 	for _, edge := range s.edges {
 		if out := output(t, edge, "headgate status; headgate services"); strings.Contains(out, "another controller") {
@@ -70,7 +75,8 @@ func (s *clusterSite) editService(t *testing.T) {
 	}
 }
 
-// installOldGatewayAPI provides the kinds as Gateway API 0.6 does: only in v1beta1.
+// testBootstrapWithOldGatewayAPI installs CRDs that serve only v1beta1, like those of Gateway API 0.6.
+// `headgate bootstrap` must still create its GatewayClass.
 func (s *clusterSite) installOldGatewayAPI(t *testing.T) {
 	for _, kind := range [][]any{
 		{"GatewayClass", "gatewayclasses", "Cluster"}, {"Gateway", "gateways", "Namespaced"}, {"HTTPRoute", "httproutes", "Namespaced"},
@@ -97,6 +103,7 @@ spec:
 	s.cluster.Kubectl(t, "get --raw /apis/gateway.networking.k8s.io/v1beta1/gatewayclasses/headgate")
 }
 
+// testKubeletsLoseAPIServer blocks all nodes from the API server. The status must name the cause, and the shop must recover afterwards.
 func (s *clusterSite) cutKubelets(t *testing.T) {
 	firewall := func(verb string) {
 		for _, node := range s.cluster.Nodes {
@@ -110,21 +117,22 @@ func (s *clusterSite) cutKubelets(t *testing.T) {
 	s.awaitOnEdges(t, "headgate status", "no route has an endpoint, and no node is Ready")
 }
 
+// testCARotation replaces the cluster's CA. The hosts must keep following the cluster without a new kubeconfig.
 func (s *clusterSite) rotateCA(t *testing.T) {
 	s.cluster.PublishNextCA()
 	s.awaitOnEdges(t, "headgate status", "ClusterCARotated")
 	s.cluster.SwitchToNextCA(t)
-	s.edges[1].must(t, "timeout 120 systemctl restart headgate") // it must remember the new CA
+	s.edges[1].must(t, "timeout 120 systemctl restart headgate") // the daemon must still trust the new CA after a restart
 	s.rollOut(t)
 }
 
-// greeting connects to port 9000 of a pod, and returns the pod's first line.
+// dialAndReadGreeting connects to a pod's echo port, and returns the connection and the pod's first line, "NAMESPACE NODE".
 func greeting(address string) (net.Conn, string, error) {
 	conn, err := net.DialTimeout("tcp", address, 2*time.Second)
 	if err != nil {
 		return nil, "", err
 	}
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // the read reports a closed connection
+	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // if this fails, the read fails too
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	if err != nil {
 		return nil, "", errors.Join(err, conn.Close())
@@ -132,7 +140,7 @@ func greeting(address string) (net.Conn, string, error) {
 	return conn, line, nil
 }
 
-// connectToNode returns a connection that the load balancer has given to the pod on this node.
+// connectToNode opens connections to the load balancer until one reaches the pod on the given node, and returns that connection.
 func connectToNode(t *testing.T, address, node string) (found net.Conn) {
 	t.Helper()
 	product.Eventually(t, func() error {
@@ -148,7 +156,7 @@ func connectToNode(t *testing.T, address, node string) (found net.Conn) {
 }
 
 func echoOn(conn net.Conn) error {
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // the write reports a closed connection
+	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // if this fails, the write fails too
 	if _, err := io.WriteString(conn, "."); err != nil {
 		return err
 	}
@@ -156,6 +164,7 @@ func echoOn(conn net.Conn) error {
 	return err
 }
 
+// testNodeDies powers a node off. The connection to its pod must be reset, while a connection to the other node keeps working.
 func (s *clusterSite) killNode(t *testing.T) {
 	address := s.addBalancer(t, "db")
 	toLiving := connectToNode(t, address, "node1")
@@ -171,7 +180,8 @@ func (s *clusterSite) killNode(t *testing.T) {
 	product.Must(t, echoOn(toLiving))
 }
 
-// bootNode relies on a node having no route to its own pods until the first one starts.
+// testICMPRedirectsAreIgnored boots a node. Until its first pod starts, the node has no route to its pod subnet, and responds to
+// packets for that subnet with ICMP redirects. The edge hosts must keep routing the subnet through the node.
 func (s *clusterSite) bootNode(t *testing.T) {
 	node := s.cluster.Nodes[1]
 	node.PowerOff()
@@ -182,9 +192,10 @@ func (s *clusterSite) bootNode(t *testing.T) {
 			t.Errorf("%s follows a redirect:\n%s", edge.name, cache)
 		}
 	}
-	// The boot may have been too quick for a redirect, so provoke one for an unused pod address. Two rules of the node's kernel matter.
-	// With NAT loaded, it drops the redirect for the first packet of a flow, so the flow needs several packets. And after nine redirects
-	// to a host, dropped ones included, it sends no more until that host has been quiet for 20 s.
+	// The boot may have been too quick to cause a redirect, so provoke one for an unused pod address.
+	// The script sends several packets, because a kernel with NAT loaded drops the redirect for the first packet of a flow.
+	// After a failed try it sleeps 25 s: after nine redirects to a host, including dropped ones, the kernel sends no more until that host
+	// has been quiet for 20 s.
 	const provokeRedirect = `bash -c 'for _ in 1 2 3 4; do echo; sleep 0.5; done >/dev/udp/10.244.2.200/9'; ` +
 		`nstat -as IcmpInRedirects | grep IcmpInRedirects || sleep 25`
 	node.Shell("ip route add 10.244.2.200 via " + serverAddress)

@@ -11,13 +11,18 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file has the later stages of TestTheLifeOfACluster. They replace the Kubernetes cluster behind two running edge hosts. The
+// new cluster has two API servers, which the edge hosts load-balance on a virtual IP address (VIP).
+
 func (s *clusterSite) podAddresses(t *testing.T, namespace string) []string {
 	return strings.Fields(s.cluster.Kubectl(t, "-n "+namespace+" get pods -o jsonpath={.items[*].status.podIP}"))
 }
 
-// rebuild replaces the cluster. In the new one, a pod of the namespace payroll gets an address that the shop had.
+// testClusterRebuild replaces the cluster while the edge hosts still have the old kubeconfig and the old endpoints.
+// A pod of another application, payroll, gets an IP address that a pod of the shop had. It must never receive the shop's traffic.
 func (s *clusterSite) rebuild(t *testing.T) {
-	for i := range 10 { // so many routes that the loss guard will hold them
+	// Create enough routes to trigger the loss guard, which keeps serving old routes when many objects vanish at once.
+	for i := range 10 {
 		s.cluster.Kubectl(t, fmt.Sprintf("-n shop create ingress site%[1]d --class headgate --rule site%[1]d.test/*=web:80", i))
 	}
 	s.database = s.addBalancer(t, "db")
@@ -36,7 +41,7 @@ func (s *clusterSite) rebuild(t *testing.T) {
 	s.cluster.AwaitNodes(t)
 	s.awaitOnEdges(t, "headgate vip status | grep -c ':6443: alive'", "2")
 
-	time.Sleep(40 * time.Second) // headgate gives an endpoint up after 30 s without a connection
+	time.Sleep(40 * time.Second) // headgate drops an endpoint that it could not connect to for 30 s
 	s.deploy(t, "payroll")
 	if ofPayroll := s.podAddresses(t, "payroll"); !slices.ContainsFunc(ofPayroll, func(a string) bool { return slices.Contains(ofShop, a) }) {
 		t.Fatalf("the test needs a reused address, but the shop had %v and payroll has %v", ofShop, ofPayroll)
@@ -44,7 +49,8 @@ func (s *clusterSite) rebuild(t *testing.T) {
 	s.neverReachesPayroll(t)
 }
 
-// neverReachesPayroll keeps trying for longer than the probes and the ejection need to take an endpoint back.
+// assertNeverReachesPayroll sends the shop's traffic for 30 s. That is longer than health probes and outlier ejection would need to
+// put a recovered endpoint back into use.
 func (s *clusterSite) neverReachesPayroll(t *testing.T) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < 30*time.Second; {
@@ -61,7 +67,8 @@ func (s *clusterSite) neverReachesPayroll(t *testing.T) {
 	}
 }
 
-// replaceKubeconfig gives the hosts a kubeconfig that names their own VIP.
+// testNewKubeconfig connects the edge hosts to the new cluster. The server address in their kubeconfig is the VIP that they serve
+// themselves.
 func (s *clusterSite) replaceKubeconfig(t *testing.T) {
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
 	s.administer(t, `unpacked/usr/bin/headgate bootstrap --secrets granted --hosts edge1,edge2 --out rebuilt
@@ -75,13 +82,15 @@ func (s *clusterSite) replaceKubeconfig(t *testing.T) {
 
 	s.deploy(t, "shop")
 	s.cluster.Kubectl(t, "-n shop create ingress web --class headgate --rule shop.example.com/*=web:80 --annotation headgate.io/acme=true")
+	// Confirm to the loss guard that the old routes are really gone.
 	for _, edge := range s.edges {
 		t.Log(output(t, edge, "headgate accept"))
 	}
 	s.awaitShop(t)
 }
 
-// awaitReadyServers proves that the checks have credentials, because these servers refuse anonymous requests.
+// awaitReadyServers waits until the edge hosts' health checks find both API servers ready.
+// This also proves that the health checks send credentials, because the servers refuse anonymous requests.
 func (s *clusterSite) awaitReadyServers(t *testing.T) {
 	t.Helper()
 	s.awaitOnEdges(t, "headgate vip status | grep -c ':6443: ready'", "2")
@@ -99,6 +108,7 @@ func (s *clusterSite) restartAPIServers(t *testing.T) {
 	}
 }
 
+// testEdgeHostDies powers off the host that holds the API servers' VIP. An open watch must survive, even without the daemon and nginx.
 func (s *clusterSite) killEdgeHost(t *testing.T) {
 	s.onEdges(t, "systemctl stop headgate headgate-proxy")
 	owner := s.edges[1]
@@ -108,14 +118,15 @@ func (s *clusterSite) killEdgeHost(t *testing.T) {
 	}
 }
 
-// cutAllPower boots the edge hosts first. They must not wait for the cluster, whose nodes need their VIP.
+// testTotalPowerLoss powers off all machines, and boots the edge hosts first.
+// They must serve the VIP without waiting for the cluster, because the nodes need the VIP to reach the API servers.
 func (s *clusterSite) cutAllPower(t *testing.T) {
 	s.cluster.PowerOff()
 	for _, edge := range s.edges {
 		edge.cut()
 	}
 	for _, edge := range s.edges {
-		product.Until(t, "the kernel has removed the old cable", func() bool {
+		product.Until(t, "the kernel has removed the host's old veth interface", func() bool {
 			return !strings.Contains(kubelab.Shell(t, "ip -brief link"), "vb-"+edge.name)
 		})
 		edge.boot(t, s.lab)

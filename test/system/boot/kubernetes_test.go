@@ -19,6 +19,7 @@ import (
 
 var kubernetesRelease = flag.String("kubernetes", "", "the release of Kubernetes for TestTheLifeOfACluster, such as 1.34")
 
+// The virtual IP addresses (VIPs) on which the edge hosts serve the API servers and the test application.
 var (
 	controlPlaneVIP = kubelab.Address(9)
 	applicationVIP  = kubelab.Address(10)
@@ -26,16 +27,16 @@ var (
 
 // clusterSite is a complete Kubernetes cluster, two edge hosts, and the administrator's workstation.
 type clusterSite struct {
-	root        *testing.T // owns the machines, which outlive the stage that starts them
+	root        *testing.T // the top-level test; machines are tied to it, to outlive the subtest that starts them
 	lab         lab
 	cluster     *kubelab.Cluster
 	edges       []*host
 	workstation *host
-	database    string // address and port of a load balancer of the first cluster
+	database    string // "IP:port" of the LoadBalancer Service "db" in the first cluster
 }
 
-// TestTheLifeOfACluster is `make test-kubernetes`. The first cluster has one API server. It is then rebuilt with two, behind the
-// control plane's VIP.
+// TestTheLifeOfACluster installs headgate in front of a real cluster, and then causes the failures and changes that such a cluster
+// meets over time. The cluster starts with one API server, and is later rebuilt with two. Run it with `make test-kubernetes`.
 func TestTheLifeOfACluster(t *testing.T) {
 	if *kubernetesRelease == "" {
 		t.Skip("it needs a complete cluster: make test-kubernetes and make test-matrix run it")
@@ -49,7 +50,7 @@ func TestTheLifeOfACluster(t *testing.T) {
 	if !t.Run("quick start", s.quickStart) {
 		return
 	}
-	// A run takes long, so it goes on after a failed event. Look at the first failure first.
+	// A run is slow, so it continues after a failed stage. Later failures may be consequences of the first one.
 	for _, event := range []stage{
 		{"recreated Services keep their addresses", s.recreateServices},
 		{"the status of a Service has no conflict", s.editService},
@@ -74,7 +75,8 @@ func newClusterSite(t *testing.T) *clusterSite {
 	s := &clusterSite{root: t, lab: theLab()}
 	s.lab.index(t)
 	product.Must(t, makeBridge())
-	kubelab.Shell(t, "ip route delete local 10.244.0.0/16 dev lo") // these pods are on the nodes
+	// The test network treats pod addresses as local by default. Here they must be routed to the real nodes.
+	kubelab.Shell(t, "ip route delete local 10.244.0.0/16 dev lo")
 	s.cluster = kubelab.New(t, kubelab.Config{Release: *kubernetesRelease, Servers: 1, Nodes: 2})
 	s.cluster.PowerOn()
 	s.edges = []*host{newHost(t, s.lab, "edge1", 11), newHost(t, s.lab, "edge2", 12)}
@@ -102,7 +104,8 @@ func newClusterSite(t *testing.T) *clusterSite {
 
 const letsEncrypt = "acme-v02.api.letsencrypt.org"
 
-// standInForLetsEncrypt starts a test CA in the lab, and returns the root certificate of its web server.
+// startFakeLetsEncrypt serves the test CA Pebble under Let's Encrypt's hostname, so that the default ACME settings work.
+// It returns the root certificate of that HTTPS server.
 func standInForLetsEncrypt(t *testing.T) string {
 	pebble.Hurry()
 	pebble.ServeNames(t, serverAddress+":53", applicationVIP)
@@ -154,8 +157,9 @@ func (s *clusterSite) awaitOnEdges(t *testing.T, script, text string) {
 	}
 }
 
-// webApplication has one pod on each node. A pod responds with "NAMESPACE NODE" on port 8080. On port 9000, it sends the same line and
-// then echoes what it receives.
+// webApplication is a format string for the test application. Its arguments are the namespace and the image.
+// It has one pod on each node. A pod responds with "NAMESPACE NODE" on port 8080. On port 9000, it sends the same line and then echoes
+// what it receives.
 const webApplication = `
 apiVersion: v1
 kind: Namespace
@@ -189,7 +193,8 @@ func (s *clusterSite) deploy(t *testing.T, namespace string) {
 	s.cluster.Kubectl(t, "-n "+namespace+" wait daemonset/web --for=jsonpath={.status.numberReady}=2 --timeout=4m")
 }
 
-// rollOut gives all pods of the shop new addresses. Only a host that reads the cluster can serve it afterwards.
+// rollOut restarts the shop's pods, which gives them new addresses, and waits until the shop is served again.
+// That proves that the edge hosts still receive updates from the cluster.
 func (s *clusterSite) rollOut(t *testing.T) {
 	t.Helper()
 	s.cluster.Kubectl(t, "-n shop rollout restart daemonset/web")
@@ -201,7 +206,7 @@ func visitShop(t *testing.T, address string) httpclient.Response {
 	return httpclient.Client{HTTPS: address, Timeout: 3 * time.Second}.Get(t.Context(), "https://shop.example.com/")
 }
 
-// awaitShop returns once the VIP and each edge host lead to the shop's pods on both nodes.
+// awaitShop waits until requests to the VIP and to each edge host have reached the shop's pods on both nodes.
 func (s *clusterSite) awaitShop(t *testing.T) {
 	t.Helper()
 	for _, address := range []string{applicationVIP, s.edges[0].address, s.edges[1].address} {
@@ -216,7 +221,7 @@ func (s *clusterSite) awaitShop(t *testing.T) {
 	}
 }
 
-// quickStart runs the commands of the page. Only the network of the addresses is replaced.
+// quickStart runs the commands of the quick start guide, with its example subnet replaced by the test network.
 func (s *clusterSite) quickStart(t *testing.T) {
 	blocks, _ := markdown.Split(product.Read(t, s.lab.source()+"/docs/start/quick-start.md"))
 	s.administer(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))

@@ -1,6 +1,6 @@
-// Package boot installs the built package on booted hosts, and works with them as an administrator does: each host is a
-// Debian of its own under systemd-nspawn, on a bridge in a network namespace that the test made. The API server and the
-// clients are the test's own process, outside.
+// Package boot installs headgate's packages on booted hosts, and operates them as an administrator would. Each host is a Debian system
+// in a systemd-nspawn container, attached to a bridge in the test's own network namespace. The API server and the clients run outside
+// the containers.
 package boot
 
 import (
@@ -32,13 +32,13 @@ var (
 	variants = flag.Bool("variants", false, "also run the tests that repeat another one with the rpm or with OpenResty")
 )
 
-// The versions of the packages: that of the release, and that of this tree.
+// oldVersion is the package version of the earlier release that -from selects. newVersion is the version of the working tree.
 var oldVersion, newVersion string
 
-// labFolder names the folder of a lab in the environment of the process that runApart has started.
+// labDirEnv is the environment variable in which runInOwnProcess passes the lab's folder to the child process.
 const labFolder = "HEADGATE_TEST_BOOT"
 
-// common is the lab that TestMain has prepared. Tests that boot hosts get a copy.
+// baseLab is the lab that TestMain prepares. Each test that boots hosts gets a copy.
 var common lab
 
 func TestMain(m *testing.M) {
@@ -49,7 +49,7 @@ func TestMain(m *testing.M) {
 		os.Exit(2)
 	}
 	if os.Getenv(labFolder) != "" {
-		apiserver.Main(m)
+		apiserver.Main(m) // this is a child process of runInOwnProcess; Main does not return
 	}
 	os.Exit(prepareAndRun(m))
 }
@@ -79,15 +79,15 @@ func enoughTime() error {
 	return nil
 }
 
-// runApart runs the calling test beside the others, in a process with a network namespace and a lab of its own. In that process it
-// returns false, and the test goes on.
+// runInOwnProcess runs the calling test again in a child process, which has its own network namespace and lab, so that tests can run
+// in parallel. In the parent, it waits for the child and returns true, and the test must then return. In the child, it returns false.
 func runApart(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv(labFolder) != "" {
 		return false
 	}
 	t.Parallel()
-	own, err := os.MkdirTemp(common.dir, "") //nolint:usetesting // not named after the test: paths of unix sockets must be short
+	own, err := os.MkdirTemp(common.dir, "") //nolint:usetesting // t.TempDir is too long for the paths of Unix sockets
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,13 +100,13 @@ func runApart(t *testing.T) bool {
 	}
 	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$", "-debian="+*debian, "-from="+*release, fmt.Sprint("-variants=", *variants))
 	cmd.Args = append(cmd.Args, "-kubernetes="+*kubernetesRelease)
-	if end, ok := t.Deadline(); ok { // earlier than this process, so that its output is shown
+	if end, ok := t.Deadline(); ok { // the child must time out first, so that the parent can still print its output
 		cmd.Args = append(cmd.Args, "-test.timeout="+(time.Until(end)*95/100).String())
 	}
 	cmd.Env = append(os.Environ(), labFolder+"="+own, "PACKAGE_VERSION="+newVersion)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	if *kubernetesRelease != "" { // that test runs alone and for long, so show its progress
+	if *kubernetesRelease != "" { // TestTheLifeOfACluster is slow and runs alone, so show its progress
 		cmd.Stdout = io.MultiWriter(&out, os.Stdout)
 		cmd.Stderr = cmd.Stdout
 	}
@@ -123,7 +123,7 @@ func runApart(t *testing.T) bool {
 	return true
 }
 
-// variantOf skips a test that repeats another one with another package or proxy, unless -variants asks for it.
+// skipUnlessVariants skips the test unless -variants is set. It is for slow tests that repeat baseTest with another package or proxy.
 func variantOf(t *testing.T, other string) {
 	t.Helper()
 	if !*variants {
@@ -131,40 +131,40 @@ func variantOf(t *testing.T, other string) {
 	}
 }
 
-// lab is the folder of what the hosts of a test share.
+// lab is the working folder of a test. It holds the hosts' base image, a copy of the source code, and the package repository.
 type lab struct{ dir string }
 
-// theLab is that of a test which has called runApart.
+// currentLab returns the lab of the running test. It works only after runInOwnProcess has returned false.
 func theLab() lab { return lab{os.Getenv(labFolder)} }
 
-// tree is the root folder below each host's own.
+// baseImage returns the path of the Debian root file system on which each host has its own overlay.
 func (l lab) tree() string { return filepath.Join(l.dir, "tree") }
 
-// source is a copy of the repository as it was when the tests began: somebody may be working in it.
+// source returns the path of a copy of the git working tree. Edits that a developer makes during the run do not affect it.
 func (l lab) source() string { return filepath.Join(l.dir, "source") }
 
-// nfpm is the program that writes packages.
+// nfpm returns the path of the program that creates deb and rpm packages.
 func (l lab) nfpm() string { return filepath.Join(l.dir, "nfpm") }
 
-// repository is a flat repository of apt, seen by the hosts as /repo.
+// repository returns the path of a flat apt repository, which the hosts see as /repo.
 func (l lab) repository() string { return filepath.Join(l.dir, "repo") }
 
-// deb is the path of a built package.
+// deb returns the path of headgate's deb package of a version.
 func (l lab) deb(version string) string {
 	return filepath.Join(l.repository(), fmt.Sprintf("headgate_%s_%s.deb", version, runtime.GOARCH))
 }
 
-// rpm is like deb.
+// rpm returns the path of headgate's rpm package of a version.
 func (l lab) rpm(version string) string { return strings.TrimSuffix(l.deb(version), "deb") + "rpm" }
 
-// prepare makes the tree of the hosts and the packages, side by side.
+// prepare builds the base image and the packages concurrently.
 func (l lab) prepare(ctx context.Context) error {
 	version, err := exec.CommandContext(ctx, "../../../packaging/version.sh").Output()
 	if err != nil {
 		return fmt.Errorf("packaging/version.sh: %w", err)
 	}
 	newVersion = strings.TrimSpace(string(version))
-	if err := os.Mkdir(l.repository(), 0o755); err != nil { //nolint:gosec // packages
+	if err := os.Mkdir(l.repository(), 0o755); err != nil { //nolint:gosec // the packages are not secret
 		return err
 	}
 	var all errgroup.Group
@@ -177,12 +177,12 @@ func (l lab) prepare(ctx context.Context) error {
 	})
 	all.Go(func() error { return l.buildPackages(ctx) })
 	if *debian != "12" {
-		newest.Prepare(ctx) // the tests' network has no way out
+		newest.Prepare(ctx) // install the newest Ansible now, because the tests have no internet access
 	}
 	return all.Wait()
 }
 
-// shell runs a script; its output is in the error.
+// shell runs a bash script on the test machine. If the script fails, the error contains its output.
 func shell(ctx context.Context, dir, script string, arguments ...string) error {
 	cmd := exec.CommandContext(ctx, "bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, arguments...)...) //nolint:gosec // the scripts are ours
 	cmd.Dir = dir
@@ -194,7 +194,7 @@ func shell(ctx context.Context, dir, script string, arguments ...string) error {
 	return nil
 }
 
-// index tells apt what is in the repository.
+// indexRepository writes the repository's package index for apt.
 func (l lab) index(t *testing.T) {
 	t.Helper()
 	if err := shell(t.Context(), l.repository(), "dpkg-scanpackages --multiversion . > Packages 2>/dev/null"); err != nil {
@@ -209,18 +209,19 @@ func eventually(t *testing.T, limit time.Duration, what string, condition func()
 		if condition() {
 			return true
 		}
-		// Each command is a unit of systemd: without a pause, asking takes the CPU from what is waited for.
+		// Each command starts a systemd unit. Polling without a pause would take CPU time from the processes under test.
 		time.Sleep(100 * time.Millisecond)
 		return false
 	})
 }
 
-// stage is one step of a test, on which the later ones build.
+// stage is a subtest that depends on the state that the previous stages have left behind.
 type stage struct {
 	name string
 	run  func(*testing.T)
 }
 
+// runStages runs the stages in order, and stops at the first failure.
 func runStages(t *testing.T, stages []stage) {
 	t.Helper()
 	for _, s := range stages {

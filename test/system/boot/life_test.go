@@ -17,13 +17,16 @@ import (
 	"headgate/test/kit/apiserver"
 )
 
-// life is one host from the first install to the last trace, in the order in which things happen to it.
+// hostLifecycle is the state of TestTheLifeOfAHost, which takes one booted host from the installation of the package to its purge.
+//
+// The package has four systemd units: headgate (the daemon, which reads the cluster), headgate-proxy (nginx), headgate-stream (the TCP
+// proxy for TLS passthrough) and headgate-vip (which manages virtual IP addresses and routes).
 type life struct {
 	*host
 	lab        lab
 	cluster    *apiserver.Cluster
 	kubeconfig string
-	vault      *httptest.Server
+	vault      *httptest.Server // the backend for TLS passthrough
 }
 
 func TestTheLifeOfAHost(t *testing.T) {
@@ -64,7 +67,7 @@ func TestTheLifeOfAHost(t *testing.T) {
 	})
 }
 
-// install: nothing is started, nothing has failed, and nobody listens.
+// testInstall checks that installing the package starts no unit and opens no port.
 func (a *life) install(t *testing.T) {
 	a.apt(t, "install headgate="+newVersion)
 	if failed := strings.TrimSpace(a.must(t, "systemctl --failed --no-legend --plain")); failed != "" {
@@ -80,7 +83,7 @@ func (a *life) install(t *testing.T) {
 			t.Errorf("port %s: %v", port, err)
 		}
 	}
-	a.must(t, "systemctl start nginx") // which does nothing
+	a.must(t, "systemctl start nginx") // the package keeps the distribution's unit from starting
 	if s := a.state(t, "nginx"); s != "inactive" {
 		t.Errorf("the distribution's nginx is %s after a start: it would take our ports", s)
 	}
@@ -88,7 +91,7 @@ func (a *life) install(t *testing.T) {
 	a.must(t, "man -w headgate >/dev/null 2>&1 || test -e /usr/share/man/man1/headgate.1.gz")
 }
 
-// unconfigured: one start, one line, no second start.
+// testStartWithoutConfig checks that an unconfigured daemon logs how to configure it, and that systemd does not keep restarting it.
 func (a *life) unconfigured(t *testing.T) {
 	a.fails(t, "systemctl start headgate")
 	log := a.must(t, "journalctl -u headgate -o cat --no-pager")
@@ -99,12 +102,12 @@ func (a *life) unconfigured(t *testing.T) {
 		t.Errorf("headgate is %s: it should have given up", s)
 	}
 	if n := strings.TrimSpace(a.must(t, "systemctl show --value -p NRestarts headgate")); n != "0" {
-		t.Errorf("%s restarts of what cannot work", n)
+		t.Errorf("systemd restarted the unconfigured daemon %s times", n)
 	}
 	a.must(t, "systemctl stop headgate-proxy headgate-stream headgate-vip; systemctl reset-failed")
 }
 
-// firstStart: the administrator puts a kubeconfig there and edits one line.
+// testFirstStart checks that a kubeconfig and one uncommented line of the shipped configuration are enough to serve traffic.
 func (a *life) firstStart(t *testing.T) {
 	a.write(t, "/etc/headgate/kubeconfig", a.kubeconfig)
 	a.must(t, "chgrp headgate /etc/headgate/kubeconfig && chmod 0640 /etc/headgate/kubeconfig")
@@ -125,7 +128,7 @@ func (a *life) firstStart(t *testing.T) {
 	a.must(t, "headgate status --wait")
 }
 
-// largeBodies lie on the disk, as the response cache does, whatever the unit's sandbox forbids.
+// testLargeBodiesGoToDisk checks that nginx keeps large bodies and its response cache on disk, despite its unit's sandbox.
 func (a *life) largeBodies(t *testing.T) {
 	uploads(t, a.address)
 	for _, kind := range nginxconf.TempFolders() {
@@ -140,11 +143,13 @@ func (a *life) largeBodies(t *testing.T) {
 	}
 }
 
-// doctor finds nothing on a host that serves, and what keeps the daemon's user from its files, although root can read them.
+// testDoctor checks that `headgate doctor` has no warning on a healthy host.
+// It must also detect a file that root can read but the daemon's user cannot, and print the fix.
 func (a *life) doctor(t *testing.T) {
 	out := a.must(t, "headgate doctor 2>&1")
 	for line := range strings.Lines(out) {
-		// The tests' network has no name server, their tokens last an hour, and a guest may open fewer files than a host.
+		// Some warnings are expected: the test network has no name server, test tokens last only an hour, and containers have a low limit of
+		// open files.
 		ofTheLab := strings.HasPrefix(line, "warn  dns ") || strings.Contains(line, "the token expires") || strings.HasPrefix(line, "warn  limits ")
 		ofDebian12 := strings.Contains(line, "nginx 1.22.1 delays HTTP/2 response headers")
 		if strings.HasPrefix(line, "warn") && !ofTheLab && !ofDebian12 {
@@ -166,6 +171,7 @@ func (a *life) doctor(t *testing.T) {
 
 var exposure = regexp.MustCompile(`Overall exposure level for (\S+): ([0-9.]+)`)
 
+// testHardening checks the units' sandboxing. `systemd-analyze security` scores the exposure from 0 (best) to 10.
 func (a *life) hardening(t *testing.T) {
 	for unit, most := range map[string]float64{"headgate.service": 1.8, "headgate-proxy.service": 1.8, "headgate-stream.service": 1.8, "headgate-vip.service": 2.5} {
 		out := a.must(t, "systemd-analyze security --no-pager "+unit+" | tail -n 1")
@@ -178,16 +184,17 @@ func (a *life) hardening(t *testing.T) {
 			t.Errorf("%s has exposure %s, at most %.1f is wanted", m[1], m[2], most)
 		}
 	}
+	// ps truncates a long user name and appends "+".
 	if user := strings.TrimSpace(a.must(t, `ps -o user= -p "$(systemctl show --value -p MainPID headgate-proxy)"`)); !strings.HasPrefix("headgate-proxy", strings.TrimSuffix(user, "+")) {
 		t.Errorf("nginx's master runs as %q", user)
 	}
-	// A worker that somebody has broken into reaches none of these.
+	// A compromised nginx worker must not be able to read these paths.
 	for _, file := range []string{"/etc/headgate/kubeconfig", "/run/headgate/admin/admin.sock", "/run/headgate/vip"} {
 		a.fails(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -r "+file)
 	}
 }
 
-// badConfiguration: a reload says so, and everything stays as it was.
+// testReloadOfInvalidConfig checks that the reload fails and logs the invalid key, while the host keeps serving.
 func (a *life) badConfiguration(t *testing.T) {
 	good := a.read(t, "/etc/headgate/headgate.yaml")
 	during(t, a.address, "the reload of a bad configuration", func() {
@@ -204,13 +211,13 @@ func (a *life) badConfiguration(t *testing.T) {
 	}
 }
 
-// mainPID is as the host sees it; "0" when the unit does not run.
+// mainPID returns the PID of a unit's main process inside the host's container, or "0" if the unit is not running.
 func (h *host) mainPID(t *testing.T, unit string) string {
 	t.Helper()
 	return strings.TrimSpace(h.must(t, "systemctl show --value -p MainPID "+unit))
 }
 
-// another waits for a main process that is not pid.
+// awaitRestart waits until the unit is active with a new main process.
 func (a *life) another(t *testing.T, unit, pid string) {
 	t.Helper()
 	eventually(t, bootLimit, "another process of "+unit, func() bool {
@@ -228,7 +235,7 @@ func (a *life) daemonDies(t *testing.T) {
 	during(t, a.address, "restart of the daemon", func() { a.must(t, "systemctl restart headgate") })
 }
 
-// daemonHangs: systemd hears nothing from the loop, ends the process, and the goroutines are in the journal.
+// testDaemonHangs freezes the daemon. systemd's watchdog must restart it, and the journal must contain a goroutine dump.
 func (a *life) daemonHangs(t *testing.T) {
 	const drop = "/run/systemd/system/headgate.service.d/watchdog.conf"
 	a.must(t, "mkdir -p "+filepath.Dir(drop)+" && printf '[Service]\\nWatchdogSec=3s\\n' > "+drop+" && systemctl daemon-reload && systemctl restart headgate")
@@ -238,7 +245,7 @@ func (a *life) daemonHangs(t *testing.T) {
 		a.another(t, "headgate", pid)
 	})
 	a.must(t, "journalctl -u headgate -o cat --no-pager | grep -q 'Watchdog timeout'")
-	a.must(t, "journalctl -u headgate -o cat --no-pager | grep -q '^goroutine [0-9]'") // what it was doing
+	a.must(t, "journalctl -u headgate -o cat --no-pager | grep -q '^goroutine [0-9]'")
 	a.must(t, "rm -r "+filepath.Dir(drop)+" && systemctl daemon-reload && systemctl restart headgate")
 }
 
@@ -248,7 +255,7 @@ func (a *life) proxyDies(t *testing.T) {
 		a.must(t, "kill -KILL "+pid)
 		a.another(t, "headgate-proxy", pid)
 	})
-	// Everything at once is an outage, and must end.
+	// Killing the master together with all workers does cause an outage, but the host must recover by itself.
 	a.must(t, "systemctl kill --signal=KILL headgate-proxy")
 	t.Logf("all of nginx killed: served again after %s", serves(t, a.address, bootLimit).Round(time.Millisecond))
 	a.ready(t)
@@ -272,7 +279,7 @@ func (a *life) proxyRestarted(t *testing.T) {
 	a.ready(t)
 }
 
-// rights: the daemon's user may have nginx reloaded, and nothing else.
+// testDaemonPrivileges checks that systemd lets the daemon's user reload the proxy, and do nothing else.
 func (a *life) rights(t *testing.T) {
 	as := "setpriv --reuid=headgate --regid=headgate --init-groups "
 	a.must(t, as+"systemctl --no-ask-password reload headgate-proxy.service")
@@ -287,15 +294,16 @@ func (a *life) rights(t *testing.T) {
 	}
 }
 
-// upgrade goes back to the release and up again, under load, with a configuration that the administrator has edited.
+// testDowngradeAndUpgrade installs an earlier release and then the current version, under load.
+// The edited configuration must stay unchanged, and neither nginx nor headgate-stream may restart.
 func (a *life) upgrade(t *testing.T) {
 	defer a.untouched(t)()
 	for _, step := range []struct{ version, options string }{
-		{oldVersion, "--allow-downgrades -o Dpkg::Options::=--force-confold"}, // headgate.yaml is a conffile of the release
+		{oldVersion, "--allow-downgrades -o Dpkg::Options::=--force-confold"}, // headgate.yaml is a conffile in the old package
 		{newVersion, ""},
 	} {
 		a.must(t, takeTemporary)
-		a.must(t, "systemctl stop headgate-vip") // the first release skipped it on such a host
+		a.must(t, "systemctl stop headgate-vip") // release 0.1 did not run this unit on a host without VIPs
 		during(t, a.address, "install of "+step.version, func() {
 			proxy, stream := a.mainPID(t, "headgate-proxy"), a.mainPID(t, "headgate-stream")
 			a.apt(t, "install "+step.options+" headgate="+step.version)
@@ -310,7 +318,7 @@ func (a *life) upgrade(t *testing.T) {
 	}
 }
 
-// nginxUpgraded: the distribution's packages come in a later version, and ours replaces the master.
+// testNginxUpgrade upgrades the distribution's nginx packages. headgate's package must then replace the running nginx master.
 func (a *life) nginxUpgraded(t *testing.T) {
 	for _, name := range []string{"nginx", "libnginx-mod-http-lua"} {
 		a.lab.later(t, name)
@@ -324,7 +332,7 @@ func (a *life) nginxUpgraded(t *testing.T) {
 	}
 }
 
-// later puts a package into the repository that is the one there but for a higher version.
+// addNewerVersion adds a copy of a package to the repository, with a higher version number.
 func (l lab) later(t *testing.T, name string) {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(l.repository(), name+"_*.deb"))
@@ -338,7 +346,7 @@ func (l lab) later(t *testing.T, name string) {
 	}
 }
 
-// needrestart restarts what uses old libraries, but for nginx.
+// testNeedrestart runs Debian's needrestart, which restarts services that use outdated files. It must leave headgate's nginx alone.
 func (a *life) needrestart(t *testing.T) {
 	proxy := a.mainPID(t, "headgate-proxy")
 	during(t, a.address, "needrestart -r a", func() { a.must(t, "touch /usr/sbin/nginx; needrestart -r a -q; true") })
@@ -354,7 +362,7 @@ func (a *life) reboots(t *testing.T) {
 	a.ready(t)
 }
 
-// rebootWithMistake: all units start from the last accepted configuration, and each logs once what is wrong.
+// testRebootWithInvalidConfig checks that the units start with the last valid configuration, and that each logs the error once.
 func (a *life) rebootWithMistake(t *testing.T) {
 	good := a.read(t, "/etc/headgate/headgate.yaml")
 	a.write(t, "/etc/headgate/headgate.yaml", good+"\nmaxBodySize: plenty\n")
@@ -378,7 +386,8 @@ func (a *life) rebootWithMistake(t *testing.T) {
 	a.ready(t)
 }
 
-// deletedLogs: a reload and a restart of the proxy create the log files again, so the directives that name them stay in force.
+// testMissingLogFile adds a custom nginx configuration that names a missing log file and denies a client.
+// Both a reload and a restart of the proxy must create the log file, so that the deny rule stays in effect.
 func (a *life) deletedLogs(t *testing.T) {
 	const directives = "/etc/headgate/nginx/server/own.conf"
 	const proxyWrites = "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -w /var/log/headgate/own.log"
@@ -391,7 +400,7 @@ func (a *life) deletedLogs(t *testing.T) {
 	a.must(t, "rm "+directives+" && headgate reload && rm /var/log/headgate/own.log")
 }
 
-// rebootWithoutCluster: what was served last is served, and the daemon is up and says so.
+// testRebootWithoutCluster reboots while the API server is down. The host must serve its last known state, and report that it is degraded.
 func (a *life) rebootWithoutCluster(t *testing.T) {
 	a.cluster.Stop(t)
 	a.reboot(t, a.lab)
@@ -402,14 +411,15 @@ func (a *life) rebootWithoutCluster(t *testing.T) {
 		t.Errorf("systemctl status says %q", s)
 	}
 	a.must(t, "systemctl stop headgate && systemctl restart headgate-proxy")
-	serves(t, a.address, bootLimit) // the proxy needs no daemon for it
+	serves(t, a.address, bootLimit) // the proxy restores its state without the daemon
 	a.asksForPassword(t)
 	a.cluster.Resume(t)
 	a.must(t, "systemctl start headgate")
 	a.ready(t)
 }
 
-// removed: remove keeps the configuration, purge keeps nothing, and it can be installed again.
+// testRemoveAndPurge checks that `apt remove` keeps the configuration and state, that `apt purge` keeps nothing, and that the package
+// can be installed again after either.
 func (a *life) removed(t *testing.T) {
 	a.apt(t, "remove headgate")
 	a.stopped(t, "nginx|headgate")
@@ -429,11 +439,13 @@ func (a *life) removed(t *testing.T) {
 	a.must(t, "headgate version && cmp /usr/share/headgate/headgate.yaml "+configFile)
 }
 
-// purge demands that nothing of headgate is left.
+// purge purges the package, and checks that no file, user, group or failed unit is left.
 func (h *host) purge(t *testing.T) {
 	t.Helper()
 	h.apt(t, "purge headgate")
-	left := h.must(t, `find / -xdev -name '*headgate*' -not -path '/proc/*' -not -path '/repo/*' -not -path '/var/lib/apt/*' -not -path '/var/cache/apt/*' -not -path '/sys/*'; find /run -name '*headgate*'; getent passwd headgate headgate-proxy; getent group headgate headgate-proxy; true`)
+	left := h.must(t, `find / -xdev -name '*headgate*' -not -path '/proc/*' -not -path '/repo/*' -not -path '/var/lib/apt/*' `+
+		`-not -path '/var/cache/apt/*' -not -path '/sys/*'; find /run -name '*headgate*'; `+
+		`getent passwd headgate headgate-proxy; getent group headgate headgate-proxy; true`)
 	if left = strings.TrimSpace(left); left != "" {
 		t.Errorf("after purge there is still:\n%s", left)
 	}

@@ -10,15 +10,16 @@ import (
 	"headgate/bench/load"
 )
 
-// traffic is the load of these tests: 200 requests a second, half of them over fresh connections.
+// traffic is background HTTP load, with which a test shows that an event such as a restart loses no request.
+// It sends 200 requests a second, half of them over new connections.
 type traffic struct {
 	*load.Generator
-	result *load.Segment // after stop
+	result *load.Segment // set by stop
 }
 
 const askers = 4
 
-// hostName is the one that the Ingress of the tests serves.
+// hostName is the hostname of the tests' Ingress.
 const hostName = "shop.example.com"
 
 func loadOn(address string) load.Config {
@@ -36,12 +37,12 @@ func startLoad(t *testing.T, address string) *traffic {
 
 func newClient(address string) *http.Client { return loadOn(address).Client() }
 
-// get fails unless the answer is 200 with the backend's word.
+// get sends one request, and returns an error unless the response has status 200 and the test backend's body.
 func get(client *http.Client) error {
 	return load.Get(context.Background(), client, "http://"+hostName+"/").Expect(backendWord)
 }
 
-// await returns once n more requests have ended.
+// awaitRequests waits until n more requests have completed.
 func (l *traffic) await(t *testing.T, n int) {
 	t.Helper()
 	if err := l.Await(n, 30*time.Second); err != nil {
@@ -49,7 +50,7 @@ func (l *traffic) await(t *testing.T, n int) {
 	}
 }
 
-// stop ends the load and returns how many requests failed. happened names the event for the log.
+// stop ends the load, logs a summary under the name of the event, and returns the number of failed requests.
 func (l *traffic) stop(t *testing.T, happened string) (failed int) {
 	t.Helper()
 	s := l.Stop()
@@ -64,7 +65,7 @@ func (l *traffic) stop(t *testing.T, happened string) (failed int) {
 	return s.Failed
 }
 
-// freshFailures counts the failed requests that opened a connection of their own.
+// newConnectionFailures counts the failed requests that used a new connection instead of a keep-alive connection. Call it after stop.
 func (l *traffic) freshFailures() (n int) {
 	for _, a := range l.result.Failures {
 		if a.Fresh {
@@ -74,7 +75,8 @@ func (l *traffic) freshFailures() (n int) {
 	return n
 }
 
-// during runs f under load and demands that no request fails. The load goes on for a while, so that what comes late counts.
+// assertNoLossDuring runs action while sending requests to address, and checks that no request fails.
+// The load continues for about a second after action returns, to catch delayed failures.
 func during(t *testing.T, address, what string, f func()) {
 	t.Helper()
 	l := startLoad(t, address)
@@ -86,5 +88,5 @@ func during(t *testing.T, address, what string, f func()) {
 	}
 }
 
-// afterwards is how many requests follow what is tested: one second's.
+// requestsAfterEvent is the number of requests to send after the event under test. They take one second.
 const afterwards = 200

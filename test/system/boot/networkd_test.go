@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// networkd has systemd-networkd configure the owner's interface again, in every way that administrators and packages let it. It
-// takes off addresses that it does not know. The VIP process hears that from the kernel and adds its own again: nothing is lost,
-// and the VIP stays where it is.
+// testNetworkdReconfigure makes systemd-networkd reconfigure the interface of the host that holds the virtual IP address (VIP).
+// networkd then removes addresses that it does not manage, including the VIP. The kernel notifies headgate-vip, which must add the
+// address again. No request may fail, and the VIP must not move to the other host.
 func (p *pair) networkd(t *testing.T) {
 	owner := p.hosts[0]
 	for _, c := range []struct{ what, script string }{
@@ -22,7 +22,8 @@ func (p *pair) networkd(t *testing.T) {
 		l.await(t, askers)
 		before, moves := owner.removals(t), owner.moves(t)
 		removes, taken := strings.HasPrefix(c.what, "networkctl"), 0
-		for range 4 { // a removal leaves no line in the log if it meets a refresh of the address, which adds it again
+		// Try up to four times. A removal is not logged if headgate-vip happens to refresh the address at the same moment.
+		for range 4 {
 			owner.must(t, c.script)
 			owner.says(t, "networkctl status host0", "State: routable (configured)")
 			l.await(t, afterwards)
@@ -34,9 +35,9 @@ func (p *pair) networkd(t *testing.T) {
 		if failed := l.stop(t, c.what); failed > 0 {
 			t.Errorf("%s: %d requests failed", c.what, failed)
 		}
-		t.Logf("%s: networkd took the VIP off %d times", c.what, taken)
+		t.Logf("%s: networkd removed the VIP %d times", c.what, taken)
 		if removes && taken == 0 {
-			t.Errorf("%s: networkd left the VIP alone: nothing was tried", c.what)
+			t.Errorf("%s: networkd never removed the VIP, so this case tested nothing", c.what)
 		}
 		if now := owner.moves(t); now != moves {
 			t.Errorf("%s: the VIP moved: its process became active %d times, %d before", c.what, now, moves)
@@ -44,13 +45,13 @@ func (p *pair) networkd(t *testing.T) {
 	}
 }
 
-// removals is how often the VIP process has found that somebody took an address off.
+// countAddressRemovals returns how often headgate-vip has logged that another program removed one of its addresses.
 func (h *host) removals(t *testing.T) int {
 	t.Helper()
 	return h.number(t, "journalctl --no-pager -o cat -u headgate-vip | grep -c 'somebody else removed an address' || true")
 }
 
-// moves is how often the process became active.
+// countVIPActivations returns how often this host has taken over the VIP.
 func (h *host) moves(t *testing.T) int {
 	t.Helper()
 	return h.number(t, "journalctl --no-pager -o cat -u headgate-vip | grep -c 'VIP active' || true")

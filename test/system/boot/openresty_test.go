@@ -5,23 +5,28 @@ import (
 	"testing"
 )
 
+// headgate can use either OpenResty or the distribution's nginx as its proxy. These are the paths of their binaries.
 const (
 	openResty  = "/usr/local/openresty/nginx/sbin/nginx"
 	stockNginx = "/usr/sbin/nginx"
 )
 
-// openresty puts a package into the repository that has OpenResty's name, places and service, and in it Debian's nginx with its modules.
+// addFakeOpenResty adds a package to the test repository that has OpenResty's name, paths and systemd unit.
+// Its content is really Debian's nginx with the Lua modules.
 func (l lab) openresty(t *testing.T) {
 	t.Helper()
-	err := shell(t.Context(), t.TempDir(), `for name in nginx libnginx-mod-http-lua libnginx-mod-http-ndk lua-resty-core lua-resty-lrucache lua-cjson; do
+	err := shell(t.Context(), t.TempDir(), `modules='libnginx-mod-http-lua libnginx-mod-http-ndk'
+for name in nginx $modules lua-resty-core lua-resty-lrucache lua-cjson; do
 	for deb in "$1/$name"_*.deb; do dpkg-deb -x "$deb" from; break; done
 done
-mkdir -p tree/DEBIAN tree/lib/systemd/system tree/usr/local/nginx/modules tree/usr/local/openresty/lualib tree/usr/local/openresty/nginx/{conf,sbin}
+mkdir -p tree/DEBIAN tree/lib/systemd/system tree/usr/local/nginx/modules
+mkdir -p tree/usr/local/openresty/lualib tree/usr/local/openresty/nginx/{conf,sbin}
 cp from/usr/sbin/nginx tree/usr/local/openresty/nginx/sbin/
 cp from/usr/lib/nginx/modules/*.so tree/usr/local/nginx/modules/
 cp -r from/usr/share/lua/5.1/{resty,ngx} tree/usr/local/openresty/lualib/
 cp -L from/usr/lib/*/lua/5.1/cjson.so tree/usr/local/openresty/lualib/
-libraries=$(for deb in "$1"/nginx_*.deb "$1"/libnginx-mod-http-lua_*.deb; do dpkg-deb -f "$deb" Depends; done | tr , '\n' | awk '$1 ~ /^lib/ && $1 !~ /nginx/ { print $1 }')
+libraries=$(for deb in "$1"/nginx_*.deb "$1"/libnginx-mod-http-lua_*.deb; do dpkg-deb -f "$deb" Depends; done |
+	tr , '\n' | awk '$1 ~ /^lib/ && $1 !~ /nginx/ { print $1 }')
 cat >tree/DEBIAN/control <<END
 Package: openresty
 Version: 1.27.1.2-1
@@ -59,8 +64,11 @@ dpkg-deb --root-owner-group -b tree "$1/openresty_1.27.1.2-1.deb" >/dev/null`, l
 	l.index(t)
 }
 
-// openRestyBeside: a host that serves with nginx goes on with it when OpenResty is installed, and says so; OpenResty's service stays off,
-// and from the next boot on OpenResty serves, and is replaced when its package is upgraded.
+// testOpenRestyInstalledLater installs OpenResty on a host that already serves with the distribution's nginx. It checks that:
+//   - headgate keeps using nginx until the next boot, and then switches to OpenResty.
+//   - `headgate doctor` explains which binary is in use.
+//   - OpenResty's own systemd unit never starts.
+//   - An upgrade of OpenResty's package replaces the running proxy.
 func (h *host) openRestyBeside(t *testing.T, l lab) {
 	l.openresty(t)
 	runs := func(want string) {
@@ -101,7 +109,7 @@ func (h *host) openRestyBeside(t *testing.T, l lab) {
 	h.replacesProxy(t, "an update of OpenResty", func() { h.apt(t, "install --only-upgrade openresty") })
 	runs(openResty)
 
-	// The administrator's word goes before all.
+	// The setting proxy.binary overrides the automatic choice.
 	h.write(t, "/etc/headgate/headgate.yaml", h.read(t, "/etc/headgate/headgate.yaml")+"proxy: {binary: "+stockNginx+"}\n")
 	if out := h.fails(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> systemctl restart headgate-proxy headgate") {
 		t.Errorf("doctor does not say how to have the other proxy:\n%s", out)
@@ -113,7 +121,8 @@ func (h *host) openRestyBeside(t *testing.T, l lab) {
 	runs(stockNginx)
 }
 
-// TestAnOpenRestyThatRanBefore is left alone, named with the command that stops it, and needs no nginx beside it.
+// TestOpenRestyAlreadyRunning installs headgate while OpenResty's own unit holds port 80. The installation must not stop that unit or
+// pull in nginx. `headgate status` must print the command that frees the port, and headgate must serve once that command has run.
 func TestAnOpenRestyThatRanBefore(t *testing.T) {
 	variantOf(t, "TestAnNginxThatRanBefore")
 	if runApart(t) {
