@@ -12,11 +12,12 @@ import (
 	"headgate/bench/figure"
 )
 
+// wrk's output ends with "DONE requests errors p50 p99", with the latencies in microseconds.
 func TestParseDone(t *testing.T) {
 	for _, c := range []struct {
 		name, out string
 		want      served
-		fault     string // in the error
+		fault     string // a part of the expected error message
 	}{
 		{"good", "Running 1s test\nDONE 12345 0 350 4210\n", served{12345, 350 * time.Microsecond, 4210 * time.Microsecond}, ""},
 		{"failed requests", "DONE 10 3 1 1\n", served{}, "3 of 10"},
@@ -31,11 +32,13 @@ func TestParseDone(t *testing.T) {
 	}
 }
 
+// The requests that two proxies forward must compare equal despite header order, case, request ID and port.
+// A missing header or another value must still be detected.
 func TestComparable(t *testing.T) {
 	nginx := "GET /headers HTTP/1.1\r\nHost: h0.test\r\nX-Request-ID: 0123456789abcdef0123456789abcdef\r\nX-Forwarded-Port: 8000\r\nX-Real-IP: 127.0.0.1\r\n\r\n"
 	other := "GET /headers HTTP/1.1\r\nx-real-ip: 127.0.0.1\r\nhost: h0.test\r\nx-request-id: 01234567-89ab-cdef-0123-456789abcdef\r\nx-forwarded-port: 8001\r\n\r\n"
 	if a, b := comparable(nginx), comparable(other); !slices.Equal(a, b) {
-		t.Errorf("order, case and what must differ were told apart:\n%q\n%q", a, b)
+		t.Errorf("equivalent requests differ after normalization:\n%q\n%q", a, b)
 	}
 	for _, missing := range []string{"X-Real-IP: 127.0.0.1\r\n", "X-Request-ID: 0123456789abcdef0123456789abcdef\r\n"} {
 		if slices.Equal(comparable(nginx), comparable(strings.Replace(nginx, missing, "", 1))) {
@@ -79,7 +82,8 @@ func TestSite(t *testing.T) {
 	}
 }
 
-// The keys of RESULT are read by others.
+// Other tools read the JSON summary, so its keys must stay stable. A row (one comparison of two proxies) that did not run is null.
+// In samples and counts, each pair is {base, candidate}.
 func TestResultKeys(t *testing.T) {
 	timed := outcome{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
 	counted := outcome{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
@@ -109,6 +113,7 @@ func TestResultKeys(t *testing.T) {
 	}
 }
 
+// The test puts a fake traefik on the PATH, but no caddy. In "only", a trailing "?" marks a row as optional.
 func TestChoiceOfRows(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
@@ -117,7 +122,7 @@ func TestChoiceOfRows(t *testing.T) {
 	}
 	for _, c := range []struct {
 		plan       plan
-		has, lacks string
+		has, lacks string // keys of the rows that must and must not be selected
 	}{
 		{plan{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
 		{plan{quick: true}, "static_1 answer_16k_haproxy answer_128k_haproxy short_path long_path", "long_cookie instructions_1"},
@@ -140,6 +145,7 @@ func TestChoiceOfRows(t *testing.T) {
 	}
 }
 
+// Three workers use 600, 390 and 10 ns for ten requests. The third worker did too little to count as busy.
 func TestCostOfSeveralWorkers(t *testing.T) {
 	got := costBetween(served{requests: 10}, []time.Duration{100, 200, 300}, []time.Duration{700, 590, 310})
 	if got.cpu != 100 || got.busyWorkers != 2 {
@@ -147,6 +153,7 @@ func TestCostOfSeveralWorkers(t *testing.T) {
 	}
 }
 
+// If a row has a twin, its limit is the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
 func TestBudgetOfATwin(t *testing.T) {
 	of := func(r row, cpu time.Duration) outcome {
 		return outcome{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}

@@ -6,45 +6,46 @@ import (
 	"strings"
 )
 
-// row is a comparison; both sides serve the same site from the same peers.
+// row is one comparison of the CPU benchmark, and one line of its report. Two proxies serve the same site from the same backends.
 type row struct {
-	key  string // in RESULT
-	what string // for people
+	key  string // name in the JSON result and for the flag -only
+	what string // description in the printed table
 	site site
-	// candidate is what is measured against base.
+	// base starts the baseline proxy, and candidate starts the proxy under test.
 	base, candidate proxy
 	load            load
-	// budget is the upper limit of the median; 0 is none. With a twin, it is added to the median of the row with that key.
+	// budget is the highest acceptable median of candidate/base. 0 means no target.
 	budget float64
-	twin   string
-	unit   unit
-	// starts multiplies those of the plan; 0 is 1.
+	// twin is the key of another row. If it is set, the target is that row's median plus budget.
+	twin string
+	unit unit
+	// starts multiplies the number of proxy starts from the flag -starts. 0 counts as 1.
 	starts int
-	// quick rows run with QUICK=1, too.
+	// quick includes the row in short runs (QUICK=1).
 	quick bool
 	// program must be on the PATH for the row to run; "" if it needs none.
 	program string
-	// differs names headers, in lower case, that need not be the same on both sides.
+	// ignoredHeaders lists, in lower case, the headers that may differ when the benchmark checks that both proxies do the same work.
 	differs []string
 }
 
-// unit is what the figure of a row means.
+// unit says how a row compares the candidate with the base.
 type unit int
 
 const (
 	ratioOfCPU unit = iota
 	ratioOfInstructions
-	// moreInstructions is the candidate's less the base's. Its budget is 0.
+	// extraInstructions is the candidate's instructions per request minus the base's. The target is 0.
 	moreInstructions
 )
 
-// latencyRow is followed by the measurement of latency.
+// latencyRow is the key of the row whose proxies are also used to measure latency.
 const latencyRow = "metrics_1"
 
-// haproxy3Row needs a download.
+// haproxy3Row is the key of the row for which Debian 13's HAProxy must be downloaded.
 const haproxy3Row = "site_haproxy3"
 
-// table has the rows of `make bench-cpu`.
+// defaultRows returns the comparisons of `make bench-cpu`.
 func table(id *identity) []row {
 	one, secure := oneUpstream(1), oneUpstream(1)
 	secure.tls = id
@@ -96,6 +97,7 @@ func table(id *identity) []row {
 	})
 }
 
+// webSiteRow compares headgate with another proxy on the realistic web site workload.
 func webSiteRow(id *identity, key, rivalName string, rival proxy, budget float64) row {
 	return row{
 		key: key, what: "a web site / " + rivalName, site: webSite(id),
@@ -121,7 +123,7 @@ func answerRows() (rows []row) {
 	return rows
 }
 
-// rows returns those that the plan asks for.
+// selectedRows returns the rows that the flags select and that can run on this machine.
 func (p plan) rows() ([]row, error) {
 	id, err := newIdentity(site{}.host(0))
 	if err != nil {
@@ -135,7 +137,8 @@ func (p plan) rows() ([]row, error) {
 		all = featureRows(id)
 	}
 	all = slices.DeleteFunc(all, func(r row) bool { return r.program != "" && (p.instructions || !installed(r.program)) })
-	all = slices.DeleteFunc(all, func(r row) bool { return p.instructions && r.site.workers > 1 }) // callgrind watches one process
+	// callgrind can only watch a single process.
+	all = slices.DeleteFunc(all, func(r row) bool { return p.instructions && r.site.workers > 1 })
 	if p.only == "" {
 		return slices.DeleteFunc(all, func(r row) bool { return p.quick && !r.quick }), nil
 	}
@@ -154,13 +157,13 @@ func (p plan) rows() ([]row, error) {
 	return slices.DeleteFunc(all, func(r row) bool { return !wanted[r.key] }), nil
 }
 
-// runs reports whether the plan includes a row.
+// runsRow reports whether the row with this key will run.
 func (p plan) runs(key string) bool {
-	rows, _ := p.rows() // measure reports an invalid plan
+	rows, _ := p.rows() // Invalid flags are reported later, by measure.
 	return p.scenario == "" && slices.Contains(keysOf(rows), key)
 }
 
-// counts reports whether a row is measured in instructions.
+// countsInstructions reports whether a row counts instructions instead of measuring CPU time.
 func (p plan) counts(r row) bool { return p.instructions || r.unit != ratioOfCPU }
 
 func keysOf(rows []row) []string {

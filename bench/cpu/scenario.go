@@ -12,7 +12,8 @@ import (
 	"headgate/bench/stage"
 )
 
-// A scenario compares headgate with a peer in a situation other than steady load. Each has its own make target, such as bench-scrape.
+// scenario is a benchmark that compares headgate with a baseline in a situation other than steady load. The baseline is HAProxy or an
+// older headgate, and the output calls it "the peer". Each scenario has its own make target, such as bench-scrape.
 type scenario func(context.Context, plan, *findings) error
 
 func runScenario(ctx context.Context, p plan, out io.Writer) error {
@@ -31,14 +32,15 @@ func runScenario(ctx context.Context, p plan, out io.Writer) error {
 	return errors.Join(title.Write(out), f.write(out))
 }
 
-// findings collects the figures of a scenario's rounds.
+// scenarioResults collects the measurements from all rounds of a scenario.
 type findings struct {
 	notes   []string
-	budgets map[string]float64 // the upper limit of a median, by key
+	budgets map[string]float64 // the highest acceptable median, by metric key
 	figures []finding
-	failed  int // requests, in all rounds together
+	failed  int // number of failed requests in all rounds
 }
 
+// scenarioMetric is a measured quantity, with one value per round.
 type finding struct {
 	key, what string
 	values    []float64
@@ -54,15 +56,15 @@ func (f *findings) add(key, what string, value float64) {
 	f.figures[i].values = append(f.figures[i].values, value)
 }
 
-// compare records two times, and headgate's divided by the peer's. For the name "cpu" and the peer "haproxy", the keys are cpu_ms,
-// haproxy_cpu_ms and cpu_haproxy.
+// addComparison records three metrics: headgate's duration, the baseline's duration, and their ratio.
+// For the name "cpu" and the baseline "haproxy", their keys are cpu_ms, haproxy_cpu_ms and cpu_haproxy.
 func (f *findings) compare(name, what, peer string, ours, theirs time.Duration) {
 	f.add(name+"_ms", what+", ms", figure.Milliseconds(ours))
 	f.add(peer+"_"+name+"_ms", "  the peer, ms", figure.Milliseconds(theirs))
 	f.add(name+"_"+peer, "  headgate / the peer", float64(ours)/float64(theirs))
 }
 
-// write prints the table, and the RESULT line with the medians. The key "range" has the lowest and highest values.
+// write prints a table, followed by the medians as JSON. The JSON key "range" has the minimum and maximum of each metric with a budget.
 func (f *findings) write(out io.Writer) error {
 	var lines figure.Table
 	lines.Row("key", "", "min", "median", "max", "budget")
@@ -86,7 +88,7 @@ func (f *findings) write(out io.Writer) error {
 	return errors.Join(lines.Write(out), figure.Result(out, medians))
 }
 
-// with starts the backend and both proxies of the row, calls use, and stops them.
+// withProxies starts the backend and both proxies of a comparison, calls use, and stops them again.
 func (r row) with(ctx context.Context, p plan, use func(peer, ours side) error) error {
 	s, err := stage.New()
 	if err != nil {
@@ -99,7 +101,7 @@ func (r row) with(ctx context.Context, p plan, use func(peer, ours side) error) 
 	return errors.Join(err, s.Close())
 }
 
-// cpuDuring returns the CPU time that some processes use together while work runs.
+// cpuDuring returns the total CPU time that the processes use while work runs.
 func cpuDuring(pids []int, work func() error) (time.Duration, error) {
 	before, err := cpuTimes(pids)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 
 const scrapedHosts = 3000
 
-// scrapeCost compares the CPU time of a scrape with that of release 0.4, and checks that both report the same series.
+// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape with that in headgate 0.4, and checks
+// that both versions report the same series. The target (budget) is a quarter of the old release's time.
 func scrapeCost(ctx context.Context, p plan, f *findings) error {
 	f.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
 	f.notes = []string{
@@ -34,6 +35,7 @@ func scrapeCost(ctx context.Context, p plan, f *findings) error {
 	)
 }
 
+// compareScrapes runs the old release and the current build, and calls record with the CPU times of each pair of scrapes.
 func compareScrapes(ctx context.Context, p plan, config edge.Config, record func(ours, theirs time.Duration)) error {
 	running := func(binary string) proxy {
 		return func(ctx context.Context, a side) (worker, error) {
@@ -42,8 +44,8 @@ func compareScrapes(ctx context.Context, p plan, config edge.Config, record func
 			if err != nil {
 				return w, err
 			}
-			w.gateway.Scraper.Pause() // only the measured scrapes may run
-			return w, keptConnections().exactly(ctx, a, scrapedHosts)
+			w.gateway.Scraper.Pause()                                 // Stop background scrapes, which would be counted too.
+			return w, keptConnections().exactly(ctx, a, scrapedHosts) // Send one request per host to create its series.
 		}
 	}
 	r := row{site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, peers: 2}, base: running(p.release), candidate: running(p.binary)}
@@ -85,7 +87,8 @@ func timedScrape(ctx context.Context, a side) (text []byte, cpu time.Duration, e
 // timing matches the metrics whose values depend on how long the requests took.
 var timing = regexp.MustCompile(`_seconds_(bucket|sum)$`)
 
-// seriesOf returns the values of the series of routes and upstreams, by name and sorted labels. Values that depend on timing are 0.
+// parseSeries returns the route and upstream series in a scrape, keyed by name and sorted labels.
+// Values that depend on request durations are replaced by 0, because they differ between runs.
 func seriesOf(text []byte) map[string]float64 {
 	all := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
@@ -96,7 +99,7 @@ func seriesOf(text []byte) map[string]float64 {
 		}
 		var value float64
 		if !timing.MatchString(name) || strings.Contains(labels, "+Inf") {
-			value, _ = strconv.ParseFloat(strings.TrimSpace(number), 64) // a malformed number differs from the peer's
+			value, _ = strconv.ParseFloat(strings.TrimSpace(number), 64) // A malformed number gives 0 and shows up as a mismatch.
 		}
 		all[fmt.Sprint(name, slices.Sorted(strings.SplitSeq(labels, ",")))] = value
 	}

@@ -6,11 +6,12 @@ import (
 	"headgate/test/kit/session"
 )
 
+// benchLogin returns the OpenID Connect settings from which the benchmark creates valid session cookies without a real login.
 func benchLogin() session.Login {
 	return session.Login{Policy: "default/" + policyName, Issuer: "http://id.default.svc", ClientID: "edge", ClientSecret: apiKey(0)}
 }
 
-// sessionCookie is that of a user who has logged in at the first host, over http or https.
+// sessionCookie returns the cookie of a user who is logged in at the site's first hostname. scheme is "http" or "https".
 func sessionCookie(scheme string) string {
 	login := benchLogin()
 	claims := map[string]any{
@@ -20,7 +21,8 @@ func sessionCookie(scheme string) string {
 	return login.Cookie(scheme, site{}.host(0), claims)
 }
 
-// sessionFeature is a user who has logged in. The provider has no endpoints, because a session does not need it.
+// sessionFeature measures the cost of validating the session cookie of an OpenID Connect login. It may use 15% more CPU time than a
+// route without a login. The identity provider's Service has no endpoints, because an existing session works without the provider.
 func sessionFeature() feature {
 	login := benchLogin()
 	return feature{

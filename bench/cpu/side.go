@@ -13,30 +13,30 @@ import (
 	"headgate/bench/stage"
 )
 
-// side is one half of a row.
+// side is one of the two proxies in a comparison, with everything that is needed to start it.
 type side struct {
-	name    string // of its files
+	name    string // such as "base" or "candidate"; also used in file names
 	address string // "127.0.0.1:port"
 	site    site
 	plan    plan
-	stage   *stage.Stage
-	// counted runs the proxy under callgrind.
+	stage   *stage.Stage // the benchmark's temporary folder and processes
+	// underCallgrind runs the proxy under callgrind, to count instructions.
 	counted bool
-	// sent numbers the requests.
+	// sent counts the requests, to give each a unique serial number.
 	sent   *atomic.Int64
 	worker worker
 }
 
-// proxy starts what serves a side.
+// proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.
 type proxy func(context.Context, side) (worker, error)
 
-// worker is the process that does the work, or all of them in a row with several workers.
+// worker describes the processes of a running proxy that handle requests.
 type worker struct {
-	// pids is asked before and after each load: a worker that was replaced meanwhile spoils the sample.
+	// pids returns their process IDs. It is called before and after each load, because a replaced worker invalidates the sample.
 	pids func(context.Context) ([]int, error)
 	// accessLog is the file of the access log, if the site has one.
 	accessLog string
-	// collector is the address at which a counted worker collects the garbage of Lua; "" if it runs no Lua.
+	// collector is the HTTP address that triggers a Lua garbage collection under callgrind. It is "" for a proxy without Lua.
 	collector string
 	// master is the process ID of nginx's master; 0 for other proxies.
 	master int
@@ -58,7 +58,7 @@ func (w worker) processes(ctx context.Context) ([]int, error) {
 
 func (a side) port() uint16 { return netip.MustParseAddrPort(a.address).Port() }
 
-// write puts files into the folder of the side, and returns the folder.
+// writeFiles writes files into the side's folder, and returns that folder.
 func (a side) write(files set) (string, error) {
 	for name, text := range files {
 		dir, err := a.stage.Folder(filepath.Join(a.name, filepath.Dir(name)))
@@ -72,7 +72,7 @@ func (a side) write(files set) (string, error) {
 	return a.stage.Folder(a.name)
 }
 
-// run starts a server and waits until it listens.
+// startProcess starts a server and waits until it listens. The server gets a high CPU priority, unless it runs under callgrind.
 func (a side) run(ctx context.Context, argv ...string) (*stage.Process, error) {
 	rank := stage.First
 	if a.counted {
@@ -85,7 +85,7 @@ func (a side) run(ctx context.Context, argv ...string) (*stage.Process, error) {
 	return p, p.Await(ctx, waitTimeout, stage.Listens(a.address))
 }
 
-// itself is the worker of a proxy that has only one process.
+// singleProcessWorker returns the worker of a proxy that has only one process.
 func itself(p *stage.Process) worker {
 	return worker{pids: func(context.Context) ([]int, error) { return []int{p.PID()}, nil }}
 }
@@ -103,6 +103,6 @@ func (a side) workersAmong(children []int, err error) ([]int, error) {
 	return workers, nil
 }
 
-// connections is how many the clients keep open. nginx lets another worker accept after every 16 connections, so it takes that many
-// for each worker to reach them all.
+// connections returns how many connections the clients keep open. An nginx worker only yields to another worker after accepting 16
+// connections, so 16 per worker are needed to load them all.
 func (a side) connections() int { return max(a.plan.connections, 16*a.site.workers) }

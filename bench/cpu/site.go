@@ -8,27 +8,27 @@ import (
 	"headgate/bench/rsachain"
 )
 
-// site is what both sides serve, and what is asked of them: hosts h0.test, h1.test, …; the path / of host i leads to upstream
-// i modulo upstreams.
+// site describes a benchmark workload: the routes that both compared proxies serve, and the requests that clients send.
+// The hostnames are h0.test, h1.test, and so on. The path / of host i leads to upstream i % upstreams.
 type site struct {
 	hosts     int
 	upstreams int
-	peers     int     // of each upstream
-	routes    []route // of each host, besides /
+	peers     int     // per upstream
+	routes    []route // additional routes of every host, besides /
 	tls       *identity
 	feature   *feature // may be nil
-	// chains gives each host its own certificate, in place of tls; it may be nil.
+	// chains, if set, gives each host its own certificate instead of the shared certificate in tls.
 	chains []rsachain.Chain
-	// sections are further Ingresses of the first host, one for each feature. See mixed.go.
+	// sections adds one Ingress per feature to the first host, each with its own path prefix. See mixed.go.
 	sections []feature
-	// unused are the features of further hosts, one each.
+	// unusedFeatures adds one host per feature. These hosts get no requests.
 	unused    []feature
 	accessLog bool
-	// workers is the number of nginx workers on each side; 0 means one.
+	// workers is the number of nginx workers of each proxy. 0 means one.
 	workers int
-	// gatewayPort is that of a Gateway whose HTTPRoutes replace the Ingresses, or 0.
+	// gatewayPort, if set, configures the routes as HTTPRoutes of a Gateway on this port, instead of as Ingresses.
 	gatewayPort uint16
-	// requests are sent in turn; without any, clients ask for /.
+	// requests are sent round-robin. If the list is empty, clients request /.
 	requests []request
 }
 
@@ -38,7 +38,7 @@ type route struct {
 	upstream int
 }
 
-// pathType is that of an Ingress.
+// pathType is the pathType of an Ingress path.
 type pathType string
 
 const (
@@ -47,18 +47,18 @@ const (
 	regex  pathType = "ImplementationSpecific"
 )
 
-// request is a GET. Its path or one of its headers may hold serial.
+// request is a GET request. Its path or one of its headers may contain the placeholder serial.
 type request struct {
 	path    string
 	headers []string // "Name: value"
-	// size is that of the answer in bytes, or notModified. With 0, the backend answers with 1 KiB from memory.
+	// size is the size of the response body in bytes, or notModified. 0 means 1 KiB, which the backend serves from memory.
 	size int
 }
 
 const (
-	// serial stands for a number of as many digits, which no other request has.
+	// serial is a placeholder for the request's unique number. The number is padded to the placeholder's length of 16.
 	serial = "<serial-number.>"
-	// notModified is the size of an answer with status 304.
+	// notModified is a special request.size that makes the backend respond with 304.
 	notModified = -1
 )
 
@@ -73,12 +73,13 @@ func oneUpstream(hosts int) site { return site{hosts: hosts, upstreams: 1, peers
 
 func (site) host(i int) string { return fmt.Sprintf("h%d.test", i) }
 
+// endpointIP returns the address of an upstream's i-th endpoint.
 func (s site) peer(upstream, i int) string {
 	n := upstream*s.peers + i + 1
 	return fmt.Sprintf("10.244.%d.%d", n/250, n%250+1)
 }
 
-// upstreamOf returns the upstream that has a peer, or -1.
+// upstreamOf returns the index of the upstream that has the endpoint, or -1.
 func (s site) upstreamOf(peer string) int {
 	for n := range s.upstreams * s.peers {
 		if s.peer(n/s.peers, n%s.peers) == peer {

@@ -23,7 +23,8 @@ const (
 	stormTimeout = 30 * time.Second
 )
 
-// failoverStorm measures the first seconds of a standby host that has become the owner: all clients connect at once.
+// failoverStorm implements `make bench-failover-storm`. After a failover, all clients reconnect at once to a standby host that has
+// served nothing so far. The benchmark compares the cost of this storm of TLS handshakes in headgate and in HAProxy.
 func failoverStorm(ctx context.Context, p plan, f *findings) error {
 	f.budgets = map[string]float64{"cpu_haproxy": 1.5}
 	f.notes = []string{
@@ -45,7 +46,7 @@ func failoverStorm(ctx context.Context, p plan, f *findings) error {
 			return haproxyWith(ctx, a, haproxyTLSTuning, "haproxy")
 		},
 		candidate: func(ctx context.Context, a side) (worker, error) {
-			a.site.chains = nil // stormRound pushes them
+			a.site.chains = nil // stormRound adds the certificates while headgate is running.
 			return packaged(ctx, a)
 		},
 	}
@@ -57,6 +58,7 @@ func failoverStorm(ctx context.Context, p plan, f *findings) error {
 	return nil
 }
 
+// stormRound measures three storms: on HAProxy, on an idle headgate, and on headgate right after an nginx reload.
 func stormRound(ctx context.Context, f *findings, peer, ours side) error {
 	preparation, err := pushCertificates(ctx, ours)
 	if err != nil {
@@ -87,8 +89,10 @@ func stormRound(ctx context.Context, f *findings, peer, ours side) error {
 	return nil
 }
 
-// pushCertificates gives each host its chain, and waits until the workers are idle again. It returns the CPU time that they have used.
+// pushCertificates gives each hostname its certificate, and waits until the nginx workers have loaded them and are idle.
+// It returns the workers' CPU time.
 func pushCertificates(ctx context.Context, a side) (total time.Duration, err error) {
+	// The workers count as idle once they use less than 10 ms of CPU time each within a window.
 	const window, idlePerWorker = 1500 * time.Millisecond, 10 * time.Millisecond
 	before, statusErr := a.worker.gateway.Status(ctx)
 	workers, workersErr := a.worker.pids(ctx)
@@ -104,7 +108,8 @@ func pushCertificates(ctx context.Context, a side) (total time.Duration, err err
 	})
 	for deadline := time.Now().Add(waitTimeout); err == nil && time.Now().Before(deadline); {
 		var used time.Duration
-		used, err = cpuDuring(workers, func() error { return stage.Wait(ctx, window) }) // this fails if a reload replaces them
+		// This fails if nginx reloads, which it should not.
+		used, err = cpuDuring(workers, func() error { return stage.Wait(ctx, window) })
 		total += used
 		if used < idlePerWorker*time.Duration(len(workers)) {
 			break
@@ -113,7 +118,7 @@ func pushCertificates(ctx context.Context, a side) (total time.Duration, err err
 	return total, err
 }
 
-// reload returns as soon as new workers have replaced the old ones.
+// reloadNginx reloads nginx, and waits until all old workers have exited.
 func reload(ctx context.Context, a side) error {
 	old, err := a.worker.pids(ctx)
 	if err != nil {
@@ -131,7 +136,7 @@ func reload(ctx context.Context, a side) error {
 	})
 }
 
-// storm starts all clients at once, and counts those that fail. Latency counts from the start of the storm.
+// runStorm starts all clients at once, and adds their failures to results. Latency is measured from the start of the storm.
 func storm(ctx context.Context, a side, f *findings) (served, error) {
 	latencies := make([]time.Duration, stormClients)
 	failures := make([]error, stormClients)
@@ -151,6 +156,7 @@ func storm(ctx context.Context, a side, f *findings) (served, error) {
 	return served{stormClients, figure.Percentile(latencies, 0.5), figure.Percentile(latencies, 0.99)}, ctx.Err()
 }
 
+// handshakeAndGet makes a full TLS handshake, checks that the server sent the hostname's own chain, and sends one request.
 func firstVisit(ctx context.Context, address, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, stormTimeout)
 	defer cancel()

@@ -22,11 +22,12 @@ import (
 
 const (
 	endpointChangesPerSecond = 10
-	// tailRoundTime makes each round include one scrape.
+	// tailRoundTime equals the interval of Prometheus scrapes, so that each round includes one scrape.
 	tailRoundTime = headload.ScrapeInterval
 )
 
-// tailLatency compares the slowest requests of a headgate that is scraped and reconfigured with those of an HAProxy that only serves.
+// tailLatency implements `make bench-tail-latency`. It compares the latency percentiles of headgate, while its metrics are scraped and
+// its endpoints change, with an undisturbed HAProxy. The target (budget) for p99.9 is at most twice HAProxy's value.
 func tailLatency(ctx context.Context, p plan, f *findings) error {
 	f.budgets = map[string]float64{"p999_haproxy": 2}
 	f.notes = []string{
@@ -45,7 +46,8 @@ func tailLatency(ctx context.Context, p plan, f *findings) error {
 	})
 }
 
-// halfCapacity returns the requests a second at which the slower proxy needs half a core. It also warms up and pins both.
+// halfCapacity returns the request rate per second at which the slower proxy uses half a core.
+// As a side effect, it warms up both proxies and pins them to the measured core.
 func halfCapacity(ctx context.Context, sides ...side) (int, error) {
 	var highest time.Duration
 	for _, a := range sides {
@@ -60,7 +62,7 @@ func halfCapacity(ctx context.Context, sides ...side) (int, error) {
 }
 
 func tailRound(ctx context.Context, f *findings, peer, ours side, rate int) error {
-	resume := ours.worker.gateway.Scraper.Pause() // a scrape would take HAProxy's core
+	resume := ours.worker.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
 	theirs := sendOnSchedule(ctx, peer, rate, f)
 	resume()
 
@@ -78,12 +80,12 @@ func tailRound(ctx context.Context, f *findings, peer, ours side, rate int) erro
 	return errors.Join(beforeErr, changesErr, afterErr)
 }
 
-// changeEndpoints moves an extra endpoint from one Service to the next, for the time of a round.
+// changeEndpoints keeps moving an extra endpoint from one Service to the next until the round is over.
 func changeEndpoints(ctx context.Context, a side) error {
 	const interval = time.Second / endpointChangesPerSecond
 	start := time.Now()
 	for i := range int(tailRoundTime / interval) {
-		slice := a.site.service(i % a.site.upstreams)[1]
+		slice := a.site.service(i % a.site.upstreams)[1] // Element 1 is the Service's EndpointSlice.
 		slice["metadata"].(object)["name"] = "extra"
 		slice["endpoints"] = []object{{"addresses": []string{a.site.peer(a.site.upstreams, i)}}}
 		text, err := json.Marshal(slice)
@@ -95,12 +97,12 @@ func changeEndpoints(ctx context.Context, a side) error {
 	return nil
 }
 
-// sendOnSchedule sends the requests of one round, counts those that fail, and returns the latency of each from when it was due.
-// The generator of bench/load needs more CPU time for a request than the proxies do, so it cannot reach this rate on one core.
+// sendOnSchedule sends requests at a fixed rate for one round. It returns their latencies, measured from each request's scheduled
+// time, and adds failures to results. It does not use bench/load, whose generator is too slow to reach this rate on one core.
 func sendOnSchedule(ctx context.Context, a side, rate int, f *findings) []time.Duration {
 	latencies := make([]time.Duration, rate*int(tailRoundTime/time.Second))
 	runtime.GC()
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a garbage collection of the clients would count as latency
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // Turn off the GC until the end, because its pauses would count as latency.
 	var next, failed atomic.Int64
 	var clients sync.WaitGroup
 	start := time.Now()
@@ -125,7 +127,7 @@ func sendOnSchedule(ctx context.Context, a side, rate int, f *findings) []time.D
 	return latencies
 }
 
-// keptConnection connects at its first request, and again after the server has closed it.
+// keepAliveConn is an HTTP/1.1 connection that is opened on first use, and reopened after the server has closed it.
 type keptConnection struct {
 	conn      net.Conn
 	responses *bufio.Reader

@@ -8,8 +8,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// signedToken returns a JWK Set and a token of the usual length, about 800 bytes. Once a token is remembered, its algorithm costs nothing,
-// and Ed25519 gives the same one in each run.
+// signedToken returns a JWK Set and a matching JWT of a typical length, about 800 bytes.
+// The algorithm does not affect the benchmark, because headgate caches verified tokens. Ed25519 gives the same token in every run.
 func signedToken() (keys, token string) {
 	key := jose.JSONWebKey{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), KeyID: "bench"}
 	public := must(key.Public().MarshalJSON())
@@ -18,7 +18,7 @@ func signedToken() (keys, token string) {
 	return `{"keys": [` + string(public) + `]}`, must(must(signer.Sign(claims)).CompactSerialize())
 }
 
-// must is for calls whose arguments are constant.
+// must panics on an error. It is only used for calls with constant arguments, which cannot fail.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)

@@ -9,17 +9,17 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A round of the web site is ten visits at a time. Each is some views of the page, with six requests under way: streams of one HTTP/2
-// connection, or six connections of HTTP/1.1. Every visit opens its connections anew.
+// The web site workload imitates browsers. In one round, ten visitors concurrently open new connections and load a page four times.
+// Each visitor has six requests in flight ("lanes"): six streams of one HTTP/2 connection, or six HTTP/1.1 connections.
 const (
 	visitors     = 10
-	http1Every   = 5 // every fifth visitor has only HTTP/1.1
-	resumesEvery = 2 // every second one has been here before, and resumes its TLS session
+	http1Every   = 5 // Every fifth visitor uses HTTP/1.1.
+	resumesEvery = 2 // Every second visitor resumes a TLS session.
 	views        = 4
 	lanes        = 6
 )
 
-// webSite is a shop: pages, an API and static files from three Services, over TLS, with an access log.
+// webSite returns the workload of an online shop: three Services for pages, an API and static files, with TLS and an access log.
 func webSite(id *identity) site {
 	return site{
 		hosts: 1, upstreams: 3, peers: 4, tls: id, accessLog: true, requests: page(),
@@ -27,7 +27,8 @@ func webSite(id *identity) site {
 	}
 }
 
-// page is what a browser asks for to show one page. Sizes are those on the wire, where text is compressed.
+// pageRequests returns the requests that a browser sends to load one page, as {path, headers, response size}.
+// The sizes are transfer sizes, after compression. The placeholder serial is replaced by a number that is unique to the visit.
 func page() []request {
 	const kib = 1 << 10
 	document := browser("document", "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8")
@@ -66,7 +67,7 @@ func page() []request {
 	}
 }
 
-// browser returns the headers of a request for a kind of resource, about 900 bytes.
+// browserHeaders returns the request headers that a browser sends for a kind of resource, about 900 bytes in total.
 func browser(destination, accept string) []string {
 	return []string{
 		"User-Agent: Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36",
@@ -86,7 +87,7 @@ func browser(destination, accept string) []string {
 	}
 }
 
-// visits is the load of the web site. A step is a whole round, so that both sides serve the same mix.
+// visitorLoad returns the load pattern for the web site. Its smallest unit is a whole round, so that both proxies get the same mix.
 func visits() load {
 	connect := func(a side) (func(context.Context) error, func()) {
 		var sessions [visitors][lanes]tls.ClientSessionCache
@@ -111,20 +112,21 @@ func visits() load {
 				}
 				g.Go(func() error { return visit(ctx, clients, a.sent.Add(1)) })
 			}
-			return g.Wait() //nolint:wrapcheck // the client did
+			return g.Wait() //nolint:wrapcheck // the error already has context
 		}, func() {}
 	}
 	return load{connect: connect, requests: visitors * views * len(page()), warm: 3, counted: 2}.inParallel(1, 1)
 }
 
-// visitsAfterWarmUp is for sites with filters, whose code LuaJIT compiles only after some thousand requests.
+// visitorLoadWithLongWarmUp is for routes with features such as a login. LuaJIT only compiles their code after thousands of requests.
 func visitsAfterWarmUp() load {
 	l := visits()
 	l.warm *= 12
 	return l
 }
 
-// visit asks for the document of each view first, and then for the rest. Its requests share one serial number, as they share cookies.
+// visit loads the page several times, each time the HTML document first and then its resources in parallel.
+// All requests use visitID as their serial number, so that they have the same cookies.
 func visit(ctx context.Context, clients [lanes]client, n int64) error {
 	for _, c := range clients {
 		defer c.close()
@@ -144,7 +146,7 @@ func visit(ctx context.Context, clients [lanes]client, n int64) error {
 			})
 		}
 		if err := g.Wait(); err != nil {
-			return err //nolint:wrapcheck // the client did
+			return err //nolint:wrapcheck // the error already has context
 		}
 	}
 	return nil

@@ -12,9 +12,12 @@ import (
 	"time"
 )
 
-// The hosts are asked in one shuffled order, again and again: each equally often, none while its entries are still in a cache of the
-// processor if there are many. A request is a text, or two texts with the serial number between them. wrk runs LuaJIT, too, and
-// collects often so that long requests do not pile up in one chain of its own.
+// wrkScript is the Lua script for the load generator wrk. Its format arguments are the first serial number and the list of requests.
+// Each request is one string, or two strings between which the script inserts a unique serial number.
+//
+// The script shuffles the list once and then cycles through it. So all hosts get equally many requests, and with many hosts, a host's
+// data has left the CPU cache before its next request. The script also collects garbage often. Otherwise, similar long strings would
+// pile up in one hash chain of wrk's own LuaJIT.
 const wrkScript = `local sent, requests = %d, {
 %s}
 function init(args)
@@ -42,7 +45,7 @@ function done(summary, latency, _)
 end
 `
 
-// wrk sends the requests of the site to all hosts over kept connections, as fast as it is answered.
+// runWrk sends the site's requests to all of its hostnames over keep-alive connections, as fast as the proxy responds.
 func wrk(ctx context.Context, a side, d time.Duration) (served, error) {
 	var list strings.Builder
 	for i := range a.site.hosts {
@@ -67,11 +70,11 @@ func wrk(ctx context.Context, a side, d time.Duration) (served, error) {
 		return served{}, fmt.Errorf("wrk: %w\n%s", err, out)
 	}
 	s, err := parseDone(string(out))
-	a.sent.Add(int64(s.requests + a.connections()))
+	a.sent.Add(int64(s.requests + a.connections())) // Also skip the serial numbers of requests that were still in flight.
 	return s, err
 }
 
-// parseDone reads what the script of wrk says at the end: requests, errors and microseconds.
+// parseWrkOutput parses the script's last line, "DONE requests errors p50 p99". The latencies are in microseconds.
 func parseDone(out string) (served, error) {
 	_, last, _ := strings.Cut(out, "DONE ")
 	var n [4]int
@@ -85,8 +88,9 @@ func parseDone(out string) (served, error) {
 			return served{}, fmt.Errorf("wrk's result %q: %w", last, err)
 		}
 	}
-	if n[1] != 0 {
-		return served{}, fmt.Errorf("%d of %d requests failed:\n%s", n[1], n[0], out)
+	requests, failed, p50, p99 := n[0], n[1], n[2], n[3]
+	if failed != 0 {
+		return served{}, fmt.Errorf("%d of %d requests failed:\n%s", failed, requests, out)
 	}
-	return served{requests: n[0], p50: time.Duration(n[2]) * time.Microsecond, p99: time.Duration(n[3]) * time.Microsecond}, nil
+	return served{requests: requests, p50: time.Duration(p50) * time.Microsecond, p99: time.Duration(p99) * time.Microsecond}, nil
 }

@@ -1,5 +1,5 @@
-// Package edge runs the product for a benchmark as its user does: the headgate binary with a managed proxy of
-// its own, on the stage of the benchmark. It decides nothing of what is measured.
+// Package edge runs headgate for a benchmark. It starts the real binary, which in turn starts and manages nginx ("the proxy").
+// The processes belong to the benchmark's stage.Stage, which stops them at the end. The benchmarks decide what to measure.
 package edge
 
 import (
@@ -30,28 +30,28 @@ const (
 	readyTimeout  = 60 * time.Second
 )
 
-// The ranks are those of the units: headgate-proxy.service has Nice=-10 (and its session, and the slice of stage.First, by
-// 'headgate proxy start'), headgate.service has none.
+// These CPU priorities imitate the systemd units. headgate-proxy.service has Nice=-10, and `headgate proxy start` gives nginx the
+// session priority and time slice that stage.First stands for. headgate.service has the normal priority.
 const (
 	proxyRank  = stage.First
 	daemonRank = stage.Beside
 )
 
-// Config says what to run.
+// Config holds the settings of a gateway. Names such as proxy.binary are keys of headgate.yaml.
 type Config struct {
-	// Name distinguishes this gateway from others on the stage; it is short (paths of sockets are).
+	// Name distinguishes the gateway from others in the same benchmark. Keep it short, because it is part of Unix socket paths.
 	Name string
-	// Binary is the headgate to run.
+	// Binary is the path of headgate.
 	Binary string
 	// Proxy is proxy.binary; "" lets headgate choose.
 	Proxy string
-	// Kubeconfig of a cluster, or Manifests, a folder.
+	// The Kubernetes objects come either from the cluster of Kubeconfig, or from the folder Manifests.
 	Kubeconfig, Manifests string
 	// HTTP and HTTPS are the listeners, "address:port".
 	HTTP, HTTPS string
 	// Workers is the number of nginx workers, ≥ 1.
 	Workers int
-	// KeepProxy leaves the proxy when the daemon ends, as on an edge host.
+	// KeepProxy leaves nginx running when the daemon exits, as in production.
 	KeepProxy bool
 	// Metrics is metrics.listen, "address:port"; "" means 127.0.0.1:9790.
 	Metrics string
@@ -59,21 +59,21 @@ type Config struct {
 	IngressNginxMetrics bool
 	// MetricsOfRequests is metrics.requests; "" is the default, on.
 	MetricsOfRequests Switch
-	// More are further lines of the configuration.
+	// ExtraYAML holds additional lines for headgate.yaml.
 	More []string
-	// Within is how long the daemon may take to become ready; 0 means a minute.
+	// ReadyTimeout is how long the daemon may take to become ready. 0 means one minute.
 	Within time.Duration
 }
 
-// Switch turns something off.
+// Switch is a setting whose zero value means "on".
 type Switch string
 
-// Off is the one that is not the default.
+// Off turns a Switch off.
 const Off Switch = "off"
 
 // Gateway is a running headgate.
 type Gateway struct {
-	// Scraper runs as long as the daemon does, because real sites are monitored.
+	// Scraper fetches the metrics periodically while the daemon runs, as Prometheus would in production.
 	Scraper *load.Scraper
 
 	config  Config
@@ -82,8 +82,7 @@ type Gateway struct {
 	process *stage.Process
 }
 
-// Start starts the gateway and waits until complete is satisfied by its status and every worker has caught up
-// with the generation that is served.
+// Start starts a gateway, and waits until it reports that it is ready and check accepts its status.
 func Start(ctx context.Context, s *stage.Stage, c Config, complete func(admin.Status) error) (*Gateway, error) {
 	g, err := New(s, c)
 	if err != nil {
@@ -95,7 +94,7 @@ func Start(ctx context.Context, s *stage.Stage, c Config, complete func(admin.St
 	return g, g.Await(ctx, complete)
 }
 
-// New prepares a gateway that Run starts.
+// New writes the configuration of a gateway without starting it. Call Run to start it.
 func New(s *stage.Stage, c Config) (*Gateway, error) {
 	dir, err := s.Folder(c.Name)
 	if err != nil {
@@ -106,7 +105,7 @@ func New(s *stage.Stage, c Config) (*Gateway, error) {
 	return g, g.Configure(c.More...)
 }
 
-// Configure replaces Config.More for the next Run.
+// Configure replaces Config.ExtraYAML and rewrites headgate.yaml for the next Run.
 func (g *Gateway) Configure(more ...string) error {
 	g.config.More = more
 	if err := os.WriteFile(g.file(), g.text(), 0o600); err != nil {
@@ -117,9 +116,9 @@ func (g *Gateway) Configure(more ...string) error {
 
 func (g *Gateway) file() string { return filepath.Join(g.dir, "headgate.yaml") }
 
-// Run starts the daemon (again).
+// Run starts the daemon. It can be called again after the daemon has exited.
 func (g *Gateway) Run(ctx context.Context) (err error) {
-	// Asked when the stage closes: then ctx has perhaps ended.
+	// The stage calls this during cleanup to find the nginx processes. ctx may be canceled by then.
 	leaves := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
 	g.process, err = g.stage.StartAt(ctx, daemonRank, g.config.Name, leaves, g.config.Binary, "run", "--config", g.file())
 	if err == nil {
@@ -128,15 +127,15 @@ func (g *Gateway) Run(ctx context.Context) (err error) {
 	return err
 }
 
-// Kill sends a signal to the daemon and waits for its end.
+// Kill sends a signal to the daemon and waits until it has exited.
 func (g *Gateway) Kill(ctx context.Context, sig syscall.Signal) error {
 	return g.process.Kill(ctx, sig)
 }
 
-// KillAll kills the daemon and its proxy with -9 and waits until both are gone: as after a power cut.
+// KillAll simulates a power cut: it sends SIGKILL to the daemon and nginx, and waits until they have exited.
 func (g *Gateway) KillAll(ctx context.Context) error { return g.end(ctx, syscall.SIGKILL) }
 
-// End ends the daemon and its proxy.
+// Stop sends SIGTERM to the daemon and nginx, and waits until they have exited.
 func (g *Gateway) End(ctx context.Context) error { return g.end(ctx, syscall.SIGTERM) }
 
 func (g *Gateway) end(ctx context.Context, sig syscall.Signal) error {
@@ -145,7 +144,7 @@ func (g *Gateway) end(ctx context.Context, sig syscall.Signal) error {
 		return err
 	}
 	for _, pid := range left {
-		_ = syscall.Kill(pid, sig) // it may have ended with another
+		_ = syscall.Kill(pid, sig) // The process may already have exited.
 	}
 	for _, pid := range left {
 		for syscall.Kill(pid, 0) == nil {
@@ -157,7 +156,7 @@ func (g *Gateway) end(ctx context.Context, sig syscall.Signal) error {
 	return nil
 }
 
-// Await waits until the daemon is ready and complete is satisfied. The proxy has its rank then.
+// Await waits until the daemon is ready and check returns nil. Then it sets the CPU priority of nginx.
 func (g *Gateway) Await(ctx context.Context, complete func(admin.Status) error) error {
 	ready := func(ctx context.Context) error {
 		status, err := g.Status(ctx)
@@ -175,7 +174,7 @@ func (g *Gateway) Await(ctx context.Context, complete func(admin.Status) error) 
 	return g.rank(ctx)
 }
 
-// rank gives the proxy, which the daemon has started in a session of its own, the rank that its unit gives it.
+// setProxyPriority gives nginx the priority that it has under systemd.
 func (g *Gateway) rank(ctx context.Context) error {
 	for _, pid := range g.proxyProcesses(ctx) {
 		if err := stage.Put(pid, proxyRank); err != nil {
@@ -185,8 +184,8 @@ func (g *Gateway) rank(ctx context.Context) error {
 	return nil
 }
 
-// text is the packaged default but for addresses, folders, workers and who runs the proxy. Writing status and
-// Events would need RBAC objects and is not part of the path that is measured.
+// configYAML returns headgate.yaml, which keeps the defaults wherever possible. Status updates and Events are off, because they would
+// need RBAC objects and are not measured.
 func (g *Gateway) text() []byte {
 	source := fmt.Sprintf("kubeconfig: %q", g.config.Kubeconfig)
 	if g.config.Manifests != "" {
@@ -207,14 +206,14 @@ func (g *Gateway) text() []byte {
 
 func (g *Gateway) runtimeDir() string { return filepath.Join(g.dir, "run") }
 
-// Status asks the daemon.
+// Status fetches the daemon's status from its admin socket.
 func (g *Gateway) Status(ctx context.Context) (admin.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	return admin.Ask(ctx, g.runtimeDir()) //nolint:wrapcheck // it says whom it asked
+	return admin.Ask(ctx, g.runtimeDir()) //nolint:wrapcheck // the error already has context
 }
 
-// Peers are the addresses, without ports, that the proxy holds for an upstream, by its own word.
+// Endpoints returns the IP addresses that nginx currently has for an upstream such as "default/web/80".
 func (g *Gateway) Peers(ctx context.Context, upstream string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -233,7 +232,7 @@ func (g *Gateway) Peers(ctx context.Context, upstream string) ([]string, error) 
 	return list, nil
 }
 
-// Control asks the proxy's control socket and decodes its JSON.
+// QueryProxy sends a GET request to nginx's control socket, and decodes the JSON response.
 func (g *Gateway) Control(ctx context.Context, path string, into any) error {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(g.runtimeDir(), "proxy", "control.sock"))
@@ -256,10 +255,10 @@ func (g *Gateway) Control(ctx context.Context, path string, into any) error {
 	return nil
 }
 
-// PID is that of the daemon.
+// PID returns the daemon's process ID.
 func (g *Gateway) PID() int { return g.process.PID() }
 
-// Conf is the nginx.conf that is served.
+// NginxConf returns the content of the current nginx.conf.
 func (g *Gateway) Conf() (string, error) {
 	b, err := os.ReadFile(filepath.Join(g.runtimeDir(), "nginx.conf"))
 	if err != nil {
@@ -268,7 +267,7 @@ func (g *Gateway) Conf() (string, error) {
 	return string(b), nil
 }
 
-// Workers gives the process IDs of the proxy's workers as they are now.
+// Workers returns the process IDs of the current nginx workers.
 func (g *Gateway) Workers(ctx context.Context) ([]int, error) {
 	status, err := g.Status(ctx)
 	if err != nil {
@@ -277,7 +276,7 @@ func (g *Gateway) Workers(ctx context.Context) ([]int, error) {
 	return netns.Children(status.Proxy.MasterPID)
 }
 
-// Reloads sums the reloads so far over their reasons.
+// Reloads returns the total number of nginx reloads, for all reasons.
 func Reloads(s admin.Status) uint64 {
 	var sum uint64
 	for _, n := range s.Reloads {
@@ -286,7 +285,7 @@ func Reloads(s admin.Status) uint64 {
 	return sum
 }
 
-// proxyProcesses are those that the daemon started in a session of their own.
+// proxyProcesses returns the process IDs of the nginx workers and their master.
 func (g *Gateway) proxyProcesses(ctx context.Context) []int {
 	master := g.master(ctx)
 	if master == 0 {
@@ -299,7 +298,7 @@ func (g *Gateway) proxyProcesses(ctx context.Context) []int {
 	return append(workers, master)
 }
 
-// master asks the daemon and, where it does not say (yet), nginx's own file. 0: there is none.
+// masterPID returns the process ID of the nginx master, or 0. It reads nginx's PID file if the daemon does not report the ID.
 func (g *Gateway) master(ctx context.Context) int {
 	if status, err := g.Status(ctx); err == nil && status.Proxy.MasterPID != 0 {
 		return status.Proxy.MasterPID

@@ -10,14 +10,15 @@ import (
 	"headgate/bench/stage"
 )
 
-// Stalls are the longest turns of a worker's event loop.
+// Stalls records for how long an nginx worker was blocked, and so could not serve other requests.
 type Stalls struct {
-	CPUMs float64 `json:"maxCpuMs"`
-	Turns int     `json:"turns"`
+	CPUMs float64 `json:"maxCpuMs"` // CPU time of the longest iteration of the event loop
+	Turns int     `json:"turns"`    // number of observed iterations
 }
 
-// Watch has the worker watch itself while work runs, from the moment that it answers. The watches overlap, so that no turn falls
-// between two.
+// Watch measures the worker's stalls while work runs. Each request to /v1/stalls makes the worker observe its event loop for a time
+// window. Two goroutines send such requests, offset by half a window, so that no iteration is missed between two windows.
+// If the worker does not respond yet, Watch retries.
 func (s *Stalls) Watch(ctx context.Context, g *Gateway, work func() error) error {
 	const window, retry = 400 * time.Millisecond, 2 * time.Millisecond
 	working, done := context.WithCancel(ctx)
@@ -28,7 +29,7 @@ func (s *Stalls) Watch(ctx context.Context, g *Gateway, work func() error) error
 			for length := first; working.Err() == nil; {
 				var seen Stalls
 				if g.Control(ctx, fmt.Sprintf("/v1/stalls?ms=%d", length.Milliseconds()), &seen) != nil {
-					_ = stage.Wait(working, retry) // the loop ends with it
+					_ = stage.Wait(working, retry) // The loop condition handles cancellation.
 					continue
 				}
 				mu.Lock()

@@ -1,5 +1,5 @@
-// Package figure turns measured values into what a benchmark prints: minimum, median and maximum, percentiles,
-// the heading with the command and the machine, and the last line, RESULT and a JSON object. It is pure.
+// Package figure computes the statistics of a benchmark and formats its report. A report has a heading with the command and the
+// machine, some tables, and a last line with "RESULT" and a JSON object. The package only writes to the writers that it is given.
 package figure
 
 import (
@@ -14,15 +14,15 @@ import (
 	"time"
 )
 
-// Spread is how values lie.
+// Spread summarizes a list of values.
 type Spread struct {
 	Min    float64 `json:"min"`
 	Median float64 `json:"median"`
 	Max    float64 `json:"max"`
 }
 
-// SpreadOf sorts a copy. Of an even number of values the median is the mean of the middle two; no values give
-// the zero Spread.
+// SpreadOf returns the minimum, median and maximum, or zeros for an empty list. It does not modify values.
+// For an even number of values, the median is the mean of the two middle values.
 func SpreadOf(values []float64) Spread {
 	if len(values) == 0 {
 		return Spread{}
@@ -32,18 +32,18 @@ func SpreadOf(values []float64) Spread {
 	return Spread{Min: s[0], Median: (s[(n-1)/2] + s[n/2]) / 2, Max: s[n-1]}
 }
 
-// Rounded keeps some digits behind the point.
+// Rounded rounds all three values to the given number of decimal places.
 func (s Spread) Rounded(digits int) Spread {
 	return Spread{Min: Round(s.Min, digits), Median: Round(s.Median, digits), Max: Round(s.Max, digits)}
 }
 
-// Round keeps some digits behind the point.
+// Round rounds a value to the given number of decimal places.
 func Round(value float64, digits int) float64 {
 	unit := math.Pow(10, float64(digits))
 	return math.Round(value*unit) / unit
 }
 
-// Percentile is the smallest value that at least q (0–1) of the values do not exceed; 0 without values.
+// Percentile returns the q-quantile by the nearest-rank method, for example p99 for q = 0.99. It returns zero for an empty list.
 func Percentile[T cmp.Ordered](values []T, q float64) T {
 	var zero T
 	if len(values) == 0 {
@@ -53,10 +53,10 @@ func Percentile[T cmp.Ordered](values []T, q float64) T {
 	return s[max(0, int(math.Ceil(q*float64(len(s))))-1)]
 }
 
-// Milliseconds gives a duration as a number with two digits behind the point.
+// Milliseconds converts a duration to milliseconds, rounded to two decimal places.
 func Milliseconds(d time.Duration) float64 { return Round(float64(d)/float64(time.Millisecond), 2) }
 
-// Heading names what is printed below it.
+// Heading is the top of a report. It says how the results were produced.
 type Heading struct {
 	Command, Machine, Versions string
 	Notes                      []string
@@ -69,13 +69,13 @@ func (h Heading) Write(w io.Writer) error {
 		lines = append(lines, "          "+note)
 	}
 	_, err := io.WriteString(w, strings.Join(lines, "\n")+"\n\n")
-	return err //nolint:wrapcheck // the writer's own words
+	return err //nolint:wrapcheck // a write error needs no context
 }
 
-// Table is rows below a head, cells filled up with spaces.
+// Table is a text table whose columns are aligned with spaces.
 type Table struct{ rows [][]string }
 
-// Row adds one; the first is the head.
+// Row appends a row. The first row holds the column titles.
 func (t *Table) Row(cells ...string) { t.rows = append(t.rows, cells) }
 
 // Write prints the table.
@@ -83,18 +83,18 @@ func (t *Table) Write(w io.Writer) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, row := range t.rows {
 		if _, err := fmt.Fprintln(tw, strings.Join(row, "\t")); err != nil {
-			return err //nolint:wrapcheck // the writer's own words
+			return err //nolint:wrapcheck // a write error needs no context
 		}
 	}
-	return tw.Flush() //nolint:wrapcheck // the writer's own words
+	return tw.Flush() //nolint:wrapcheck // a write error needs no context
 }
 
-// Result prints the last line.
+// Result prints the machine-readable last line of a report: "RESULT", followed by the value as JSON.
 func Result(w io.Writer, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return fmt.Errorf("encode the result: %w", err)
 	}
 	_, err = fmt.Fprintf(w, "RESULT %s\n", text)
-	return err //nolint:wrapcheck // the writer's own words
+	return err //nolint:wrapcheck // a write error needs no context
 }

@@ -36,14 +36,14 @@ func TestPercentile(t *testing.T) {
 	}
 	for q, want := range map[float64]int{0: 1, 0.5: 50, 0.99: 99, 0.991: 100, 1: 100} {
 		if got := figure.Percentile(values, q); got != want {
-			t.Errorf("of 1 to 100, %v: %d, want %d", q, got, want)
+			t.Errorf("quantile %v of the values 1 to 100 is %d, want %d", q, got, want)
 		}
 	}
 	if got := figure.Percentile([]int(nil), 0.5); got != 0 {
-		t.Errorf("of none: %d, want 0", got)
+		t.Errorf("the percentile of an empty list is %d, want 0", got)
 	}
 	if got := figure.Percentile([]int{7}, 0.99); got != 7 {
-		t.Errorf("of one: %d, want 7", got)
+		t.Errorf("the percentile of a single value is %d, want 7", got)
 	}
 }
 

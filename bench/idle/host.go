@@ -20,7 +20,7 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// configuration is the packaged default but for folders, the source and the number of workers.
+// configTemplate is the headgate.yaml of two hosts that share a virtual IP (VIP). All other settings keep their defaults.
 const configuration = `manifests: [%q]
 stateDir: %q
 runtimeDir: %q
@@ -39,18 +39,19 @@ metadata: {name: web}
 spec: {ingressClassName: headgate, defaultBackend: {service: {name: web, port: {number: 80}}}}
 `
 
-// podNumber is the last part of the address of the only pod.
+// podNumber is the last octet of the only pod's IP address.
 const podNumber = 50
 
-// host runs the four units.
+// host is a simulated gateway host. It runs the processes of headgate's four systemd units: the daemon, nginx, the stream proxy and
+// the VIP manager.
 type host struct {
 	*viplab.Host
-	paths               config.Config // only its folders are set
+	paths               config.Config // Only StateDir and RuntimeDir are set.
 	daemon, stream, vip *labhost.Process
-	master              int // of nginx
+	master              int
 }
 
-// start starts the units, with a socket in place of systemd.
+// startHost starts the four processes without systemd, but with a fake notification socket.
 func start(t testing.TB, binary string, on *viplab.Host, workers int) *host {
 	t.Helper()
 	h := &host{Host: on, paths: config.Default()}
@@ -71,7 +72,8 @@ func start(t testing.TB, binary string, on *viplab.Host, workers int) *host {
 	return h
 }
 
-// startProxy starts nginx as its unit does, once the daemon has written the configuration. It detaches itself into a process group of its own.
+// startProxy waits until the daemon has written nginx.conf, and starts nginx as its systemd unit would.
+// nginx daemonizes into its own process group, so the cleanup has to kill that group.
 func (h *host) startProxy(t testing.TB) {
 	t.Helper()
 	conf := filepath.Join(h.paths.RuntimeDir, "nginx.conf")
@@ -96,7 +98,7 @@ func (h *host) write(t testing.TB, name, manifests string) {
 	product.Replace(t, filepath.Join(h.path("manifests"), name), manifests)
 }
 
-// listenAsSystemd discards the notifications of the units, and returns the path of its socket.
+// listenAsSystemd opens a socket that discards sd_notify messages, and returns its path.
 func (h *host) listenAsSystemd(t testing.TB) string {
 	t.Helper()
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: h.path("notify.sock")})
@@ -112,6 +114,7 @@ func (h *host) listenAsSystemd(t testing.TB) string {
 	return h.path("notify.sock")
 }
 
+// awaitStatus waits until the daemon's status meets the condition.
 func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
 	t.Helper()
 	err := product.Poll(viplab.WaitTimeout, func() error {
@@ -126,7 +129,7 @@ func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
 	}
 }
 
-// awaitVIPs waits until the host is ready, hears the other one, and knows an owner for that many VIPs.
+// awaitVIPs waits until the host is ready, sees the other host as alive, and exactly count VIPs have an owner.
 func (h *host) awaitVIPs(t testing.TB, count int) {
 	t.Helper()
 	err := product.Poll(viplab.WaitTimeout, func() error {
@@ -150,7 +153,7 @@ func (h *host) awaitVIPs(t testing.TB, count int) {
 	}
 }
 
-// units lists the processes of each unit, in the order of unitNames.
+// pidsByUnit returns the process IDs of each unit, in the order of unitNames.
 func (h *host) units(t testing.TB) [][]int {
 	t.Helper()
 	proxy, err := netns.Children(h.master)

@@ -1,7 +1,8 @@
-// Command idle is `make bench-idle`: the CPU time and the wake-ups of the four units of a host that shares a VIP with another one and gets
-// no request. Hosts are network namespaces with the real binary and a real nginx (test/kit/viplab). See docs/performance.md.
+// Command idle implements `make bench-idle`. It measures the CPU time and wake-ups of headgate's four systemd units when there is no
+// traffic. Two hosts share a virtual IP. Each is a network namespace with the real headgate and nginx (test/kit/viplab).
+// See docs/performance.md.
 //
-// With -memory it is `make bench-memory`: the memory of the same four units for a usual site.
+// With -memory, it implements `make bench-memory`, which measures the memory of the same units with a typical set of routes.
 package main
 
 import (
@@ -14,12 +15,12 @@ import (
 	"headgate/bench/stage"
 )
 
-// plan is how much is measured.
+// options holds the settings of a benchmark run.
 type plan struct {
-	headgate string
-	settle   time.Duration // between the start and the first window
-	window   time.Duration
-	windows  int
+	headgate string        // path of the binary
+	settle   time.Duration // time to wait before the first measurement
+	window   time.Duration // duration of one measurement
+	windows  int           // number of measurements
 	memory   bool
 }
 

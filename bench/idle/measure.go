@@ -10,22 +10,22 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// cost has one value for each window.
+// cost is the resource usage of idle processes, with one value for each measurement window.
 type cost struct {
-	percent []float64 // of one core
+	percent []float64 // CPU usage, in percent of one core
 	wakeUps []float64 // per second
 }
 
-// costs of a host has one entry for each unit, and a last one for their sum.
+// hostCosts has one entry for each of headgate's systemd units, followed by an entry for their sum.
 type costs []cost
 
 func (c costs) total() cost { return c[len(c)-1] }
 
-// figures has the costs of both hosts, without and with a TCP service.
+// measurements holds the costs of both hosts: first with only an Ingress, and then with an additional TCP LoadBalancer Service.
 type figures struct{ plain, service []costs }
 
 func measure(ctx context.Context, _ *stage.Stage, p plan) (f figures, err error) {
-	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
+	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		l := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}})
 		l.NewPods(t, podNumber)
 		hosts := []*host{start(t, p.headgate, l.Hosts[0], idleWorkers), start(t, p.headgate, l.Hosts[1], idleWorkers)}
@@ -34,18 +34,18 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (f figures, err error)
 		for _, h := range hosts {
 			h.write(t, "database.yaml", service.At(pod()))
 		}
-		f.service = p.watch(t, hosts, 2)
+		f.service = p.watch(t, hosts, 2) // The Service gets a second virtual IP.
 	})
 	return f, err
 }
 
-// watch measures the hosts once they share that many VIPs.
+// measureHosts waits until the hosts share vipCount virtual IPs, and then measures their idle usage.
 func (p plan) watch(t testing.TB, hosts []*host, vips int) []costs {
 	t.Helper()
 	for _, h := range hosts {
 		h.awaitVIPs(t, vips)
 	}
-	product.Must(t, stage.Wait(t.Context(), p.settle)) // the workers of the first configuration end meanwhile
+	product.Must(t, stage.Wait(t.Context(), p.settle)) // This also lets old nginx workers exit.
 	all, units := make([]costs, len(hosts)), make([][][]int, len(hosts))
 	for i, h := range hosts {
 		units[i] = h.units(t)
@@ -64,18 +64,18 @@ func (p plan) watch(t testing.TB, hosts []*host, vips int) []costs {
 		}
 	}
 	for _, h := range hosts {
-		h.awaitVIPs(t, vips) // a pair that has fallen apart is not what was to be measured
+		h.awaitVIPs(t, vips) // The results are only valid if the hosts are still connected.
 	}
 	return all
 }
 
-// usage is what processes have used since their start.
+// usage holds the cumulative counters of a set of processes.
 type usage struct {
 	cpu     time.Duration
 	wakeUps int64
 }
 
-// read returns the usage of each unit of each host, followed by the host's sum.
+// readUsage takes process IDs, indexed by host and unit. For each host, it returns the usage of each unit, followed by the sum.
 func read(t testing.TB, hosts [][][]int) [][]usage {
 	t.Helper()
 	all := make([][]usage, len(hosts))
