@@ -19,7 +19,11 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// dpGRPCEcho answers each message of a stream with itself, as a gRPC server does, and ends with trailers.
+// This file tests the protocols between nginx and its backends (peers). A route's Profile holds the settings that are fixed in
+// nginx.conf, such as the protocol and buffer sizes. An Identity holds the TLS settings for a backend: CA, name and client
+// certificate.
+//
+// serveGRPCEcho echoes each message of a gRPC stream, and ends with trailers. The header X-Saw summarizes the request.
 func dpGRPCEcho(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
 	w.Header().Set("X-Saw", strings.Join([]string{r.Proto, r.Host, r.Header.Get("X-Metadata"), r.Header.Get("X-Forwarded-For"), r.Header.Get("Te")}, "|"))
@@ -37,7 +41,7 @@ func dpGRPCEcho(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Grpc-Message", "done")
 }
 
-// dpGRPC frames a message (gRPC over HTTP2: Length-Prefixed-Message).
+// encodeGRPCMessage adds gRPC's five-byte prefix: a compression flag and the message's length.
 func dpGRPC(message string) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message)))
 	return append(b, message...)
@@ -53,7 +57,7 @@ func dpReadGRPC(r io.Reader) (string, error) {
 	return string(b), err
 }
 
-// dpGRPCCall holds a conversation over one stream and returns the end of it.
+// callGRPCEcho sends messages over one stream and checks each echo. It returns the fully read response, so its trailers are available.
 func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string) *http.Response {
 	t.Helper()
 	client := p.httpClient(httpclient.HTTP2)
@@ -68,7 +72,7 @@ func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string)
 	defer res.Body.Close()
 	if res.StatusCode == http.StatusOK {
 		for i, m := range messages {
-			if i > 0 { // only after the answer to the one before: nothing is held back on the way
+			if i > 0 { // each message waits for the previous echo, so a proxy that buffers would block here
 				if _, err := say.Write(dpGRPC(m)); err != nil {
 					t.Fatal(err)
 				}
@@ -85,8 +89,8 @@ func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string)
 	return res
 }
 
-// TestGRPC is row S14 of the acceptance list: gRPC over h2 TLS to peers of h2c and of TLS, with trailers and
-// metadata, message by message in both directions.
+// gRPC streams must work in both directions, with metadata and trailers. The backends use cleartext HTTP/2 (clear.Service), verified
+// TLS (secure.Service) and unverified TLS (blind.Service).
 func TestGRPC(t *testing.T) {
 	t.Parallel()
 	ca := dpNewCA(t, "grpc")
@@ -103,7 +107,7 @@ func TestGRPC(t *testing.T) {
 			dpProtocolRoute("/none.Service", "d/none/80", model.Profile{Protocol: model.ProtocolGRPC}),
 		)},
 	})
-	for range 3 { // the later ones on kept connections
+	for range 3 { // later rounds reuse the backend connections
 		for _, path := range []string{"/clear.Service/Talk", "/secure.Service/Talk", "/blind.Service/Talk"} {
 			res := dpGRPCCall(t, p, "g.test", path, "one", "two", strings.Repeat("three", 10000))
 			if res.StatusCode != 200 || res.Trailer.Get("Grpc-Status") != "7" || res.Trailer.Get("Grpc-Message") != "done" {
@@ -120,27 +124,26 @@ func TestGRPC(t *testing.T) {
 	sni := map[string]string{"/secure.Service/Talk": "grpc.internal", "/blind.Service/Talk": ""}
 	for _, c := range secure.seen() {
 		if c.sni != sni[c.path] {
-			t.Errorf("%s asked for the name %q, want %q", c.path, c.sni, sni[c.path])
+			t.Errorf("%s sent the SNI name %q, want %q", c.path, c.sni, sni[c.path])
 		}
 	}
 }
 
-// TestHTTPS is row S15 of the acceptance list: a peer over TLS is verified against the CA and the name, and shown
-// the client certificate that it asks for; whatever is wrong is a 502.
+// The proxy verifies an HTTPS backend's CA and name, and presents a client certificate if one is configured. Any TLS failure gives 502.
 func TestHTTPS(t *testing.T) {
 	t.Parallel()
 	good, other := dpNewCA(t, "good"), dpNewCA(t, "other")
 	plain := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{good.keyPair("api.internal")}}, nil)
 	strict := dpNewPeer(t, &tls.Config{
 		Certificates: []tls.Certificate{good.keyPair("api.internal")}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: other.pool(),
-		MaxVersion: tls.VersionTLS12, // in TLS 1.3 the refusal comes after the handshake, and nginx logs it as critical
+		MaxVersion: tls.VersionTLS12, // TLS 1.3 rejects a client after the handshake, which nginx logs as critical
 	}, nil)
 	only13 := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{good.keyPair("api.internal")}, MinVersion: tls.VersionTLS13}, nil)
 	certificate, key := other.issue("client")
 	identities := []*model.Identity{
 		{ID: "00000000000a", CA: good.pem, Verify: true, Name: "api.internal"},
-		{ID: "00000000000b", CA: other.pem, Verify: true, Name: "api.internal"},
-		{ID: "00000000000c", CA: good.pem, Verify: true, Name: "wrong.internal"},
+		{ID: "00000000000b", CA: other.pem, Verify: true, Name: "api.internal"},  // wrong CA
+		{ID: "00000000000c", CA: good.pem, Verify: true, Name: "wrong.internal"}, // wrong name
 		{ID: "00000000000d", CA: good.pem, Verify: true, Name: "api.internal", ServerName: true, Certificate: certificate, Key: key},
 		{ID: "00000000000e", CA: other.pem, Name: "wrong.internal", ServerName: true}, // nothing is verified
 		{ID: "00000000000f", CA: good.pem, Verify: true, Name: "api.internal", Protocols: []string{"TLSv1.2"}, Ciphers: "ECDHE+AESGCM"},
@@ -182,8 +185,8 @@ func TestHTTPS(t *testing.T) {
 	}
 }
 
-// TestIdentitiesShareNoConnection: one address is spoken to under two names, with two certificates, with none, and in
-// two protocols. On each connection the peer must see one of them alone, and connections must be kept.
+// Several routes use the same backend address, with different SNI names, client certificates and protocols. Each route must reuse its
+// own connections, but never a connection of another route.
 func TestIdentitiesShareNoConnection(t *testing.T) {
 	t.Parallel()
 	ca := dpNewCA(t, "ca")
@@ -191,7 +194,7 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	open := dpNewPeer(t, nil, dpEchoAnything)
 	m := model.Model{Upstreams: sorted.Of(dpAddressed("d/clear/80", open.address), dpAddressed("d/peer/443", peer.address))}
 	h := dpHost("k.test")
-	want := map[string][3]string{} // path to protocol, name, certificate
+	want := map[string][3]string{} // by path: the protocol, SNI name and client certificate that the backend must see
 	add := func(path string, upstream model.UpstreamID, pr model.Protocol, id *model.Identity) {
 		profile := model.Profile{Protocol: pr}
 		w := [3]string{"HTTP/1.1"}
@@ -227,7 +230,7 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	add("/grpc", "d/clear/80", model.ProtocolGRPC, nil)
 	m.Hosts = []*model.Host{h}
 	settings := dpSettings()
-	settings.WorkerProcesses = 1 // one pool, so that what could be shared would be
+	settings.WorkerProcesses = 1 // connections can only be shared within a worker
 	p := dpLoad(t, settings, m)
 
 	const rounds = 10
@@ -264,7 +267,8 @@ func dpEchoAnything(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, "fine")
 }
 
-// TestProfileThatIsMissing: the default profile speaks HTTP in the clear. It must not stand in for one that does not.
+// If nginx.conf does not have a route's profile yet, the default profile serves the route. That profile uses cleartext HTTP, so a
+// route that needs another protocol must return 503 instead.
 func TestProfileThatIsMissing(t *testing.T) {
 	t.Parallel()
 	open := dpNewPeer(t, nil, nil)
@@ -286,7 +290,7 @@ func TestProfileThatIsMissing(t *testing.T) {
 	}
 }
 
-// TestFastCGI: what a peer gets, what a client can and cannot say.
+// This test checks the parameters that a FastCGI backend receives. A client must not be able to forge its IP address or set Proxy.
 func TestFastCGI(t *testing.T) {
 	t.Parallel()
 	address := dpNewFastCGI(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -350,13 +354,13 @@ func TestFastCGI(t *testing.T) {
 	if _, seen = ask(dpRequest{host: "f.test", path: "/bare/x.php"}); seen["URI"] != "/bare/x.php" || seen["SERVER_NAME"] != "f.test" {
 		t.Errorf("without parameters: %v", seen)
 	}
-	// A request in chunks has no length: it is kept until its end, and then it has.
+	// FastCGI needs the body's length, so nginx must buffer a chunked request. MultiReader hides the length from the client.
 	if _, seen = ask(dpRequest{method: http.MethodPut, host: "f.test", path: "/app/x", body: io.MultiReader(bytes.NewReader(make([]byte, 70_000)))}); seen["BODY"] != "70000" {
 		t.Errorf("chunks: %v", seen)
 	}
 }
 
-// TestRetryConditions: what a profile names is tried again, and nothing else.
+// A request is retried only for the conditions in Profile.RetryOn. Each upstream has one failing and one healthy backend.
 func TestRetryConditions(t *testing.T) {
 	t.Parallel()
 	answer := func(status int) *dpPeer {
@@ -394,7 +398,6 @@ func TestRetryConditions(t *testing.T) {
 	}
 }
 
-// TestHTTP10ToPeers: the profile's version is what the peer gets.
 func TestHTTP10ToPeers(t *testing.T) {
 	t.Parallel()
 	peer := dpNewPeer(t, nil, nil)
@@ -414,8 +417,8 @@ func TestHTTP10ToPeers(t *testing.T) {
 	}
 }
 
-// TestPeersCannotRedirectInside: X-Accel-Redirect would send a request on into the profile of another tenant, with its
-// certificate, past the router.
+// The proxy must ignore X-Accel-Redirect. Otherwise, a backend could bypass the router and send the request into another tenant's
+// profile, which may have that tenant's client certificate.
 func TestPeersCannotRedirectInside(t *testing.T) {
 	t.Parallel()
 	target := model.Profile{Buffering: true}
@@ -437,8 +440,8 @@ func TestPeersCannotRedirectInside(t *testing.T) {
 	}
 }
 
-// TestBuffersHoldLargeHeaders: 16 KiB of response headers pass with every protocol, also with a size that was meant to raise
-// the default of older releases. Much more needs a larger buffer.
+// 16 KiB of response headers must pass with every protocol. That includes BufferSize 8 (KiB), which users set to raise the smaller
+// default of older releases. 40 KiB of headers need a larger buffer.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()
 	const cookie = 4 << 10

@@ -34,25 +34,28 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }
 
-// dpProxy is a real nginx on loopback, with everything it writes in one folder.
+// testProxy is a real nginx that runs headgate's Lua code on loopback, with all its files in one temporary folder.
+//
+// The test plays the role of the daemon. It edits the model, and then calls push to send routes and upstreams through the control
+// socket, or reload to apply a change of nginx.conf.
 type dpProxy struct {
 	// expectedError is the text of a system error that the test causes on purpose. nginx may log it without failing the test.
 	expectedError string
 
 	t        *testing.T
 	dir      string
-	layout   nginxconf.Layout
-	model    *model.Model
+	layout   nginxconf.Layout // file paths and nginx features
+	model    *model.Model     // the desired configuration
 	cmd      *exec.Cmd
-	control  *http.Transport
-	revision uint64
-	killed   []int // workers that the test killed: nginx logs an alert of each
+	control  *http.Transport // connects to the control socket
+	revision uint64          // the number of the latest push
+	killed   []int           // PIDs of workers that the test killed; nginx's alerts about them are expected
 	http     netip.AddrPort
 	https    netip.AddrPort
-	inside   *netns.Namespace // where it runs; nil: where the test does
+	inside   *netns.Namespace // nginx's network namespace, or nil for the test's own
 }
 
-// dial connects to the proxy as a client on its host does.
+// dial opens a TCP connection from within the proxy's network namespace.
 func (p *dpProxy) dial(ctx context.Context, address netip.AddrPort) (conn net.Conn, err error) {
 	connect := func() error {
 		conn, err = (&net.Dialer{}).DialContext(ctx, "tcp", address.String())
@@ -66,12 +69,12 @@ func (p *dpProxy) dial(ctx context.Context, address netip.AddrPort) (conn net.Co
 	return conn, err
 }
 
-// dpFind finds the proxy as the daemon does.
+// detectNginx locates the nginx binary and its features once, in the same way as the daemon.
 var dpFind = sync.OnceValues(func() (nginxproc.Installation, error) {
 	return nginxproc.Detect(context.Background(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 })
 
-// dpInstallation is the proxy that the tests run.
+// installedNginx returns the nginx under test, or skips the test if none is installed.
 func dpInstallation(t *testing.T) nginxproc.Installation {
 	t.Helper()
 	found, err := dpFind()
@@ -79,7 +82,7 @@ func dpInstallation(t *testing.T) nginxproc.Installation {
 	return found
 }
 
-// dpLayout puts every path below dir.
+// newTestLayout returns a layout for the installed nginx, with every file below dir.
 func dpLayout(t *testing.T, dir string) nginxconf.Layout {
 	t.Helper()
 	found := dpInstallation(t)
@@ -93,13 +96,13 @@ func dpLayout(t *testing.T, dir string) nginxconf.Layout {
 		DefaultCertificate: dir + "/default.crt", DefaultKey: dir + "/default.key", TLSDir: dir + "/tls",
 	}
 	if os.Geteuid() == 0 {
-		// The folder of a test belongs to root alone.
+		// Only root can enter the test's temporary folder, so the workers must run as root too.
 		l.User, l.Group = "root", "root"
 	}
 	return l
 }
 
-// dpSettings are the settings of a small proxy.
+// defaultSettings returns the settings of a small proxy with two workers.
 func dpSettings() model.Settings {
 	native := model.DefaultHTTP()
 	native.Pool.Timeout = time.Minute // tests of reused connections must also pass on a busy machine
@@ -111,13 +114,14 @@ func dpSettings() model.Settings {
 	}
 }
 
-// dpStart starts nginx with an empty state. The model's listeners are chosen here.
+// startProxy starts nginx without routes, with an HTTP and an HTTPS listener on free ports. profiles are sets of per-route nginx
+// settings to include in nginx.conf, so that routes can use them without a reload.
 func dpStart(t *testing.T, settings model.Settings, profiles ...model.Profile) *dpProxy {
 	t.Helper()
 	return dpStartIn(t, nil, settings, profiles...)
 }
 
-// dpStartIn starts nginx in a network namespace; nil is that of the test.
+// startProxyIn is like startProxy, but runs nginx in a network namespace unless namespace is nil.
 func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, profiles ...model.Profile) *dpProxy {
 	t.Helper()
 	dir := t.TempDir()
@@ -138,7 +142,7 @@ func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, p
 	return p
 }
 
-// writeConf renders the model and returns the configuration.
+// writeConf renders the model, and writes nginx.conf and the files that it refers to.
 func (p *dpProxy) writeConf() nginxconf.Config {
 	p.t.Helper()
 	c, err := nginxconf.Render(p.model, p.layout)
@@ -177,12 +181,13 @@ func (p *dpProxy) run() {
 	})
 }
 
-// idle waits until each worker has finished what it is doing. The log phase of a request runs after the client has its answer.
+// awaitIdleWorkers waits until no worker is running (state R) or waiting for the disk (state D). Tests need it because nginx runs a
+// request's log phase after the client already has the response.
 func (p *dpProxy) idle() {
 	p.t.Helper()
 	for _, pid := range p.workerPIDs() {
 		p.eventually("the worker is idle", func() error {
-			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // it may have ended
+			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // the worker may have exited
 			if bytes.Contains(stat, []byte(") R ")) || bytes.Contains(stat, []byte(") D ")) {
 				return fmt.Errorf("%s", stat)
 			}
@@ -191,7 +196,7 @@ func (p *dpProxy) idle() {
 	}
 }
 
-// end stops nginx and looks for complaints of our Lua code.
+// stopAndCheckLog stops nginx, and fails the test if the error log has an unexpected alert or Lua error.
 func (p *dpProxy) end() {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	_ = p.cmd.Wait()
@@ -223,7 +228,7 @@ func isCausedByFastShutdown(line string) bool {
 		strings.Contains(line, "/retry.sock failed (2: ")
 }
 
-// tellsOfKilled recognises nginx's alert of a worker that the test itself killed.
+// isAboutKilledWorker reports whether a log line is nginx's alert about a worker that the test killed.
 func (p *dpProxy) tellsOfKilled(line string) bool {
 	return slices.ContainsFunc(p.killed, func(pid int) bool {
 		return strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(": worker process %d exited on signal 9", pid)) ||
@@ -231,7 +236,7 @@ func (p *dpProxy) tellsOfKilled(line string) bool {
 	})
 }
 
-// kill ends master and workers at once, as a crash does.
+// kill simulates a crash by killing the master process and all workers.
 func (p *dpProxy) kill() {
 	p.t.Helper()
 	pids := append([]int{p.cmd.Process.Pid}, p.workerPIDs()...)
@@ -242,7 +247,7 @@ func (p *dpProxy) kill() {
 	p.eventually("the workers are gone", func() error {
 		for _, pid := range pids[1:] {
 			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // the last one closes the listeners
+			threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // the sockets stay open until the last thread exits
 			if len(threads) > 1 || err == nil && !bytes.Contains(stat, []byte(") Z ")) {
 				return fmt.Errorf("worker %d is still there", pid)
 			}
@@ -257,11 +262,12 @@ func (p *dpProxy) workerPIDs() []int {
 	return product.Children(p.t, p.cmd.Process.Pid)
 }
 
-// errorLog gives all that nginx has said; what nobody is there to take out of the queue stands at the end.
+// errorLog returns nginx's error log. New lines first go to a queue file, from which a timer in nginx moves them to the log. errorLog
+// waits up to two seconds for that, and appends any lines that are still queued.
 func (p *dpProxy) errorLog() string {
 	var queued []byte
-	_ = product.Poll(2*time.Second, func() error { // a timer of nginx empties the queue
-		queued, _ = os.ReadFile(p.dir + "/errors.queue") // none is empty
+	_ = product.Poll(2*time.Second, func() error {
+		queued, _ = os.ReadFile(p.dir + "/errors.queue") // a missing file counts as empty
 		if queued = bytes.Trim(queued, "\x00"); len(queued) > 0 && (p.cmd == nil || p.cmd.ProcessState == nil) {
 			return errors.New("lines are queued")
 		}
@@ -274,7 +280,7 @@ func (p *dpProxy) errorLog() string {
 	return string(b) + string(queued)
 }
 
-// eventually waits until check has no complaint.
+// eventually polls until check returns nil. On a timeout, it fails the test with the description and the last error.
 func (p *dpProxy) eventually(what string, check func() error) {
 	p.t.Helper()
 	if err := product.Poll(product.WaitTimeout, check); err != nil {
@@ -282,7 +288,7 @@ func (p *dpProxy) eventually(what string, check func() error) {
 	}
 }
 
-// call asks a worker; as the contract wants it, one that is on its way out is not the last that is asked.
+// callControl sends a request to the control socket. As the protocol requires, it retries if the worker that responds is exiting.
 func (p *dpProxy) call(method, path string, header map[string]string, body []byte) (a httpclient.Response, err error) {
 	product.Until(p.t, "a worker answers that is not exiting", func() bool {
 		a, err = p.callOnce(method, path, header, body)
@@ -307,6 +313,7 @@ func (p *dpProxy) must(method, path string, header map[string]string, body []byt
 	return a
 }
 
+// proxyState is the response to GET /v1/state. Generation identifies a version of nginx.conf, and Revision identifies a push.
 type dpState struct {
 	Boot, LuaBuild, Generation, NginxVersion, Pusher string
 	Schema, MasterPid                                int
@@ -334,7 +341,8 @@ func (p *dpProxy) state() dpState {
 	return s
 }
 
-// keys returns pointers with their hashes, and the bodies.
+// storedKeys lists the proxy's state, which is content-addressed: a pointer such as "host/a.test" holds a hash, and a body holds the
+// encoded object with that hash. It returns the hash of each pointer, and the set of the hashes of all bodies.
 func (p *dpProxy) keys() (map[string]string, map[string]bool) {
 	p.t.Helper()
 	pointers, bodies := map[string]string{}, map[string]bool{}
@@ -349,7 +357,8 @@ func (p *dpProxy) keys() (map[string]string, map[string]bool) {
 	return pointers, bodies
 }
 
-// records computes the push from what the proxy holds to the model.
+// diffRecords returns the records of a push that changes the proxy's state into the model. They are ordered so that nothing refers to
+// a missing object: new bodies, pointers, pointers to objects that refer to other objects, the commit, and finally deletions.
 func (p *dpProxy) records(revision uint64) []luastate.Record {
 	p.t.Helper()
 	pointers, bodies := p.keys()
@@ -410,6 +419,8 @@ func dpParts(records []luastate.Record, size int) [][]byte {
 	return parts
 }
 
+// pushHeaders returns the headers for one part of a push. base is the revision that the proxy must have, or "*" for any. part has the
+// form "2/3".
 func dpHeaders(revision uint64, base, part string) map[string]string {
 	return map[string]string{
 		"X-Headgate-Schema": "1", "X-Headgate-Pusher": "test", "X-Headgate-Base": base,
@@ -417,7 +428,7 @@ func dpHeaders(revision uint64, base, part string) map[string]string {
 	}
 }
 
-// push brings the proxy to the model and returns the answer to the last part.
+// tryPush sends the model to the running workers. It returns the response to the last part, or to the first part that is rejected.
 func (p *dpProxy) tryPush() httpclient.Response {
 	p.t.Helper()
 	p.revision++
@@ -438,7 +449,7 @@ func (p *dpProxy) push() {
 	}
 }
 
-// reload loads the rendered model and waits for workers of the new generation.
+// reload writes nginx.conf, signals nginx, and waits until all new workers run.
 func (p *dpProxy) reload() nginxconf.Config {
 	p.t.Helper()
 	c := p.writeConf()
@@ -459,8 +470,7 @@ func (p *dpProxy) reload() nginxconf.Config {
 	return c
 }
 
-// settle waits until the workers of older generations are gone: for some 100 ms after a reload both
-// kinds accept connections.
+// awaitWorkersExit waits until the given workers have exited. For about 100 ms after a reload, old workers still accept connections.
 func (p *dpProxy) settle(old []int) {
 	p.t.Helper()
 	p.eventually("the old workers are gone", func() error {
@@ -473,7 +483,7 @@ func (p *dpProxy) settle(old []int) {
 	})
 }
 
-// dpFreePort is an address that refuses connections until the test listens on it.
+// freeAddress reserves an address that refuses connections until the test listens on it.
 func dpFreePort(t *testing.T) netip.AddrPort { return netip.MustParseAddrPort(product.FreeAddress(t)) }
 
 // dpCertificate makes a self-signed certificate for names.
@@ -490,13 +500,13 @@ func dpWriteCertificate(t *testing.T, certificate, key string, names ...string) 
 	product.Replace(t, key, string(product.KeyPEM(c)))
 }
 
-// dpRequest is one request through the proxy on a connection of its own.
+// testRequest describes a client request. Each request uses a new connection.
 type dpRequest struct {
 	method, host, path string
 	header             map[string]string
 	body               io.Reader
 	tls                bool
-	sni                string // "" is host
+	sni                string // defaults to host
 	http2              bool
 }
 
@@ -544,13 +554,13 @@ func (p *dpProxy) do(r dpRequest) httpclient.Response {
 	return res
 }
 
-// get makes a plain request and returns the answer.
+// get sends a GET request over plain HTTP.
 func (p *dpProxy) get(host, path string) httpclient.Response {
 	p.t.Helper()
 	return p.do(dpRequest{host: host, path: path})
 }
 
-// raw sends bytes on a connection and returns all that comes back.
+// sendRaw writes text to a new connection, and returns everything that the proxy sends until it closes the connection.
 func (p *dpProxy) raw(text string) string {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())

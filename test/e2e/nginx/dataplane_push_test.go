@@ -24,7 +24,12 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpReason returns the error in a response of the control socket.
+// This file tests pushes, by which the daemon updates the running nginx without a reload. A push is a list of records, sent to PUT
+// /v1/state in one or more parts. A body record stores an object under its hash, a pointer record gives that hash a name such as
+// "host/a.test", and a revision record commits the push. The arguments of pushHeaders are the new revision, the revision that the
+// proxy must currently have, and the part, such as "1/3". Most tests start with a proxy at revision 1.
+//
+// errorCode returns the field "error" of a response from the control socket.
 func dpReason(a httpclient.Response) string {
 	var e struct{ Error string }
 	_ = json.Unmarshal([]byte(a.Body), &e)
@@ -80,8 +85,7 @@ func TestPushRefusals(t *testing.T) {
 	}
 }
 
-// TestPushCutHalfWay: a pusher that dies leaves the old state, keeps others out for the time of its
-// lock, and may start again at once itself.
+// An unfinished push leaves the old state in use. Its lock keeps other senders out, but the same sender may start again at once.
 func TestPushCutHalfWay(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -126,7 +130,7 @@ func TestPushCutHalfWay(t *testing.T) {
 	}
 }
 
-// TestNoMemory: a push that does not fit is refused, and everything goes on as before.
+// A push that does not fit into the shared memory is rejected, and the old state stays in use.
 func TestNoMemory(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -163,7 +167,7 @@ func TestNoMemory(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("the old state: %d", got.Status)
 	}
-	// A reload with a larger dict makes it again; what was served goes on from the log.
+	// A reload with a larger size creates a new, empty shared dict. nginx must refill it from the state log on disk.
 	p.model.Hosts = small
 	p.writeLog(1, p.fullRecords(1))
 	p.model.Settings.StateMemoryBytes = 8 << 20
@@ -179,7 +183,7 @@ func TestNoMemory(t *testing.T) {
 	}
 }
 
-// fullRecords is the whole state as one push, as compaction writes it.
+// fullRecords returns the whole model as one push, as it appears in a compacted state log.
 func (p *dpProxy) fullRecords(revision uint64) []luastate.Record {
 	rs := []luastate.Record{{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: strconv.AppendInt(nil, luastate.Schema, 10)}}
 	var pointers []luastate.Record
@@ -195,7 +199,7 @@ func (p *dpProxy) fullRecords(revision uint64) []luastate.Record {
 	return append(rs, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})
 }
 
-// dpBatch is one batch of a state log.
+// encodeLogBatch encodes one batch of the state log: magic, flags, revision, payload length, CRC-32 and payload.
 func dpBatch(flags uint32, revision uint64, payload []byte) []byte {
 	head := binary.BigEndian.AppendUint32(nil, flags)
 	head = binary.BigEndian.AppendUint64(head, revision)
@@ -205,7 +209,7 @@ func dpBatch(flags uint32, revision uint64, payload []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, crc), payload...)
 }
 
-// dpLog is a push as batches.
+// encodeLogPush encodes a push as batches of the state log. The flag 1 marks its last batch.
 func dpLog(revision uint64, records []luastate.Record) []byte {
 	var b []byte
 	parts := dpParts(records, 1000)
@@ -224,8 +228,8 @@ func (p *dpProxy) writeLog(revision uint64, records []luastate.Record) {
 	product.Must(p.t, os.WriteFile(p.layout.StateLog, append([]byte("HGSTATE1"), dpLog(revision, records)...), 0o600))
 }
 
-// TestStateLog: nginx serves the logged state before any daemon speaks to it, and refuses what it
-// cannot trust.
+// The state log is a file with the pushes so far. When nginx starts, it serves the logged state without waiting for the daemon, and
+// ignores a damaged push. Here, revision 5 has a.test, and revision 6 adds b.test.
 func TestStateLog(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -281,7 +285,7 @@ func TestStateLog(t *testing.T) {
 	}
 }
 
-// TestWorkerRespawn: a worker that dies is replaced by one that serves and reports.
+// Workers that replace killed workers must serve and report the current revision.
 func TestWorkerRespawn(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -307,6 +311,7 @@ func TestWorkerRespawn(t *testing.T) {
 	}
 }
 
+// POST /v1/regex returns an error message or null for each pattern. GET /v1/peers lists the endpoints (peers) of an upstream.
 func TestRegexCheckAndPeers(t *testing.T) {
 	t.Parallel()
 	p, a := dpServe(t, dpSettings())
@@ -340,12 +345,13 @@ func TestRegexCheckAndPeers(t *testing.T) {
 	}
 }
 
-// dpDead is an address on loopback where nobody listens.
+// refusingAddress returns a loopback address that refuses connections.
 func dpDead(t *testing.T) netip.AddrPort {
 	t.Helper()
 	return dpFreePort(t)
 }
 
+// Retries skip dead peers. A draining peer is used only if no ready peer works.
 func TestRetriesAndDraining(t *testing.T) {
 	t.Parallel()
 	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -392,11 +398,10 @@ func TestRetriesAndDraining(t *testing.T) {
 	}
 }
 
-// TestPeersGoneAtPick: the router still saw peers, the balancer sees none when it retries: the
-// client gets 503.
+// If a push removes all peers between a request's first attempt and its retry, the client gets 503.
 func TestPeersGoneAtPick(t *testing.T) {
 	t.Parallel()
-	// Two peers that take a connection, say nothing, and reset it when told to.
+	// Each peer accepts one connection, and resets it when resetNow is closed.
 	hanging := make(chan struct{})
 	taken := make(chan struct{}, 2)
 	var peers []model.Peer
@@ -438,14 +443,14 @@ func TestPeersGoneAtPick(t *testing.T) {
 	}
 }
 
-// TestDeletesInALaterPart: the part of a push that commits is asked about before the one that deletes arrives. From the
-// acknowledgement on nobody is served what is gone, by whatever name it was found before: its own, a wildcard, or any.
+// Deletions can arrive in a later part than the commit, and requests in between make the workers cache the hosts again. Once the push
+// is acknowledged, the deleted hosts must be gone, whether they matched by name, by wildcard or as the default host.
 func TestDeletesInALaterPart(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("*.w.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
 		dpHost("h.test", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("stays.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	names := []string{"h.test", "x.w.test", "anything.test"}
-	// Fresh connections reach both workers.
+	// unexpectedResponses lists the responses with another status than want. It uses many new connections, to reach both workers.
 	each := func(want int) (odd string) {
 		for range 30 {
 			for _, name := range names {
@@ -481,8 +486,8 @@ func TestDeletesInALaterPart(t *testing.T) {
 	}
 }
 
-// TestPushesUnderLoadDropNothing: peers come and go by push; every request is served, and none
-// reaches a peer after the acknowledgement of the push that removed it.
+// Pushes swap the only peer back and forth under load. No request may fail, and no request that starts after a push was acknowledged
+// may reach the removed peer.
 func TestPushesUnderLoadDropNothing(t *testing.T) {
 	t.Parallel()
 	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -490,7 +495,7 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var wg sync.WaitGroup
-	var served [4]atomic.Int64 // by client: each sends one request after the other
+	var served [4]atomic.Int64 // responses per client; each client sends one request at a time
 	var failed atomic.Int64
 	for i := range served {
 		wg.Go(func() {
@@ -510,7 +515,7 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 			}
 		})
 	}
-	// twoEach waits until each client has had two more answers: the second request began after the call.
+	// awaitTwoResponsesEach waits until each client has two more responses. The second of those requests started after this call.
 	twoEach := func() {
 		var at [len(served)]int64
 		for i := range served {
@@ -546,7 +551,7 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 	}
 }
 
-// TestLargePush: 100,000 routes arrive in parts, and requests are served between them.
+// The proxy keeps serving requests between the parts of a push with 100,000 routes.
 func TestLargePush(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -589,7 +594,7 @@ func TestLargePush(t *testing.T) {
 	}
 }
 
-// TestBrokenObjectKeepsTheOldOne: a body that Lua cannot use leaves what was served, and is told.
+// If a pushed object is invalid, the worker reports an error and keeps serving the previous version. Without one, it returns 503.
 func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -630,7 +635,7 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 	}
 }
 
-// TestBeforeTheFirstPush: a proxy that was given nothing does not say that there is no such host.
+// Before its first push, the proxy cannot know whether a host exists, so it returns 503 instead of 404.
 func TestBeforeTheFirstPush(t *testing.T) {
 	t.Parallel()
 	p := dpStart(t, dpSettings())
@@ -639,6 +644,6 @@ func TestBeforeTheFirstPush(t *testing.T) {
 	}
 	p.push()
 	if got := p.get("a.test", "/"); got.Status != 404 {
-		t.Errorf("once it is known that there is none: %d, want 404", got.Status)
+		t.Errorf("after an empty push: %d, want 404", got.Status)
 	}
 }

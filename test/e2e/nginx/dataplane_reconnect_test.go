@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpDeaf is an address on loopback that drops SYNs, as a dead pod does: the queue of its listener is full.
+// blackholePeer returns a loopback endpoint that drops SYN packets, as a dead pod does. It shrinks a listener's backlog to the
+// minimum, and fills it with one connection that is never accepted.
 func dpDeaf(t *testing.T) model.Peer {
 	t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -29,7 +30,8 @@ func dpDeaf(t *testing.T) model.Peer {
 	return model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1}
 }
 
-// Connections that are given up early use up neither the tries nor the budget, and the request is sent once.
+// Upstream.Reconnect is a short connect timeout after which the proxy opens a new connection. Such reconnects count against neither
+// the route's attempts nor the retry budget. Every POST must therefore get past four dead endpoints, and arrive exactly once.
 func TestReconnectsAreFree(t *testing.T) {
 	t.Parallel()
 	good := dpNewWirePeer(t, dpAnswers)
@@ -47,6 +49,7 @@ func TestReconnectsAreFree(t *testing.T) {
 	}
 }
 
+// If the only endpoint is broken, the request must fail instead of reconnecting forever. A slow response causes no reconnect.
 func TestReconnectsEnd(t *testing.T) {
 	t.Parallel()
 	u := &model.Upstream{Peers: []model.Peer{dpDeaf(t)}, Reconnect: 10 * time.Millisecond}

@@ -7,11 +7,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestThousandsOfRegexes: PCRE takes the patterns that the router joins, and each request finds its own among them.
+// The router combines the regular expressions of a host into larger patterns. With 3,000 routes, PCRE must still accept those
+// patterns, and each request must match the right route, including its capture groups, back references and case sensitivity.
 func TestThousandsOfRegexes(t *testing.T) {
 	t.Parallel()
 	h := dpHost("re.test")
 	h.Regex = true
+	// Each route rewrites the path to /<index of the route>/<first capture group>, so the backend's URI shows which route matched.
 	add := func(pattern string) {
 		h.Routes = append(h.Routes, dpRoute(model.PathRegex, pattern, "d/a/80", model.RewritePath{Parts: []model.RewritePart{{Literal: fmt.Sprintf("/%d/", len(h.Routes))}, {Group: 1}}}))
 	}
@@ -23,12 +25,12 @@ func TestThousandsOfRegexes(t *testing.T) {
 	p, _ := dpServe(t, dpSettings(), h)
 	for path, want := range map[string]string{
 		"/shop/x0/12": "/0/12", "/shop/x999/12": "/2997/12", "/SHOP/X500/34": "/1500/34", "/Letter77/a": "/232/a", "/aa/y42": "/128/a", "/or999/b": "/2999/",
-		"/shop/x999/123": "", "/letter77/a": "", "/ab/y42": "",
+		"/shop/x999/123": "", "/letter77/a": "", "/ab/y42": "", // no route matches these paths
 	} {
 		got := p.get("re.test", path)
-		if uri := ""; got.Echoed() {
-			if uri = got.Echo.URI; uri != want {
-				t.Errorf("%s: reaches %s, want %q", path, uri, want)
+		if got.Echoed() {
+			if got.Echo.URI != want {
+				t.Errorf("%s: the backend got %s, want %q", path, got.Echo.URI, want)
 			}
 		} else if want != "" || got.Status != 404 {
 			t.Errorf("%s: %d %s, want %q", path, got.Status, got.Body, want)

@@ -17,15 +17,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestKeptConnectionsEndBeforeAReload: as soon as a new worker runs, an old one answers with "Connection: close". Otherwise nginx
-// would close the connection between two requests, and lose the second if it is on its way.
+// As soon as a reload has started new workers, the old workers must add "Connection: close" to their responses. Otherwise, nginx would
+// close an idle keep-alive connection without warning, and a request that the client has just sent would be lost.
 func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
 	t.Parallel()
 	plain, tuned := dpRoute(model.PathPrefix, "/", "d/a/80"), dpRoute(model.PathPrefix, "/tuned", "d/a/80")
-	tuned.Profile.BufferSize = 8
+	tuned.Profile.BufferSize = 8 // puts this route into a separate location of nginx.conf
 	settings := dpSettings()
 	settings.HTTP = model.DefaultHTTP()
-	settings.HTTP.KeepAliveRequests = 1_000_000
+	settings.HTTP.KeepAliveRequests = 1_000_000 // so that only the reload can end a connection
 	p := dpLoad(t, settings, model.Model{
 		Upstreams: sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a"))), Hosts: []*model.Host{dpHost("a.test", tuned, plain)},
 	})
@@ -34,8 +34,9 @@ func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
 	}
 }
 
-// askDuringReload stops the master while it gives the new workers time to start, and sends requests over a kept connection until
-// one is its last. The connection breaks if the master was faster than the test.
+// requestDuringReload starts a reload, and pauses nginx's master process after it has started a new worker but before it stops the old
+// ones. It then repeats a request on an existing connection until a response has "Connection: close". If the master was paused too
+// late, the connection breaks, and the caller should retry on the returned error.
 func (p *dpProxy) askDuringReload(path string) error {
 	p.t.Helper()
 	signal := func(s syscall.Signal) {
@@ -48,7 +49,7 @@ func (p *dpProxy) askDuringReload(path string) error {
 	}
 	defer conn.Close()
 	if last, err := dpIsLast(conn, path); err != nil || last {
-		p.t.Fatalf("%s without a reload: the last request %t, %v", path, last, err)
+		p.t.Fatalf("%s before the reload: Connection: close is %t, error %v", path, last, err)
 	}
 	signal(syscall.SIGHUP)
 	defer p.settle(old)
@@ -60,7 +61,7 @@ func (p *dpProxy) askDuringReload(path string) error {
 	})
 	signal(syscall.SIGSTOP)
 	defer signal(syscall.SIGCONT)
-	p.eventually("the last request for "+path, func() error {
+	p.eventually("Connection: close for "+path, func() error {
 		var last bool
 		if last, err = dpIsLast(conn, path); err == nil && !last {
 			return errors.New("the old worker keeps the connection")
@@ -70,7 +71,7 @@ func (p *dpProxy) askDuringReload(path string) error {
 	return err
 }
 
-// dpIsLast sends a request, and reports whether the answer ends the connection.
+// responseClosesConnection sends a request, and reports whether the response has "Connection: close".
 func dpIsLast(conn net.Conn, path string) (bool, error) {
 	if err := conn.SetDeadline(time.Now().Add(product.WaitTimeout)); err != nil {
 		return false, err

@@ -15,7 +15,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpQuick makes time-outs short, so that tests need not wait; tries is Retry.Tries.
+// withShortTimeouts returns a route option for backends (peers) that never respond. tries is the maximum number of attempts.
 func dpQuick(tries int) func(*model.Route) {
 	return func(r *model.Route) {
 		r.Timeouts = model.Timeouts{Connect: time.Second, Send: time.Second, Read: 100 * time.Millisecond}
@@ -23,7 +23,7 @@ func dpQuick(tries int) func(*model.Route) {
 	}
 }
 
-// dpPatient is for peers that react: they do not time out on a busy machine.
+// withLongTimeouts returns a route option for peers that do respond, and must not time out on a busy machine.
 func dpPatient(tries int) func(*model.Route) {
 	return func(r *model.Route) {
 		r.Timeouts = model.Timeouts{Connect: 30 * time.Second, Send: 30 * time.Second, Read: 30 * time.Second}
@@ -31,19 +31,21 @@ func dpPatient(tries int) func(*model.Route) {
 	}
 }
 
+// unrestrictedUpstream returns an upstream that never ejects a failing peer and has an unlimited retry budget.
 func dpUnbounded(peers ...model.Peer) *model.Upstream {
 	return &model.Upstream{
 		Peers: peers, Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true},
 	}
 }
 
-// TestRetries: what is tried again on another peer, and what must not be because it was sent already.
+// Requests alternate between a good and a bad peer. A failed request is retried on the other peer, except for a POST that the bad peer
+// may have received. RetryNonIdempotent lifts that exception.
 func TestRetries(t *testing.T) {
 	t.Parallel()
 	resend := model.Profile{RetryNonIdempotent: true}
 	for name, c := range map[string]struct {
 		way     dpWays
-		refuses bool // nobody listens
+		refuses bool // the bad peer refuses connections
 		method  string
 		profile model.Profile
 		status  int // of requests that reach the bad peer first
@@ -68,7 +70,7 @@ func TestRetries(t *testing.T) {
 			p := dpServeUpstream(t, dpUnbounded(peers...), func(r *model.Route) {
 				dpPatient(3)(r)
 				if c.way == dpSilent {
-					r.Timeouts.Read = time.Second // within which the good one answers, on a busy machine too
+					r.Timeouts.Read = time.Second // long enough for the good peer, even on a busy machine
 				}
 				r.Profile = c.profile
 			}, resend)
@@ -81,7 +83,7 @@ func TestRetries(t *testing.T) {
 				statuses[p.do(r).Status]++
 			}
 			if c.again && statuses[200] != 8 || !c.again && (statuses[c.status] < 3 || statuses[200] < 3) {
-				t.Errorf("answers by status: %v", statuses)
+				t.Errorf("responses by status: %v", statuses)
 			}
 			if got, want := good.requests.Load(), statuses[200]; got != want {
 				t.Errorf("the good peer got %d requests for %d answers", got, want)
@@ -93,7 +95,7 @@ func TestRetries(t *testing.T) {
 	}
 }
 
-// TestBrokenOffAnswer: what began to reach the client is never sent by another peer.
+// Once a response has started to reach the client, the request is not retried, even if the response is truncated.
 func TestBrokenOffAnswer(t *testing.T) {
 	t.Parallel()
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpBreaksOff)
@@ -108,12 +110,11 @@ func TestBrokenOffAnswer(t *testing.T) {
 		}
 	}
 	if int64(broken) != bad.requests.Load() || good.requests.Load() != int64(8-broken) || broken < 3 {
-		t.Errorf("%d of 8 answers broke off; the peers got %d and %d", broken, good.requests.Load(), bad.requests.Load())
+		t.Errorf("%d of 8 responses were truncated; the peers got %d and %d", broken, good.requests.Load(), bad.requests.Load())
 	}
 }
 
-// TestRetryBudget: when all peers fail, retries stay within the budget, and the client gets the kind of
-// error that there was.
+// When all peers fail, the retries stay within the retry budget. A request that may not be retried gets the status of its actual failure.
 func TestRetryBudget(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -155,7 +156,7 @@ func TestRetryBudget(t *testing.T) {
 			for _, peer := range peers {
 				attempts += peer.requests.Load()
 			}
-			// The seconds of the budget are those of the clock: the first and the last are begun.
+			// The default budget is 20% of the requests plus three retries per second. Two extra seconds cover the partial seconds at both ends.
 			if most := n*1.2 + 3*(seconds+2); float64(attempts) > most {
 				t.Errorf("%d attempts for %d requests in %.2f s, at most %.0f are allowed", attempts, n, seconds, most)
 			}
@@ -169,7 +170,7 @@ func TestRetryBudget(t *testing.T) {
 	}
 }
 
-// TestRetryTotal: no retry begins after the total time. A try takes 100 ms, and more on a busy machine.
+// No retry starts after Retry.Total has passed; 0 means no limit. Each attempt takes 100 ms, or more on a busy machine.
 func TestRetryTotal(t *testing.T) {
 	t.Parallel()
 	for total, want := range map[time.Duration]struct{ least, most int64 }{
@@ -204,8 +205,7 @@ func TestRetryTotal(t *testing.T) {
 	}
 }
 
-// TestKeptConnectionsThatPeersClose: nginx tries once more when a kept connection turns out to be closed; a
-// single peer is then asked again.
+// If a reused keep-alive connection turns out to be closed, the request is retried, even if the upstream has only that one peer.
 func TestKeptConnectionsThatPeersClose(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpAnswers)
@@ -230,8 +230,8 @@ func TestKeptConnectionsThatPeersClose(t *testing.T) {
 	}
 }
 
-// TestManyDroppedConnections: a healthy peer that has forgotten all its kept connections, as behind a firewall that was restarted,
-// costs no request, however small the budget and the number of tries, and is not ejected.
+// A healthy peer can lose all its keep-alive connections at once, for example when a firewall restarts. The next request must succeed
+// even with a tiny retry budget and a single attempt, and the peer must not be ejected.
 func TestManyDroppedConnections(t *testing.T) {
 	t.Parallel()
 	const kept = 12
@@ -259,7 +259,9 @@ func TestManyDroppedConnections(t *testing.T) {
 	}
 }
 
-// awaitRetryProbe returns when the workers know whether this nginx grants a try after a connection that the peer had closed.
+// awaitRetryProbe waits for a self-test of the workers. Some nginx builds do not retry after a closed keep-alive connection, and the
+// workers probe for that through retry.sock. This function runs the same probe. If the header Tries lists two attempts, nginx retries
+// by itself. After a 502, the function waits until every worker has logged the same finding.
 func (p *dpProxy) awaitRetryProbe() {
 	p.t.Helper()
 	client := httpclient.Unix(p.dir + "/retry.sock")
@@ -274,7 +276,7 @@ func (p *dpProxy) awaitRetryProbe() {
 			break
 		}
 	}
-	p.eventually("the workers have seen it", func() error {
+	p.eventually("all workers have logged the result of the probe", func() error {
 		if n := strings.Count(p.errorLog(), "takes back the retry"); n < len(p.workerPIDs()) {
 			return fmt.Errorf("%d have", n)
 		}

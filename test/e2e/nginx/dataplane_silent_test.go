@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// TestSilentStreams: where bodies are passed on as they come, a client may be silent for longer than within a body that is gathered.
+// ClientBodyTimeout, here one second, limits a client's pauses only while nginx buffers the request body. A gRPC stream and an
+// unbuffered upload have their own, longer timeout (BodyMinutes), so they must survive the same pause.
 func TestSilentStreams(t *testing.T) {
 	t.Parallel()
 	grpc := model.Profile{Protocol: model.ProtocolGRPC, BodyMinutes: 10}
@@ -41,10 +42,10 @@ func TestSilentStreams(t *testing.T) {
 		t.Fatalf("the first message: %q, %v", got, err)
 	}
 	stream := p.upload("a.test", "/unbuffered", "Content-Length: 2", "x")
-	// A body that is gathered is cut off: the others have been silent for as long by then.
+	// Start a buffered upload last, and wait until it times out. By then, the two streams have paused for at least as long.
 	cut := p.upload("a.test", "/", "Content-Length: 2", "x")
 	if got, _ := io.ReadAll(cut.conn); len(got) > 0 && !strings.HasPrefix(string(got), "HTTP/1.1 408 ") {
-		t.Errorf("a client that is silent within a body that is gathered gets %s", got)
+		t.Errorf("the stalled buffered upload got %s", got)
 	}
 	if _, err := say.Write(dpGRPC("two")); err != nil {
 		t.Fatal(err)
@@ -55,6 +56,6 @@ func TestSilentStreams(t *testing.T) {
 	_ = say.Close()
 	stream.send("x")
 	if res := stream.answer(); res.StatusCode != 200 {
-		t.Errorf("an upload that is passed on as it comes gets %d", res.StatusCode)
+		t.Errorf("the unbuffered upload got status %d", res.StatusCode)
 	}
 }
