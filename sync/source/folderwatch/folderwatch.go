@@ -1,9 +1,9 @@
-// Package folderwatch turns inotify(7) events on folders and files into one signal that something may have changed. It resolves paths as the
-// kernel does, so it sees edits, renames, re-creation, and a change of any symbolic link on the way, which is how Kubernetes swaps a mounted
-// ConfigMap. It also knows which files are being written. It reads no content.
+// Package folderwatch turns inotify(7) events on folders and files into a single signal that something may have changed. It resolves
+// paths as the kernel does, so it notices edits, renames, re-creation, and a change of any symbolic link in a path, which is how
+// Kubernetes updates a mounted ConfigMap. It also tracks which files are being written. It never reads their content.
 //
-// It can miss changes, as on a file system without events, after a mount, or when the watches run out. Its users must also rescan from time to
-// time.
+// Changes can be missed, for example on a file system without events, after a mount, or at the kernel's limit on watches. Callers must
+// therefore also rescan periodically.
 package folderwatch
 
 import (
@@ -18,28 +18,28 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Config says how to watch. The zero value works, and settles at once.
+// Config configures a Watch. With the zero value, Settle returns immediately.
 type Config struct {
-	// Settle waits until there was no event for Quiet, but at most for MaxWait. Both may be 0.
+	// Watch.Settle waits until no event has arrived for Quiet, but no longer than MaxWait. Both may be 0.
 	Quiet, MaxWait time.Duration
-	// Logger gets one line for each folder that cannot be watched; nil discards.
+	// Logger receives one warning for each folder that cannot be watched. It may be nil.
 	Logger *slog.Logger
 }
 
-// Watch signals changes. Changed may be called by any goroutine, all else by one at a time.
+// Watch signals changes to a set of paths. Only Changed is safe for concurrent use.
 type Watch struct {
 	config  Config
 	log     *slog.Logger
-	watcher *inotify      // nil when there are no events here
-	signal  chan struct{} // capacity 1: a signal, not a queue
+	watcher *inotify      // nil if inotify is unavailable
+	signal  chan struct{} // has capacity 1, so that several changes merge into one signal
 	ended   chan struct{}
-	sought  atomic.Pointer[trail] // what the paths lead through; replaced by Follow, read by listen
+	sought  atomic.Pointer[trail] // the entries that affect the followed paths; set by Follow, read by listen
 
-	watched map[string]os.FileInfo // by folder: what was there when the watch was set
-	told    map[string]bool        // folders whose trouble was logged
+	watched map[string]os.FileInfo // each folder as it was when its watch was added, to detect a replacement
+	told    map[string]bool        // the folders for which a failure has been logged
 }
 
-// Start makes a Watch that follows nothing yet. Close ends it.
+// Start returns a Watch without any paths. Call Follow to set them, and Close when done.
 func Start(config Config) *Watch {
 	w := newWatch(config)
 	watcher, err := newInotify(w.changed)
@@ -66,17 +66,17 @@ func newWatch(config Config) *Watch {
 	return w
 }
 
-// Changed gets a value when something in a followed folder, a followed file or the way to one may have changed.
+// Changed returns a channel that receives a value when a followed file or folder, or the path that leads to it, may have changed.
 func (w *Watch) Changed() <-chan struct{} { return w.signal }
 
-// Follow sets the watched paths. They are absolute, name folders or single files, and need not exist. Call it before each scan, because links
-// may have changed. It reports whether it added a watch; an earlier scan may then be outdated.
+// Follow sets the watched folders and files. The paths must be absolute, but need not exist. Call it before each scan, because
+// symbolic links may have changed. It reports whether it added a watch, in which case an earlier scan may be outdated.
 func (w *Watch) Follow(paths []string) bool {
 	if w.watcher == nil {
 		return false
 	}
 	added := false
-	// Something may appear between resolving a path and watching it, without an event. So repeat until nothing is added.
+	// An entry that is created between resolving a path and watching it causes no event. So repeat until no watch is added.
 	for range 10 {
 		sought := newTrail(paths)
 		w.sought.Store(sought)
@@ -88,7 +88,7 @@ func (w *Watch) Follow(paths []string) bool {
 	return added
 }
 
-// watch is true when a watch was added.
+// syncWatches adds and removes inotify watches to match targets, and reports whether it added any.
 func (w *Watch) watch(sought *trail) bool {
 	wanted := map[string]os.FileInfo{}
 	for folder := range sought.folders {
@@ -109,7 +109,7 @@ func (w *Watch) watch(sought *trail) bool {
 			added = w.add(folder, info) || added
 		}
 		if sought.read[folder] && w.watched[folder] != nil {
-			_ = w.watcher.add(folder, useEvents) // it was there a moment ago
+			_ = w.watcher.add(folder, useEvents) // The folder was watchable a moment ago, so ignore the error.
 		}
 	}
 	return added
@@ -135,7 +135,8 @@ func (w *Watch) listen() {
 	w.watcher.listen()
 }
 
-// changed gets "" when the kernel's queue was full: anything may have happened then.
+// onChange sends the signal if the changed path is relevant. An empty path means that the kernel's event queue overflowed, so anything
+// may have changed.
 func (w *Watch) changed(path string) {
 	if path != "" && !w.sought.Load().concerns(path) {
 		return
@@ -143,8 +144,8 @@ func (w *Watch) changed(path string) {
 	wakeup.Send(w.signal)
 }
 
-// Writing reports whether a program has begun to write a followed file and has not closed it yet. It needs no privileges, but does not
-// know a program that has written nothing since the file is followed.
+// Writing reports whether a program has started to write a followed file and has not closed it yet. This needs no privileges, but
+// misses a writer that has been idle ever since the watch was added.
 func (w *Watch) Writing(path string) bool {
 	path, err := filepath.EvalSymlinks(path)
 	if w.watcher == nil || err != nil {
@@ -155,13 +156,13 @@ func (w *Watch) Writing(path string) bool {
 		return false
 	}
 	if info, err := os.Stat(path); err == nil && info.Size() == 0 {
-		return a.opens > 0 // truncate(2) needs no open file, and no close follows it
+		return a.opens > 0 // truncate(2) empties a file without opening it, so no close event would ever follow.
 	}
 	return a.written
 }
 
-// Settle waits, after a signal, until there was none for Config.Quiet, but no longer than Config.MaxWait: an editor's save is
-// a handful of events. It is false when ctx ended.
+// Settle debounces changes, because one save in an editor causes several events. Call it after a signal. It waits until there has been
+// no signal for Config.Quiet, but at most for Config.MaxWait. It returns false if ctx ends first.
 func (w *Watch) Settle(ctx context.Context) bool {
 	rest := time.NewTimer(w.config.Quiet)
 	defer rest.Stop()

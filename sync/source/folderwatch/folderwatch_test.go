@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// disk is a folder for a test, in which everything is named by its path below it.
+// testDir is a temporary folder. Its methods take relative paths, and fail the test on any error.
 type disk struct {
 	t    *testing.T
 	base string
@@ -47,7 +47,7 @@ func (d disk) must(err error) {
 
 func (d disk) mkdir(name string) { d.t.Helper(); d.must(os.MkdirAll(d.path(name), 0o700)) }
 
-// write makes the folders above a file, too.
+// write writes a file, and creates its parent folders if needed.
 func (d disk) write(name, content string) {
 	d.t.Helper()
 	d.mkdir(filepath.Dir(name))
@@ -57,7 +57,7 @@ func (d disk) write(name, content string) {
 func (d disk) rename(from, to string) { d.t.Helper(); d.must(os.Rename(d.path(from), d.path(to))) }
 func (d disk) remove(name string)     { d.t.Helper(); d.must(os.RemoveAll(d.path(name))) }
 
-// point makes a link, or makes it another one, in one step.
+// symlink atomically creates or replaces a symbolic link.
 func (d disk) point(link, target string) {
 	d.t.Helper()
 	d.must(os.Symlink(target, d.path(link+".new")))
@@ -69,7 +69,6 @@ func (d disk) exchange(one, other string) {
 	d.must(unix.Renameat2(unix.AT_FDCWD, d.path(one), unix.AT_FDCWD, d.path(other), unix.RENAME_EXCHANGE))
 }
 
-// expectSignal waits for one.
 func expectSignal(t *testing.T, w *Watch, what string) {
 	t.Helper()
 	select {
@@ -79,13 +78,14 @@ func expectSignal(t *testing.T, w *Watch, what string) {
 	}
 }
 
-// step is one change that must be told.
+// step is one change to the file system that must cause a signal.
 type step struct {
 	name string
 	do   func(d disk)
 }
 
-// Each step is made when the signals of the one before have ended, and must give one of its own.
+// Each case creates some files, follows a path, and then runs its steps in order. The test lets the signals of a step settle before it
+// starts the next, so every step must cause its own signal.
 func TestEachChangeIsTold(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -100,9 +100,9 @@ func TestEachChangeIsTold(t *testing.T) {
 				{"it is written", func(d disk) { d.write("conf/a", "2") }},
 				{"another is renamed over it", func(d disk) { d.write("elsewhere", "3"); d.rename("elsewhere", "conf/a") }},
 				{"it becomes a backup", func(d disk) { d.rename("conf/a", "conf/a~") }},
-				{"it is made anew", func(d disk) { d.write("conf/a", "4") }},
-				{"it may be read by others", func(d disk) { d.must(os.Chmod(d.path("conf/a"), 0o644)) }},
-				{"it goes", func(d disk) { d.remove("conf/a") }},
+				{"it is created again", func(d disk) { d.write("conf/a", "4") }},
+				{"its permissions change", func(d disk) { d.must(os.Chmod(d.path("conf/a"), 0o644)) }},
+				{"it is removed", func(d disk) { d.remove("conf/a") }},
 			},
 		},
 		{
@@ -111,10 +111,10 @@ func TestEachChangeIsTold(t *testing.T) {
 				{"it is written", func(d disk) { d.write("conf/a", "2") }},
 				{"a tool writes a temporary file beside it and renames", func(d disk) { d.write("conf/.ansible_tmp1", "3"); d.rename("conf/.ansible_tmp1", "conf/a") }},
 				{"and once more", func(d disk) { d.write("conf/.ansible_tmp2", "4"); d.rename("conf/.ansible_tmp2", "conf/a") }},
-				{"it goes", func(d disk) { d.remove("conf/a") }},
+				{"it is removed", func(d disk) { d.remove("conf/a") }},
 				{"it comes back", func(d disk) { d.write("conf/a", "5") }},
 				{"its folder is renamed away", func(d disk) { d.rename("conf", "old") }},
-				{"another one comes", func(d disk) { d.write("conf/a", "6") }},
+				{"the folder and the file are created again", func(d disk) { d.write("conf/a", "6") }},
 				{"and is written", func(d disk) { d.write("conf/a", "7") }},
 			},
 		},
@@ -127,7 +127,7 @@ func TestEachChangeIsTold(t *testing.T) {
 				{"it is made again", func(d disk) { d.mkdir("a/b/conf") }},
 				{"a file appears", func(d disk) { d.write("a/b/conf/f", "2") }},
 				{"everything is removed", func(d disk) { d.remove("a") }},
-				{"a part of the way appears", func(d disk) { d.mkdir("a") }},
+				{"the first folder of the path appears", func(d disk) { d.mkdir("a") }},
 				{"and the rest", func(d disk) { d.write("a/b/conf/f", "3") }},
 				{"the file is written", func(d disk) { d.write("a/b/conf/f", "4") }},
 			},
@@ -230,7 +230,7 @@ func TestEachChangeIsTold(t *testing.T) {
 		{
 			name: "a file where a folder should be", follow: []string{"a/conf"}, given: func(d disk) { d.write("a", "") },
 			steps: []step{
-				{"it becomes one", func(d disk) { d.remove("a"); d.mkdir("a/conf") }},
+				{"the file is replaced by a folder", func(d disk) { d.remove("a"); d.mkdir("a/conf") }},
 				{"a file appears", func(d disk) { d.write("a/conf/f", "1") }},
 			},
 		},
@@ -257,8 +257,8 @@ func TestEachChangeIsTold(t *testing.T) {
 	}
 }
 
-// mounted makes the next version of a volume, as the kubelet does (its AtomicWriter): a folder of a new name, and a
-// link that comes to point to it in one step.
+// updateVolume publishes a new version of a mounted volume as the kubelet's AtomicWriter does: it writes a new folder, and then
+// atomically points the link "..data" to it.
 func mounted(d disk, version string) {
 	d.t.Helper()
 	d.write("mount/"+version+"/file", version)
@@ -266,7 +266,6 @@ func mounted(d disk, version string) {
 	d.rename("mount/..data_tmp", "mount/..data")
 }
 
-// What is not followed any more is not watched any more.
 func TestFollowLetsGo(t *testing.T) {
 	d := newDisk(t)
 	d.write("a/f", "1")
@@ -274,10 +273,10 @@ func TestFollowLetsGo(t *testing.T) {
 	w := Start(Config{})
 	defer w.Close()
 	if !w.Follow([]string{d.path("a/f"), d.path("b")}) {
-		t.Error("watches were added")
+		t.Error("the first Follow returned false, although it had to add watches")
 	}
 	if w.Follow([]string{d.path("a/f"), d.path("b")}) {
-		t.Error("nothing was added")
+		t.Error("Follow returned true for unchanged paths")
 	}
 	w.Follow([]string{d.path("b/f")})
 	want := []string{d.base, d.path("b")}
@@ -290,6 +289,8 @@ func TestFollowLetsGo(t *testing.T) {
 	}
 }
 
+// Each case has a followed path, the folders that must be watched, the single entries that must be tracked, and further paths whose
+// events must count as changes. "" is the test's folder, and ".." is its parent.
 func TestATrailHoldsWhatMatters(t *testing.T) {
 	d := newDisk(t)
 	d.write("etc/f", "1")
@@ -322,11 +323,11 @@ func TestATrailHoldsWhatMatters(t *testing.T) {
 		}
 		for _, name := range c.notable {
 			if !got.concerns(d.path(name)) {
-				t.Errorf("%s: %s does not count", c.follow, name)
+				t.Errorf("%s: events on %s are ignored", c.follow, name)
 			}
 		}
 		if got.concerns(d.path("neighbour")) || got.concerns("") {
-			t.Errorf("%s: a neighbour counts", c.follow)
+			t.Errorf("%s: events on an unrelated path count as changes", c.follow)
 		}
 	}
 	if got := keys(newTrail([]string{"/"}).folders); !slices.Equal(got, []string{"/"}) {
@@ -336,7 +337,8 @@ func TestATrailHoldsWhatMatters(t *testing.T) {
 
 func keys(m map[string]bool) []string { return slices.Sorted(maps.Keys(m)) }
 
-// The kernel's queue is filled with events that do not matter, so that the one that does is lost.
+// The test fills the kernel's queue with irrelevant events, so that the relevant event is dropped. The overflow itself must cause a
+// signal.
 func TestALostEventIsASignal(t *testing.T) {
 	text, err := os.ReadFile("/proc/sys/fs/inotify/max_queued_events")
 	if err != nil {
@@ -359,7 +361,7 @@ func TestALostEventIsASignal(t *testing.T) {
 	defer w.Close()
 	w.Follow([]string{d.path("conf")})
 	for i := range room/2 + 1 {
-		// Two events each, of different names: equal ones in a row would become one.
+		// Each iteration causes two events. The names differ, because the kernel merges identical consecutive events.
 		neighbour := d.path("neighbour" + strconv.Itoa(i))
 		d.must(os.Mkdir(neighbour, 0o700))
 		d.must(os.Remove(neighbour))
@@ -373,7 +375,7 @@ func TestAFolderThatCannotBeWatchedIsToldOnce(t *testing.T) {
 	d := newDisk(t)
 	var log bytes.Buffer
 	w := Start(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	if err := w.watcher.file.Close(); err != nil { // from now on each watch is refused
+	if err := w.watcher.file.Close(); err != nil { // This makes every attempt to add a watch fail.
 		t.Fatal(err)
 	}
 	for range 3 {
@@ -381,15 +383,15 @@ func TestAFolderThatCannotBeWatchedIsToldOnce(t *testing.T) {
 	}
 	w.Close()
 	if n := strings.Count(log.String(), fmt.Sprintf("folder=%s ", d.base)); n != 1 {
-		t.Errorf("told %d times:\n%s", n, log.String())
+		t.Errorf("logged %d times:\n%s", n, log.String())
 	}
 }
 
 func TestWithoutEventsItIsQuiet(t *testing.T) {
 	w := newWatch(Config{})
-	close(w.ended) // as Start leaves it when the kernel gives no inotify
+	close(w.ended) // Start leaves this state if inotify is unavailable.
 	if w.Follow([]string{t.TempDir()}) {
-		t.Error("nothing can be watched")
+		t.Error("Follow reports a new watch without inotify")
 	}
 	w.Close()
 }
@@ -398,9 +400,9 @@ func TestSettle(t *testing.T) {
 	config := Config{Quiet: 60 * time.Millisecond, MaxWait: 500 * time.Millisecond}
 	for _, c := range []struct {
 		name    string
-		signals int           // one each 50 ms
-		cancel  time.Duration // 0: never
-		want    time.Duration
+		signals int           // the number of further signals, 50 ms apart
+		cancel  time.Duration // when the context is canceled, or 0 for never
+		want    time.Duration // how long Settle should take
 		settled bool
 	}{
 		{name: "nothing more comes", want: 60 * time.Millisecond, settled: true},

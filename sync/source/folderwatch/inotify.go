@@ -14,36 +14,38 @@ import (
 )
 
 const (
-	// changeEvents are asked for in every folder.
+	// changeEvents are requested for every watched folder.
 	changeEvents = unix.IN_CREATE | unix.IN_MODIFY | unix.IN_CLOSE_WRITE | unix.IN_ATTRIB | unix.IN_MOVE | unix.IN_DELETE |
 		unix.IN_MOVE_SELF | unix.IN_DELETE_SELF
-	// useEvents change nothing. They are asked for only beside the files that are read: /etc, for example, has very many.
+	// accessEvents are used to count how often a file is open. They are requested only for folders that hold followed files, because a
+	// parent folder such as /etc produces very many of them.
 	useEvents = unix.IN_OPEN | unix.IN_CLOSE_NOWRITE
 )
 
-// inotify is an instance of inotify(7). The library fsnotify does not pass on that a writer has closed a file.
+// inotify wraps an inotify(7) instance, and tracks which files are being written. It is used instead of the fsnotify library, which
+// does not report that a writer has closed a file.
 type inotify struct {
 	file *os.File
 	conn syscall.RawConn
-	// changed gets the path of each change, or "" when events were lost.
+	// changed is called with the path of each change, or with "" when events were lost.
 	changed func(path string)
 
-	mu      sync.Mutex // guards what follows, and keeps events in their order
-	folders map[string]int32
-	paths   map[int32][]string // mounts give one folder several paths
+	mu      sync.Mutex         // guards the fields below, and ensures that events are handled in order
+	folders map[string]int32   // the watch descriptor of each folder
+	paths   map[int32][]string // the folders of each descriptor; mounts can give one folder several paths
 	files   map[entry]activity
-	moved   activity // of the file that was renamed last
-	cookie  uint32   // of that rename
+	moved   activity // the state of the most recently renamed file
+	cookie  uint32   // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
 	buffer  [16 << 10]byte
 }
 
-// entry is a name in a watched folder.
+// fileKey identifies a file by its folder's watch descriptor and its name.
 type entry struct {
 	watch int32
 	name  string
 }
 
-// activity is what has happened to a file since a writer last closed it.
+// activity records the events on a file since a writer last closed it.
 type activity struct {
 	opens            int
 	created, written bool
@@ -64,7 +66,7 @@ func newInotify(changed func(path string)) (*inotify, error) {
 	return n, nil
 }
 
-// add watches a folder for these events, too.
+// add watches a folder for the given events, in addition to any that were requested earlier.
 func (n *inotify) add(folder string, events uint32) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -105,7 +107,7 @@ func (n *inotify) forget(watch int32) {
 	maps.DeleteFunc(n.files, func(e entry, _ activity) bool { return e.watch == watch })
 }
 
-// watched lists the folders in order.
+// watched returns the watched folders, sorted.
 func (n *inotify) watched() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -114,15 +116,15 @@ func (n *inotify) watched() []string {
 
 // listen handles events until the file is closed.
 func (n *inotify) listen() {
-	_ = n.conn.Read(func(fd uintptr) bool { // its only error is the end
+	_ = n.conn.Read(func(fd uintptr) bool { // Returning false waits for more data. Read fails only when the file is closed.
 		n.drain(fd)
 		return false
 	})
 }
 
-// activityOf includes every event that the kernel has queued so far.
+// activityOf returns the activity of a file, after handling all events that the kernel has queued.
 func (n *inotify) activityOf(path string) activity {
-	_ = n.conn.Control(n.drain) // after the end there are no events
+	_ = n.conn.Control(n.drain) // This fails only if the instance is closed, and then there are no events.
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.files[entry{n.folders[filepath.Dir(path)], filepath.Base(path)}]
@@ -138,7 +140,7 @@ func (n *inotify) drain(fd uintptr) {
 		}
 		for rest := n.buffer[:size]; len(rest) >= unix.SizeofInotifyEvent; {
 			var event unix.InotifyEvent
-			head, _ := binary.Decode(rest, binary.NativeEndian, &event) // it is long enough
+			head, _ := binary.Decode(rest, binary.NativeEndian, &event) // The loop condition guarantees enough bytes.
 			end := head + int(event.Len)
 			n.handle(event, unix.ByteSliceToString(rest[head:end]))
 			rest = rest[end:]
@@ -148,7 +150,7 @@ func (n *inotify) drain(fd uintptr) {
 
 func (n *inotify) handle(event unix.InotifyEvent, name string) {
 	if event.Mask&unix.IN_Q_OVERFLOW != 0 {
-		clear(n.files) // a file whose close was lost would never be read
+		clear(n.files) // If a close event was lost, its file would count as being written forever.
 		n.changed("")
 		return
 	}
@@ -174,7 +176,7 @@ func (n *inotify) track(event unix.InotifyEvent, file entry) {
 		a.opens++
 	case unix.IN_CLOSE_NOWRITE:
 		a.opens = max(0, a.opens-1)
-		a.created = a.created && a.opens > 0 // a link has no writer
+		a.created = a.created && a.opens > 0 // A new link has no writer, so no IN_CLOSE_WRITE will reset the flag.
 	case unix.IN_MODIFY:
 		a.written = true
 	case unix.IN_MOVED_FROM:

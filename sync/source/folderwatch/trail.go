@@ -6,18 +6,20 @@ import (
 	"strings"
 )
 
-// maxLinks is how many symbolic links lead to a file at the most; the kernel's own limit (path_resolution(7)).
+// maxLinks is the kernel's limit on the symbolic links that are followed in one path; see path_resolution(7).
 const maxLinks = 40
 
-// trail is the set of folders and names that some paths resolve through. Its paths have no symbolic links.
+// watchTargets lists the folders to watch, and the entries in them that matter, in order to notice any change to a set of paths. For
+// /srv/current/conf, where "current" is a symbolic link, that includes the link as well as the folder that the path resolves to. All
+// folders are stored with their symbolic links resolved.
 type trail struct {
-	folders map[string]bool // to be watched
+	folders map[string]bool // all folders that need an inotify watch
 	whole   map[string]bool // the folders in which every entry matters
-	read    map[string]bool // the folders in which the paths end
-	names   map[string]bool // the other entries that matter; a busy folder such as /tmp has many that do not
+	read    map[string]bool // the followed folders, and the folders of followed files
+	names   map[string]bool // single entries that matter, so that other events in a busy folder such as /tmp are ignored
 }
 
-// newTrail follows the paths. They are absolute.
+// newWatchTargets resolves absolute paths.
 func newTrail(paths []string) *trail {
 	t := &trail{folders: map[string]bool{}, whole: map[string]bool{}, read: map[string]bool{}, names: map[string]bool{}}
 	for _, path := range paths {
@@ -26,15 +28,15 @@ func newTrail(paths []string) *trail {
 	return t
 }
 
-// concerns reports whether an event about name may mean a change.
+// isRelevant reports whether an event on the entry with this full path may affect a followed path.
 func (t *trail) concerns(name string) bool { return t.names[name] || t.whole[filepath.Dir(name)] }
 
-// follow resolves one path, up to its first missing element.
+// addPath resolves a path one element at a time. It records each symbolic link, and then the final entry or the first missing one.
 func (t *trail) follow(path string) {
 	at := "/"
 	rest := elements(path)
 	for links := 0; len(rest) > 0; {
-		next := filepath.Join(at, rest[0]) // of "..", the folder above: at has no links in it
+		next := filepath.Join(at, rest[0]) // Join handles ".." correctly here, because the path so far has no symbolic links.
 		rest = rest[1:]
 		info, err := os.Lstat(next)
 		if err != nil {
@@ -64,8 +66,8 @@ func (t *trail) follow(path string) {
 	t.note(filepath.Dir(at), at)
 }
 
-// note watches a folder for the name, and its parent for the folder. A watch on the folder itself would miss a replacement, and would report a
-// removal only once nobody has it open.
+// addEntry watches an entry in a folder, and also watches the folder from its parent. A watch on the folder alone would miss its
+// replacement, and would report its removal only when no process has it open any more.
 func (t *trail) note(folder, name string) {
 	parent := filepath.Dir(folder)
 	t.folders[folder], t.folders[parent] = true, true

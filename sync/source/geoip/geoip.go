@@ -1,5 +1,6 @@
-// Package geoip turns the administrator's GeoIP database into a table of sorted ranges, which the proxy's workers map and search. They never
-// open the database itself, so it may be replaced in any way, and the last good table outlasts a bad one. The daemon runs it.
+// Package geoip converts a GeoIP database into a table file of sorted IP ranges, which the nginx workers memory-map and search.
+// The workers never open the database itself. So the administrator may replace it in any way, and the last good table stays in use if
+// a new database is broken. The conversion runs in the daemon.
 package geoip
 
 import (
@@ -14,25 +15,25 @@ import (
 	"headgate/sync/source/folderwatch"
 )
 
-// rescanPeriod is for changes that cause no event.
+// rescanPeriod is how often the database is checked for changes that caused no inotify event.
 const rescanPeriod = time.Minute
 
 // Config names the files.
 type Config struct {
-	// Database is "" if there is none. Table is written.
+	// Database is the path of the input in MMDB format, or "" if none is configured. Table is the path of the output.
 	Database, Table string
 	Log             *slog.Logger
 }
 
-// Keeper keeps the table current.
+// Updater regenerates the table whenever the database changes.
 type Keeper struct {
 	config Config
 	ready  atomic.Bool
 	fault  atomic.Pointer[error]
-	read   os.FileInfo // of the database that the table was last made from
+	read   os.FileInfo // the database file at the last successful conversion
 }
 
-// Open brings the table up to date. Without a database it removes the table.
+// Open returns an Updater after bringing the table up to date. If no database is configured, it removes the table.
 func Open(c Config) *Keeper {
 	k := &Keeper{config: c}
 	if c.Database == "" {
@@ -42,7 +43,7 @@ func Open(c Config) *Keeper {
 		return k
 	}
 	if k.refresh(); !k.Ready() {
-		last, _ := os.ReadFile(c.Table) // without it there is no table, which is checked next
+		last, _ := os.ReadFile(c.Table) // Fall back to the table of an earlier run. A read error fails the check below.
 		k.ready.Store(intact(last))
 	}
 	return k
@@ -51,7 +52,7 @@ func Open(c Config) *Keeper {
 // Ready reports whether there is a table. Once it is true, it stays true.
 func (k *Keeper) Ready() bool { return k.ready.Load() }
 
-// Fault says why the present database cannot be used, or is nil.
+// Fault returns the reason why the current database cannot be used, or nil.
 func (k *Keeper) Fault() error {
 	if fault := k.fault.Load(); fault != nil {
 		return *fault
@@ -59,7 +60,7 @@ func (k *Keeper) Fault() error {
 	return nil
 }
 
-// Run follows the database until ctx ends. It calls appeared when Ready becomes true.
+// Run watches the database and updates the table until ctx ends. It calls onReady when Ready becomes true.
 func (k *Keeper) Run(ctx context.Context, appeared func()) {
 	if k.config.Database == "" {
 		return
@@ -84,6 +85,7 @@ func (k *Keeper) Run(ctx context.Context, appeared func()) {
 	}
 }
 
+// refresh updates the table and records the error, if any. A repeated error is logged only once.
 func (k *Keeper) refresh() {
 	err := k.convert()
 	if before := k.Fault(); err != nil && (before == nil || before.Error() != err.Error()) {
@@ -114,9 +116,9 @@ func (k *Keeper) convert() error {
 	return nil
 }
 
-// Read makes the table of a database.
+// Read reads a database file and returns it as a table.
 func Read(path string) (table []byte, err error) {
-	// Not mapped: the process would get SIGBUS when the file is overwritten.
+	// Do not memory-map the file, because the process would get SIGBUS if the file were overwritten.
 	database, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err

@@ -16,13 +16,15 @@ import (
 	"headgate/test/kit/mmdb"
 )
 
-// ranges prints a table: the first address of each range, and its country.
+// formatRanges decodes a binary GeoIP table into entries such as "192.0.2.0=DE": the first address of a range, and its country if known.
+// The table's header has the numbers of IPv4 and IPv6 ranges at offsets 4 and 8. All start addresses follow, and then all country codes.
 func ranges(table []byte) string {
 	n4, n6 := int(binary.NativeEndian.Uint32(table[4:])), int(binary.NativeEndian.Uint32(table[8:]))
 	starts, codes := table[headerBytes:], table[headerBytes+4*n4+16*n6:]
 	var all []string
 	for i := range n4 + n6 {
 		var address []byte
+		// An IPv4 address is one 32-bit word in native byte order, and an IPv6 address is four.
 		for len(address) == 0 || i >= n4 && len(address) < 16 {
 			address, starts = binary.BigEndian.AppendUint32(address, binary.NativeEndian.Uint32(starts)), starts[4:]
 		}
@@ -32,6 +34,7 @@ func ranges(table []byte) string {
 	return strings.Join(all, " ")
 }
 
+// Adjacent networks of the same country must merge, and gaps must become ranges without a country. A truncated table must be detected.
 func TestFlatten(t *testing.T) {
 	countries := map[string]string{
 		"192.0.2.0/25": "DE", "192.0.2.128/26": "DE", "192.0.2.192/26": "AT", "198.51.100.0/24": "", "255.255.255.0/24": "FR",
@@ -61,6 +64,8 @@ func TestFilesWithoutCountriesAreRefused(t *testing.T) {
 	}
 }
 
+// The database is first missing, then valid, then corrupt, and finally removed from the configuration. The table that was built from
+// the valid database must survive the corrupt one, even across a restart.
 func TestTheLastGoodTableStays(t *testing.T) {
 	c := Config{Database: filepath.Join(t.TempDir(), "countries.mmdb"), Table: filepath.Join(t.TempDir(), "table"), Log: slog.New(slog.DiscardHandler)}
 	write := func(content []byte) {
@@ -75,6 +80,7 @@ func TestTheLastGoodTableStays(t *testing.T) {
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
+	// Run calls stop as soon as the table is ready, which ends Run.
 	running.Go(func() { k.Run(ctx, stop) })
 	write(mmdb.Database(t, mmdb.Nested, map[string]string{"192.0.2.0/24": "DE"}))
 	running.Wait()
@@ -92,6 +98,6 @@ func TestTheLastGoodTableStays(t *testing.T) {
 	c.Database = ""
 	k = Open(c)
 	if _, err := os.Stat(c.Table); k.Ready() || err == nil {
-		t.Errorf("without the key: ready %t, and the table: %v", k.Ready(), err)
+		t.Errorf("with no database configured: ready %t, and the table: %v", k.Ready(), err)
 	}
 }

@@ -13,11 +13,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// A table is read by lua/headgate/http/countries.lua. Numbers have 32 bits, in the byte order of the host:
+// The table maps IP ranges to countries, and is read by lua/headgate/http/countries.lua. All numbers are 32-bit words in the host's
+// byte order. It has three parts:
 //
-//	magic, the numbers of ranges of IPv4 and of IPv6, 20 bytes of the SHA-256 of the rest
-//	the first address of each range, rising from 0: one number for IPv4, then four for IPv6
-//	the two letters of the country of each range, or two zeros
+//  1. A header: the magic, the number of IPv4 ranges, the number of IPv6 ranges, and the first 20 bytes of the SHA-256 of parts 2 and 3.
+//  2. The first address of each range, ascending from 0: the IPv4 ranges with one word each, then the IPv6 ranges with four.
+//  3. The two-letter country code of each range, or two zero bytes if the country is unknown.
 const (
 	magic       = "HGC1"
 	hashBytes   = 20
@@ -26,13 +27,13 @@ const (
 
 type code [2]byte
 
-// family holds the ranges of IPv4 or IPv6 as they are written.
+// rangeList holds the encoded ranges of one address family.
 type family struct {
 	starts, codes []byte
-	next          netip.Addr // behind the last range; invalid behind the last address of all
+	next          netip.Addr // the first address after the last range; invalid at the end of the address space
 }
 
-// add takes networks in rising order.
+// add appends a network. Networks must be added in ascending order. A gap before the network becomes a range without a country.
 func (f *family) add(network netip.Prefix, country code) {
 	if network.Addr() != f.next {
 		f.begin(f.next, code{})
@@ -41,6 +42,7 @@ func (f *family) add(network netip.Prefix, country code) {
 	f.next = model.RangeOf(network).Last.Next()
 }
 
+// startRange starts a new range at an address, unless the previous range has the same country and can simply continue.
 func (f *family) begin(first netip.Addr, country code) {
 	if n := len(f.codes); !first.IsValid() || n > 0 && code(f.codes[n-len(country):]) == country {
 		return
@@ -51,7 +53,7 @@ func (f *family) begin(first netip.Addr, country code) {
 	f.codes = append(f.codes, country[:]...)
 }
 
-// flatten makes the table of a database in the format of MaxMind.
+// buildTable converts a database in MaxMind's MMDB format into a table.
 func flatten(database []byte) ([]byte, error) {
 	reader, err := maxminddb.OpenBytes(database)
 	if err != nil {
@@ -59,7 +61,7 @@ func flatten(database []byte) ([]byte, error) {
 	}
 	v4 := family{next: netip.IPv4Unspecified()}
 	v6 := family{next: netip.IPv6Unspecified()}
-	countries, found := map[uintptr]code{}, false // by record, which many networks share
+	countries, found := map[uintptr]code{}, false // Cache the countries by record offset, because many networks share a record.
 	for entry := range reader.Networks() {
 		if err := entry.Err(); err != nil {
 			return nil, err
@@ -92,10 +94,10 @@ func flatten(database []byte) ([]byte, error) {
 	return table, nil
 }
 
-// countryOf reads the fields of MaxMind and DB-IP, and that of IPinfo and ip-location-db.
+// countryOf reads a record's country.iso_code (MaxMind and DB-IP) or country_code (IPinfo and ip-location-db).
 func countryOf(entry maxminddb.Result) (code, error) {
 	var record struct {
-		Country any    `maxminddb:"country"` // a name in databases that have country_code
+		Country any    `maxminddb:"country"` // a map, or the country's name in databases that have country_code
 		Code    string `maxminddb:"country_code"`
 	}
 	if err := entry.Decode(&record); err != nil {
@@ -115,7 +117,7 @@ func hashOf(table []byte) []byte {
 	return sum[:hashBytes]
 }
 
-// intact reports whether a table is as flatten made it.
+// isIntact reports whether a table has the right magic and checksum.
 func intact(table []byte) bool {
 	return len(table) > headerBytes && string(table[:len(magic)]) == magic && slices.Equal(table[headerBytes-hashBytes:headerBytes], hashOf(table))
 }

@@ -15,17 +15,18 @@ import (
 const (
 	resolveInterval = time.Minute
 	resolveTimeout  = 5 * time.Second
-	// maxDialed bounds the remembered addresses of an API server.
+	// maxDialed limits how many dialed addresses are remembered for an API server.
 	maxDialed = 64
 )
 
-// serverAddresses knows the addresses of one API server.
+// serverAddresses tracks the IP addresses of a Kubernetes API server, from DNS and from actual connections. headgate needs them in
+// order to refuse backends that point to the API server.
 type serverAddresses struct {
-	name    string // to be resolved; "" when the kubeconfig has an address
+	name    string // the hostname to resolve, or "" if the kubeconfig has an IP address
 	dialer  net.Dialer
-	changed func()
+	changed func() // called when the addresses change
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	resolved []netip.Addr
 	dialed   map[netip.Addr]struct{}
 }
@@ -48,7 +49,7 @@ func newServerAddresses(host string, changed func()) *serverAddresses {
 	return s
 }
 
-// dial is rest.Config.Dial. It remembers the address that it connected to.
+// dial is used as rest.Config.Dial. It remembers the address that it connected to.
 func (s *serverAddresses) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := s.dialer.DialContext(ctx, network, address)
 	if err == nil {
@@ -73,7 +74,7 @@ func (s *serverAddresses) remember(address netip.Addr) {
 	}
 }
 
-// run resolves the name until ctx ends: an API server has more addresses than the one that a dialer picks.
+// run resolves the hostname periodically until ctx ends, because the name may have more addresses than the dialer has used.
 func (s *serverAddresses) run(ctx context.Context) {
 	if s.name == "" {
 		return
@@ -90,7 +91,7 @@ func (s *serverAddresses) run(ctx context.Context) {
 	}
 }
 
-// resolve keeps the previous answer on an error: the dialer and the health check report on it.
+// resolve looks up the hostname. On an error it silently keeps the previous addresses; the dialer and the health check report the failure.
 func (s *serverAddresses) resolve(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()

@@ -6,15 +6,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Adoption says which kinds are read because the configuration serves objects of another controller.
+// Adoption lists the additional kinds to watch when headgate is configured to adopt, that is to serve, another controller's objects.
 type Adoption struct {
-	// Gateways has Gateway API read although no GatewayClass is ours.
+	// Gateways enables watching Gateway API objects even if no GatewayClass belongs to headgate.
 	Gateways bool
-	// Filters has the kinds of snapshot.ForeignFilters read, even if Config.Features lacked them at the start.
+	// Filters enables watching other products' middlewares and plugins (snapshot.ForeignFilters), even if Config.Features did not include
+	// them at startup.
 	Filters bool
 }
 
-// SetAdoption replaces Config.Adoption.
+// SetAdoption changes Config.Adoption at runtime. Each session (connection to the cluster) starts any watches that are now needed.
 func (s *Source) SetAdoption(a Adoption) {
 	s.mu.Lock()
 	s.adoption = a
@@ -31,7 +32,7 @@ func (t *tables) setAdoption(a Adoption) {
 	defer t.mu.Unlock()
 	if t.adoption != a {
 		t.adoption = a
-		t.latest = nil
+		t.latest = nil // Discard the cached snapshot.
 	}
 }
 
@@ -41,7 +42,8 @@ func (t *tables) wantsFilters() bool {
 	return t.adoption.Filters
 }
 
-// addFilterKinds prepares the foreign filters for a reload that adds the first mapping.
+// addFilterKinds registers the kinds of snapshot.ForeignFilters without watching them yet, so that SetAdoption can enable them after a
+// configuration reload.
 func (s *session) addFilterKinds(config Config) {
 	if slices.Contains(config.Features, snapshot.ForeignFilters) {
 		return

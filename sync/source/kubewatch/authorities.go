@@ -24,19 +24,20 @@ import (
 // This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
 // servers begin to use it, so a host can learn it over a connection that the old CA still verifies.
 
-// maxConfigMapBytes is twice the limit of Kubernetes, which leaves room for the JSON encoding.
+// maxConfigMapBytes is twice Kubernetes' size limit for a ConfigMap, which leaves room for the JSON encoding.
 const maxConfigMapBytes = 2 << 20
 
-// The reasons for which ReadAuthorities returns no bundle although the API server works.
+// ReadAuthorities returns these errors if the API server works, but the ConfigMap with the CA bundle cannot be used.
 var (
 	ErrAuthoritiesForbidden = errors.New("the roles do not allow reading it")
 	ErrAuthoritiesMissing   = errors.New("it does not exist")
 	ErrAuthoritiesUnrelated = errors.New("it does not verify the certificate of the API server")
 )
 
-// learnedAuthorities is the last bundle that a host has accepted.
+// learnedAuthorities is the last CA bundle that this host has accepted from the cluster. It is saved across restarts.
 type learnedAuthorities struct {
-	// Anchor is the digest of the server URL and the CA of the kubeconfig that the trust comes from. No other kubeconfig uses Bundle.
+	// Anchor is a hash of the server URL and CA in the kubeconfig with which Bundle was fetched. Bundle is trusted only together with a
+	// kubeconfig that has the same anchor.
 	Anchor string `json:"anchor"`
 	Bundle string `json:"bundle"`
 	// RotatedUnder identifies the kubeconfig that was in use when the cluster added a CA.
@@ -52,7 +53,7 @@ func OwnNamespace(config *rest.Config) string {
 	return AccountOf(config).Namespace
 }
 
-// ReadAuthorities returns the CA bundle that the cluster publishes, but only if it verifies the very connection that has delivered it.
+// ReadAuthorities returns the CA bundle that the cluster publishes, but only if the bundle can verify the server that delivered it.
 func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Client, namespace string) (string, error) {
 	server, _, err := rest.DefaultServerUrlFor(config)
 	if err != nil {
@@ -70,7 +71,7 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = response.Body.Close() }() // only read
+	defer func() { _ = response.Body.Close() }() // Closing a body that was only read cannot lose data.
 	switch response.StatusCode {
 	case http.StatusOK:
 	case http.StatusForbidden:
@@ -91,7 +92,7 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 	return bundle, nil
 }
 
-// verifiesConnection does not check the server's name, because the handshake has done that.
+// verifiesConnection reports whether the bundle verifies the server's certificate chain. The handshake has already checked the hostname.
 func verifiesConnection(bundle string, connection *tls.ConnectionState) bool {
 	roots, err := cert.NewPoolFromBytes([]byte(bundle))
 	if err != nil || connection == nil {
@@ -111,7 +112,7 @@ func (l loaded) anchor() string {
 	return fmt.Sprintf("%x", sha256.Sum256(slices.Concat([]byte(l.config.Host+"\n"), l.writtenCA)))
 }
 
-// withAuthorities returns a kubeconfig that trusts the learned bundle besides the CA in its file.
+// withAuthorities returns a kubeconfig that trusts the learned bundle in addition to the CA in its file.
 func (k *knownServers) withAuthorities(file loaded) loaded {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -128,7 +129,7 @@ func (k *knownServers) acceptAuthorities(file loaded, bundle string) {
 	defer k.mu.Unlock()
 	before := k.known.Authorities
 	next := learnedAuthorities{Anchor: file.anchor(), Bundle: bundle}
-	// The first bundle is no sign of a rotation: some distributions always publish several CAs.
+	// Detect a rotation only by comparing with an earlier bundle, because some distributions always publish several CAs.
 	if before.Anchor == next.Anchor {
 		next.RotatedUnder = before.RotatedUnder
 		if addsAuthority([]byte(bundle), slices.Concat(file.writtenCA, []byte("\n"+before.Bundle))) {
@@ -148,7 +149,7 @@ func (k *knownServers) predatesRotation(file loaded) bool {
 	return k.known.Authorities.RotatedUnder == fmt.Sprintf("%x", file.identity)
 }
 
-// followAuthorities polls the bundle until ctx ends, and asks for a new session when the trusted CAs have changed.
+// followAuthorities polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
 func (s *Source) followAuthorities(ctx context.Context, one *session) {
 	namespace := OwnNamespace(one.cluster)
 	if namespace == "" || !s.config.SaveServers || !await(ctx, one.inUse) {
@@ -158,7 +159,7 @@ func (s *Source) followAuthorities(ctx context.Context, one *session) {
 	defer poll.Stop()
 	for renewing := false; ; {
 		if bundle, err := ReadAuthorities(ctx, one.cluster, one.http, namespace); err != nil {
-			one.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // doctor reports it
+			one.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
 		} else {
 			s.servers.acceptAuthorities(one.kubeconfig, bundle)
 		}

@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// callbacks are the callbacks by which sessions report to their source.
+// callbacks is how a session (one Kubernetes client with its informers) reports changes and connection faults to the Source that owns it.
 type callbacks struct {
-	changed func() // what a session knows is different
+	changed func() // called when the session's view of the cluster changes
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	at   time.Time
 	what string
 }
 
-// mark notes a fault of the connection. It must precede its consequences, such as a new list.
+// recordFault records a connection fault, such as a broken watch. Call it before reacting to the fault, for example by listing the
+// objects again, so that anyone who sees the result also sees the fault.
 func (s *callbacks) mark(what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,8 +2,9 @@ package kubewatch
 
 import "headgate/api/vipclient"
 
-// CheckCredentials returns the newest credentials for health checks of the API servers. They are empty if the kubeconfig cannot verify
-// those servers. Credentials from an exec plugin are left out.
+// CheckCredentials returns the credentials that the VIP process uses for health checks of the Kubernetes API servers. They come from
+// the newest connection to the cluster. The result is empty if the kubeconfig cannot verify individual API servers, because it has no
+// CA or points to a proxy. Credentials from an exec plugin are left out.
 func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
 	sessions := s.sessions()
 	if len(sessions) == 0 {

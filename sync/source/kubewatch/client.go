@@ -6,8 +6,9 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// ClientConfig reads the kubeconfig as a Source does, including the certificates that it names, but connects to nothing. The error says what
-// to write instead.
+// ClientConfig loads the kubeconfig and the certificates that it references, without connecting to the cluster. Like a running Source,
+// the result also trusts any CAs that were saved during a rotation of the cluster's CA. An error tells the user how to fix the
+// kubeconfig.
 func ClientConfig(config Config) (*rest.Config, error) {
 	read, err := loadKubeconfig(config)
 	if err != nil {

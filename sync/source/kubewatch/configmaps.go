@@ -23,7 +23,8 @@ type ConfigMaps struct{ source *Source }
 // ConfigMaps returns the selector of this Source.
 func (s *Source) ConfigMaps() ConfigMaps { return ConfigMaps{s} }
 
-// Want is Source.Want for ConfigMaps. One that cannot be read appears in snapshots as a placeholder that says why.
+// Want sets the ConfigMaps to watch, and reports whether each has already been read, found missing or denied. A ConfigMap that cannot
+// be read appears in snapshots as a placeholder with the reason.
 func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	s := c.source
 	s.mu.Lock()
@@ -39,35 +40,37 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	return known
 }
 
-// configMaps has one watch for each ConfigMap that a session is asked for.
+// configMaps watches the wanted ConfigMaps individually, by name, for one session (a Kubernetes client with its informers). It stores
+// them in the session's tables, from which snapshots of the cluster are made.
 type configMaps struct {
 	session *session
-	pinned  []snapshot.Key // Config.ConfigMaps; tenants cannot crowd them out
+	pinned  []snapshot.Key // from Config.ConfigMaps; always watched, and exempt from the limit on watches
 	warned  sync.Once
 
-	mu      sync.Mutex      // guards what follows, and the ConfigMaps in the tables
-	run     context.Context //nolint:containedctx // that of the session; nil until its lists are complete, and after its end
+	mu sync.Mutex // guards the fields below, and the ConfigMaps in the tables
+	// runCtx is nil until the session's initial lists are complete, and again after the session ends.
+	run     context.Context //nolint:containedctx // watches that start later need the session's context
 	wanted  []snapshot.Key
 	watches map[snapshot.Key]*configMapWatch
-	leftOut []snapshot.Key
+	leftOut []snapshot.Key // wanted, but not watched because of the limit
 	running sync.WaitGroup
 }
 
 type configMapWatch struct {
 	cancel context.CancelFunc
-	// settled is closed once the object was read, found missing, or refused.
+	// settled is closed when the ConfigMap has been read or found missing, or when access to it is denied.
 	settled chan struct{}
 	read    cache.DoneChecker
 }
 
-// begin starts the watches, and waits for them for at most namedTimeout.
+// start starts the watches, and waits up to namedTimeout for their first results.
 func (c *configMaps) begin(ctx context.Context) {
 	c.mu.Lock()
 	c.run = context.WithValue(ctx, optionalRequest{}, true)
 	for _, key := range c.pinned {
 		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: "the API server has not sent it yet"})
 	}
-	pending := c.follow() //nolint:contextcheck // it takes c.run, as later calls do
+	pending := c.follow() //nolint:contextcheck // the method uses the stored context
 	c.mu.Unlock()
 	limit, cancel := context.WithTimeout(ctx, namedTimeout)
 	defer cancel()
@@ -76,7 +79,7 @@ func (c *configMaps) begin(ctx context.Context) {
 	}
 }
 
-// stop waits for the watches; the context of begin has ended.
+// stop waits for the watches to end. The context that was passed to start must already be canceled.
 func (c *configMaps) stop() {
 	c.mu.Lock()
 	c.run = nil
@@ -91,7 +94,7 @@ func (c *configMaps) want(keys []snapshot.Key) (known bool) {
 	return c.run != nil && len(c.follow()) == 0
 }
 
-// inherit keeps what the previous session knew of the ConfigMaps that this one has not read.
+// inherit copies the ConfigMaps that this session has not read yet from the previous session's snapshot.
 func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +105,8 @@ func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 	}
 }
 
-// follow starts and ends watches, and returns those that are not settled. c.mu is held.
+// syncWatches starts and stops watches to match the wanted ConfigMaps. The number of watches is limited, and is shared fairly among
+// namespaces. It returns a channel for each watch that has not settled yet. The caller holds c.mu.
 func (c *configMaps) follow() (pending []<-chan struct{}) {
 	watched, left := shareWatches(slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned))
 	for _, key := range c.pinned {
@@ -131,6 +135,7 @@ func (c *configMaps) follow() (pending []<-chan struct{}) {
 
 func (c *configMaps) isPinned(key snapshot.Key) bool { return slices.Contains(c.pinned, key) }
 
+// setOverLimit stores a placeholder for each ConfigMap that exceeds the limit on watches, and removes outdated placeholders.
 func (c *configMaps) leaveOut(left []snapshot.Key) {
 	if slices.Equal(left, c.leftOut) {
 		return
@@ -152,7 +157,7 @@ func (c *configMaps) put(o *snapshot.ConfigMap) {
 
 func (c *configMaps) remove(key snapshot.Key) { c.session.tables.remove(identity{configMapKind, key}) }
 
-// watch runs an informer on one ConfigMap. After a refusal it retries with client-go's backoff. c.mu is held.
+// startWatch runs an informer on one ConfigMap. If access is denied, it retries with client-go's backoff. The caller holds c.mu.
 func (c *configMaps) watch(key snapshot.Key) *configMapWatch {
 	ctx, cancel := context.WithCancel(c.run)
 	w := &configMapWatch{cancel: cancel, settled: make(chan struct{})}
@@ -162,7 +167,7 @@ func (c *configMaps) watch(key snapshot.Key) *configMapWatch {
 	update := func(change func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if ctx.Err() == nil { // an informer that was ended may still deliver events
+		if ctx.Err() == nil { // A canceled informer may still deliver events.
 			change()
 			settle()
 			c.session.changed()
@@ -178,7 +183,7 @@ func (c *configMaps) watch(key snapshot.Key) *configMapWatch {
 	registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: copyStore, DeleteFunc: copyStore, UpdateFunc: func(_, o any) { copyStore(o) },
 	})
-	// All three fail only on an informer that was started.
+	// These three calls fail only if the informer has already been started.
 	if err := errors.Join(err, informer.SetTransform(c.trim), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on ConfigMap %s: %v", key, err))
 	}
@@ -200,7 +205,7 @@ func (c *configMaps) take(key snapshot.Key, store cache.Store) {
 	}
 }
 
-// forbidden adds a placeholder, unless an earlier version is known.
+// markForbidden stores a placeholder for a ConfigMap that RBAC denies access to, unless an earlier version was read.
 func (c *configMaps) forbidden(key snapshot.Key) {
 	c.warned.Do(func() {
 		c.session.log.Warn("named ConfigMaps cannot be read", "err", read{verb: "watch", resource: "configmaps"}.advice())
@@ -213,6 +218,7 @@ func (c *configMaps) forbidden(key snapshot.Key) {
 	}
 }
 
+// trim is the informer's transform. It keeps only the fields that headgate needs, and limits the size of ConfigMaps that are not pinned.
 func (c *configMaps) trim(in any) (any, error) {
 	o, ok := in.(*corev1.ConfigMap)
 	if !ok {

@@ -23,13 +23,14 @@ type Credential struct {
 	// Kind is "token" or "client certificate".
 	Kind    string
 	Expires time.Time
-	// Notice is how long before Expires somebody must be warned.
+	// Notice is how long before Expires the administrator should be warned.
 	Notice time.Duration
 }
 
-// credentialOf returns the credential that needs attention first. Credentials from a plug-in renew themselves, and have no known expiry.
+// credentialOf returns the token or the client certificate, whichever is due for a warning first. Credentials from an exec plugin
+// renew themselves, and have no known expiry.
 func credentialOf(config *rest.Config) Credential {
-	token, _ := TokenOf(config) // the API server refuses a token that cannot be read, and Health reports that
+	token, _ := TokenOf(config) // An unreadable token makes requests to the API server fail, which Health reports.
 	block, _ := pem.Decode(config.CertData)
 	if block == nil {
 		return token
@@ -91,7 +92,7 @@ func BoundSecret(config *rest.Config) (secret snapshot.Key, bound bool) {
 	return snapshot.Key{Namespace: claims.Namespace, Name: claims.Secret.Name}, claims.Secret.Name != ""
 }
 
-// tokenClaims are the claims of a JSON Web Token (RFC 7519 section 4.1), and those that Kubernetes adds.
+// tokenClaims holds standard claims of a JSON Web Token (RFC 7519 section 4.1), and the claims that Kubernetes adds.
 type tokenClaims struct {
 	Issued     *float64 `json:"iat"`
 	Expires    *float64 `json:"exp"`
@@ -104,7 +105,7 @@ type tokenClaims struct {
 	} `json:"kubernetes.io"`
 }
 
-// claimsOf does not check the signature. It returns the zero value for a token of another kind.
+// claimsOf decodes a JWT without verifying its signature. It returns the zero value if the token is not a JWT.
 func claimsOf(token string) tokenClaims {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
@@ -124,6 +125,7 @@ func tokenLifetime(token string) (issued, expires time.Time) {
 	return claimedTime(claims.Issued), claimedTime(claims.Expires)
 }
 
+// claimedTime converts a Unix timestamp from a claim. It returns the zero time for a missing, negative or implausibly large value.
 func claimedTime(seconds *float64) time.Time {
 	if seconds == nil || *seconds < 0 || *seconds > 1<<40 {
 		return time.Time{}

@@ -14,13 +14,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Installed is false only if the API server says that it does not have the kind. It asks discovery, which every user may:
-// a list that no role allows is refused whether or not the resource exists.
+// Installed reports whether the cluster has a kind. In doubt, it returns true. It uses the discovery API, which every user may read. A
+// list request would not do, because without RBAC permission it is denied whether or not the resource exists.
 func Installed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	return !kind.Custom || ServedVersion(ctx, client, kind) != ""
 }
 
-// ServedVersion returns the newest version of a kind that is Installed, or "".
+// ServedVersion returns the newest version of a kind that the API server serves, or "" if the kind is not installed.
 func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) string {
 	for _, kind.Version = range versionsOf(ctx, client, kind) {
 		if !kind.Custom || serves(ctx, client, kind) {
@@ -30,7 +30,8 @@ func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapsh
 	return ""
 }
 
-// versionsOf lists the versions that can be read, the best one first. For a policy of another product, any will do.
+// versionsOf lists the API versions of a kind that headgate can read, preferred version first. For another product's policy, any
+// version in the cluster is acceptable.
 func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) (versions []string) {
 	if kind.Foreign() {
 		var group metav1.APIGroup
@@ -44,10 +45,13 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 	return append([]string{kind.Version}, kind.Older...)
 }
 
+// isServed reports whether the API server serves kind.Version. If kind.Beside names a companion resource, that must be served too. If
+// discovery fails without a definite result, the kind is assumed to exist.
 func serves(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
-		// From a ready API server, 503 means that the group belongs to an aggregated one, and not to CRDs.
+		// A 404 is definite. For a kind with a companion resource, so is a 503 from an API server that is ready: the group then belongs to
+		// an aggregated API server rather than to CRDs.
 		return !apierrors.IsNotFound(err) && (kind.Beside == "" || !apierrors.IsServiceUnavailable(err) || poll(ctx, client.Discovery().RESTClient()) != nil)
 	}
 	lists := func(resource string) bool {
@@ -62,14 +66,15 @@ func discover(ctx context.Context, client kubernetes.Interface, into runtime.Obj
 	return client.Discovery().RESTClient().Get().AbsPath(append([]string{"/apis"}, path...)...).Do(ctx).Into(into)
 }
 
-// apiGroups lets the policies of all products that a cluster lacks share one look at discovery.
+// apiGroups caches the cluster's list of API groups. headgate looks for the policies of many other products, and this lets a single
+// request rule out all products that are not installed.
 type apiGroups struct {
-	mu    sync.Mutex // guards what follows, and is held while the API server is asked
+	mu    sync.Mutex // guards the fields below, and is held during the request
 	asked time.Time
-	list  *metav1.APIGroupList // nil without an answer
+	list  *metav1.APIGroupList // nil if the last request failed
 }
 
-// lacks reports whether a ready API server has said, within maxAge, that it has no such group.
+// lacks reports whether a group is definitely absent, according to a list from a ready API server that is at most maxAge old.
 func (g *apiGroups) lacks(ctx context.Context, client kubernetes.Interface, group string, maxAge time.Duration) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

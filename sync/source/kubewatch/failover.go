@@ -16,14 +16,14 @@ import (
 
 const (
 	probeTimeout = 2 * time.Second
-	// searchPause limits the probes while no API server works.
+	// searchPause is the delay between rounds of probes, which limits the load while no API server works.
 	searchPause = 3 * time.Second
 )
 
-// move asks Run to replace a session, whose API server has failed, with one on another server.
+// failoverRequest asks Run to replace a session (a Kubernetes client with its informers) whose API server has failed.
 type move struct {
 	from *session
-	to   netip.AddrPort // zero: the server of the kubeconfig
+	to   netip.AddrPort // the new server; in this file, the zero address means the server in the kubeconfig
 }
 
 // searchServers looks for a working API server whenever the newest session fails a health check, until ctx ends.
@@ -63,19 +63,19 @@ func (s *Source) searchServers(ctx context.Context, moves chan<- move) {
 // failOver starts a session on another API server. Like any new session, it takes over once it has read the whole cluster.
 func (s *Source) failOver(ctx context.Context, m move) {
 	if sessions := s.sessions(); len(sessions) == 0 || sessions[len(sessions)-1] != m.from {
-		return // replaced during the search
+		return // The session was already replaced during the search.
 	}
 	s.log.Warn("the API server cannot be used: switching to another one",
 		"apiServer", m.from.cluster.Host, "next", redirected(m.from.kubeconfig.config, m.to).Host)
 	s.mu.Lock()
-	s.sure = false
+	s.sure = false // Record that a fault, not an explicit Relist, caused the new session.
 	s.mu.Unlock()
 	if err := s.connect(ctx, m.from.kubeconfig, m.to); err != nil {
 		s.note(err.Error())
 	}
 }
 
-// firstReady probes all servers at the same time, and returns the first of the list that is ready and accepts our credentials.
+// firstReady probes all servers in parallel, and returns the first in list order that is ready and accepts our credentials.
 func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPort, log *slog.Logger) (netip.AddrPort, error) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -85,7 +85,7 @@ func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPo
 	results := map[netip.AddrPort]chan error{}
 	for _, server := range servers {
 		if results[server] == nil {
-			result := make(chan error, 1) // nobody reads it if an earlier server is ready
+			result := make(chan error, 1) // buffered, because nobody reads it if an earlier server is ready
 			results[server] = result
 			distinct = append(distinct, server)
 			probes.Go(func() { result <- probeServer(ctx, redirected(config, server)) })
@@ -121,8 +121,8 @@ func probeServer(ctx context.Context, config *rest.Config) error {
 	return poll(ctx, client.Discovery().RESTClient())
 }
 
-// WorkingServer is for commands that connect only once. It returns client, which ClientConfig has made, unless its API server is down
-// and one of those in config.ServersFile works. In that case it returns a copy that connects to the working server.
+// WorkingServer provides failover for commands that connect only once. client is the result of ClientConfig, and is normally returned
+// as is. If its API server is down and a server from config.ServersFile works, the result is a copy that connects to that server.
 func WorkingServer(ctx context.Context, config Config, client *rest.Config) *rest.Config {
 	log := slog.New(slog.DiscardHandler)
 	others := loadServers(config, log).others(client)

@@ -7,12 +7,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file handles the Gateway API kinds, which are watched only once headgate has Gateways to serve. A session is one Kubernetes client
+// with its informers. Its tables store the objects that it has read, and produce snapshots of them.
+
 const (
 	gatewayClassKind = "GatewayClass"
 	tlsPolicyKind    = "BackendTLSPolicy"
 )
 
-// SetControllers replaces Config.Controllers.
+// SetControllers changes Config.Controllers at runtime: the controller names of the GatewayClasses that headgate serves.
 func (s *Source) SetControllers(names []string) {
 	s.mu.Lock()
 	s.controllers = names
@@ -24,7 +27,7 @@ func (s *Source) SetControllers(names []string) {
 	s.signalFrom()
 }
 
-// Observed returns the status of an object of Gateway API, or nil if there is no such object.
+// Observed returns the current status of a Gateway API object in the cluster, or nil if there is no such object.
 func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.Observed {
 	current := s.current.Load()
 	if current == nil {
@@ -36,8 +39,8 @@ func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.Observed {
 	return t.observed[identity{kind, key}]
 }
 
-// addGatewayKinds prepares the kinds that are not read before a GatewayClass is ours. From then on the session keeps reading them:
-// statuses have to be withdrawn after the last class is gone.
+// addGatewayKinds registers the kinds that are watched only after a GatewayClass of headgate appears. The watches then never stop,
+// because headgate must still remove its statuses after the last such class is deleted.
 func (s *session) addGatewayKinds(config Config) {
 	if !slices.Contains(config.Features, snapshot.GatewayClasses) {
 		return
@@ -49,6 +52,7 @@ func (s *session) addGatewayKinds(config Config) {
 	}
 }
 
+// startNeededWatches enables the watches on Gateway API kinds and on other products' filters, if they are now needed.
 func (s *session) noticeClasses() {
 	if !s.readsGateways() && s.tables.usesGateways(s.tables.snapshot()) {
 		s.demandGateways()
@@ -67,7 +71,7 @@ func (t *tables) setControllers(names []string) {
 	defer t.mu.Unlock()
 	if !slices.Equal(t.controllers, names) {
 		t.controllers = names
-		t.latest = nil
+		t.latest = nil // Discard the cached snapshot.
 	}
 }
 
@@ -96,7 +100,7 @@ func (t *tables) setObserved(id identity, status *snapshot.Observed) {
 	t.statusChanged(id.kind, id.key)
 }
 
-// reportStatuses has changed called for every status, now and whenever it changes.
+// reportStatuses calls changed for every known status, and registers it as the callback for later status changes.
 func (t *tables) reportStatuses(changed func(string, snapshot.Key)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,8 +110,9 @@ func (t *tables) reportStatuses(changed func(string, snapshot.Key)) {
 	}
 }
 
-// withheld reports whether the objects of a kind stay out of snapshots. Half a list could let a request fall through to a route
-// without authentication, and a route without its policies would be open, or send plain text to a backend. t.mu is held.
+// isWithheld reports whether the objects of a kind must be kept out of snapshots, because they or their policies are not fully listed.
+// With an incomplete list, a request could fall through to a route without authentication. A route without its policies could be
+// unprotected, or send plain text to a TLS backend. The caller holds t.mu.
 func (t *tables) withheld(kind snapshot.Kind) bool {
 	if kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.ReferenceGrants {
 		return false
@@ -115,13 +120,15 @@ func (t *tables) withheld(kind snapshot.Kind) bool {
 	return !t.known[kind.Name] || strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
 }
 
-// holdsRoutesBack reports whether routes wait for a kind of policy. They do not for one of another product that the roles forbid. t.mu is held.
+// holdsRoutesBack reports whether routes must wait until a kind of policy has been listed. They wait for BackendTLSPolicies, and for
+// another product's policies if listing those failed, but not if RBAC forbids it. The caller holds t.mu.
 func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
 	failedPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
 	return !t.known[kind.Name] && (kind.Name == tlsPolicyKind || failedPolicy)
 }
 
-// gatewayFaults tells those who use Gateways which kinds cannot be read. t.mu is held.
+// gatewayFaults returns a fault for each kind that Gateways need but that cannot be read. It returns nil if headgate serves no
+// Gateways. The caller holds t.mu.
 func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 	if !t.adoption.Gateways && !t.lists.UsesGateways(t.controllers...) {
 		return nil
