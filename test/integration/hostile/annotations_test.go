@@ -19,11 +19,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// hostileValues are what people, or those who want to be taken for them, write where a number, a time, a size, a word
-// or a list belongs.
+// hostileValues returns mistyped, extreme and malicious values for annotations that expect a number, duration, size, keyword or list.
 func hostileValues() []string {
 	var few []string
-	for i, s := range hostileStrings() { // the others are for strings that go further than a parser
+	for i, s := range hostileStrings() { // a third is enough, because most are rejected by the annotation's parser
 		if i%3 == 0 {
 			few = append(few, s)
 		}
@@ -38,18 +37,19 @@ func hostileValues() []string {
 	)
 }
 
-// beside are the annotations without which one does nothing, so that its value is used.
+// prerequisiteAnnotations returns the other annotations that the named one needs in order to take effect, as alternating names and values.
 func beside(name string) []string {
 	switch {
 	case strings.HasPrefix(name, "session-cookie-"), name == "affinity-mode":
 		return []string{"affinity", "cookie"}
-	case name == "proxy-ssl-ciphers": // used, each list that OpenSSL does not know would cost several runs of nginx -t
+	case name == "proxy-ssl-ciphers":
+		// Leave out proxy-ssl-secret, so the ciphers stay unused. Each list that OpenSSL rejects would cost several runs of nginx -t.
 		return []string{"backend-protocol", "HTTPS"}
 	case strings.HasPrefix(name, "proxy-ssl-"):
 		return []string{"backend-protocol", "HTTPS", "proxy-ssl-secret", "peers"}
 	case name == "auth-realm", strings.HasPrefix(name, "auth-secret"):
 		return []string{"auth-type", "basic", "auth-secret", "users"}
-	case strings.HasPrefix(name, "auth-signin"): // the missing password gives the 401
+	case strings.HasPrefix(name, "auth-signin"): // basic auth produces the 401 that triggers the sign-in redirect
 		return []string{"auth-url", "http://good.default.svc/", "auth-signin", "/login", "auth-type", "basic", "auth-secret", "users"}
 	case strings.HasPrefix(name, "auth-") && !strings.HasPrefix(name, "auth-tls-"):
 		return []string{"auth-url", "http://good.default.svc/", "auth-cache-key", "$host"}
@@ -75,7 +75,7 @@ func beside(name string) []string {
 	return nil
 }
 
-// dressed is a Service with annotations, name, value, name, value…, at the address of a backend.
+// annotatedService returns a Service that points to the named backend. pairs are alternating annotation names and values.
 func (g *gateway) dressed(name, backend string, pairs ...string) string {
 	var notes []string
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -84,7 +84,7 @@ func (g *gateway) dressed(name, backend string, pairs ...string) string {
 	return serviceWith(name, notes, g.backend(backend).address)
 }
 
-// mute is the address of a peer that takes connections and closes them.
+// startClosingServer starts a TCP server that closes each connection at once, and returns its address.
 func mute(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -106,23 +106,25 @@ func mute(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// dress is one hostile value of one annotation.
+// annotationCase is one hostile value of one annotation, with the object that carries it and the hostname that reaches it.
 type dress struct {
 	host, object, annotation, value string
 	key                             string // the annotation with its prefix
-	refused                         bool   // it does not parse
+	refused                         bool   // the annotation's parser rejects the value
 }
 
-// wardrobe gives an Ingress of its own, or one with a Service of its own, for each value of each annotation.
+// buildAnnotationCases combines every annotation with every hostile value. Each case gets its own Ingress, and a case of a Service
+// annotation also gets its own Service. It returns the manifests by file name, and the cases.
 func wardrobe(g *gateway) (map[string]string, []dress) {
 	files := map[string]string{}
 	var all []dress
+	// kind is "i" for Ingress annotations and "s" for Service annotations. It also prefixes the names of objects and files.
 	add := func(kind string, list []annotations.Annotation, object func(name, host string, pairs []string) string) {
 		for i, a := range list {
 			var b strings.Builder
 			for j, v := range hostileValues() {
 				if !utf8.ValidString(v) {
-					continue // cannot stand in YAML; a NUL can
+					continue // YAML cannot represent invalid UTF-8, although it can escape a NUL
 				}
 				d := dress{object: fmt.Sprintf("%s%d-%d", kind, i, j), annotation: a.Name, value: v}
 				d.host = d.object + ".test"
@@ -147,10 +149,11 @@ func wardrobe(g *gateway) (map[string]string, []dress) {
 	add("i", filters.Annotations(), func(name, host string, pairs []string) string {
 		backend := "good"
 		if strings.Contains(strings.Join(pairs, " "), "backend-protocol") {
-			backend = "mute" // the backend speaks HTTP alone
+			backend = "mute" // the regular backend speaks only plain HTTP
 		}
 		winner := ""
-		if strings.HasSuffix(pairs[0], "/ssl-ciphers") { // see proxy-ssl-ciphers in beside; TestCiphersOfOneHost has an unknown list
+		// Override the ciphers from a second Ingress, again to avoid runs of nginx -t. TestCiphersOfOneHost covers a rejected list.
+		if strings.HasSuffix(pairs[0], "/ssl-ciphers") {
 			winner = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
 		}
 		return winner + ingress(name, host, prefix("/", backend), annotated(pairs...))
@@ -161,8 +164,8 @@ func wardrobe(g *gateway) (map[string]string, []dress) {
 	return files, all
 }
 
-// Annotations of every kind hold whatever their authors like: each value is served, or told with the name of the
-// annotation and what to write; neighbours do not notice, and no byte of a value is syntax anywhere.
+// Anyone who can create an Ingress can put any text into its annotations. Each value must either be accepted, or be reported as a
+// problem of that annotation. No value may affect other hosts, or inject nginx directives or response headers.
 func TestHostileAnnotations(t *testing.T) {
 	g := start(t, "")
 	goodSite(g)
@@ -178,7 +181,8 @@ func TestHostileAnnotations(t *testing.T) {
 	list, err := parseConf(conf)
 	product.Must(t, err)
 	for _, v := range hostileValues() {
-		takeOut(list, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v)) // where it may stand, as a word
+		// these directives may contain the value as a single argument
+		takeOut(list, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v))
 	}
 	if found := unexpected(list, "", mark); len(found) > 0 {
 		t.Errorf("not expected: %s", cut(strings.Join(found, ", "), 2000))
@@ -191,8 +195,8 @@ func TestHostileAnnotations(t *testing.T) {
 	}
 	var status admin.Status
 	told := map[string]bool{}
-	end := time.Now().Add(product.WaitTimeout / 2) // then the missing ones are named below
-	product.Until(g.t, "the problems are told", func() bool {
+	end := time.Now().Add(product.WaitTimeout / 2) // give up early, so that the loop below can list the missing problems
+	product.Until(g.t, "the problems are reported", func() bool {
 		status = g.Status(g.t)
 		clear(told)
 		for _, p := range status.Problems {
@@ -207,11 +211,12 @@ func TestHostileAnnotations(t *testing.T) {
 	}
 	for _, d := range all {
 		if field := "metadata.annotations[" + d.key + "]"; d.refused && !told[d.object+" "+field] {
-			t.Errorf("nothing is told of %s of %s: %q", field, d.object, cut(d.value, 80))
+			t.Errorf("no problem is reported for %s of %s: %q", field, d.object, cut(d.value, 80))
 		}
 	}
+	// nginx may only be reloaded for the few settings that are part of nginx.conf.
 	for reason, n := range status.Reloads {
-		if reason == "listener" && n == 1 && g.passesThrough() { // the first ssl-passthrough
+		if reason == "listener" && n == 1 && g.passesThrough() { // the first use of ssl-passthrough changes the listener
 			continue
 		}
 		if reason != "first-start" && reason != "new-profile" && reason != "new-identity" && reason != "host-tls" {
@@ -241,13 +246,13 @@ func TestHostileAnnotations(t *testing.T) {
 	g.stillWell(t, "good.test", "200 good")
 }
 
-// passesThrough reports whether nginx.conf hands TLS connections to the stream process.
+// hasTLSPassthrough reports whether nginx.conf hands TLS connections to headgate's separate TCP proxy.
 func (g *gateway) passesThrough() bool {
 	conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 	return err == nil && strings.Contains(string(conf), "headgate.pass_through()")
 }
 
-// dressedAnswer looks at what a client gets: an answer of ours or of the backend, with no header that a value made.
+// checkAnnotationResponse checks that a response has a status that fits the annotation, and no header that the value could have injected.
 func dressedAnswer(t *testing.T, d dress, a answer) {
 	t.Helper()
 	what := fmt.Sprintf("%s: %q", d.annotation, cut(d.value, 80))

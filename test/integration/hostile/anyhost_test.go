@@ -9,8 +9,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A host that nobody claims is served by the catch-all, and there any name goes: what a client writes into Host
-// comes back in a Location, reaches a backend, is looked up.
+// hostileHostHeaders returns malformed and unusual Host values. A catch-all Ingress accepts any hostname, so the client's value is
+// used in lookups, forwarded to the backend, and copied into the Location of redirects.
 func anyHosts() []string {
 	return []string{
 		"a;b", "a,b", "a(b)", "{a}", `"a"`, "'a'", `a\b`, "$host", "${http_x}", "a=b&c", "<a>", "a|b", "a`b`", "%61", "%0d%0aX:y", "a@b", "a:b@c",
@@ -19,6 +19,7 @@ func anyHosts() []string {
 	}
 }
 
+// With a catch-all Ingress, each request either reaches the catch-all's backend or gets a 400.
 func TestAnyHost(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -30,6 +31,7 @@ func TestAnyHost(t *testing.T) {
 	g.Settle(g.t)
 	for _, h := range anyHosts() {
 		t.Run("served/"+cut(h, 20), func(t *testing.T) {
+			// Each accepted outcome has the form "STATUS BACKEND → request that the backend received".
 			g.check(t, probe{raw: get("/x", "Host: "+h, "Connection: close"), wants: []string{"200 any → any /x", "400 → "}})
 		})
 	}
@@ -47,8 +49,8 @@ func TestAnyHost(t *testing.T) {
 	g.stillWell(t, "x.test", "200 any")
 }
 
-// A redirect to https must never be talked out of, whatever the client calls the host: no request reaches the
-// backend, and the Location leads to the host that was asked.
+// No Host or X-Forwarded-* header may bypass force-ssl-redirect. The request must not reach the backend, and the redirect must point
+// to the requested host.
 func TestForcedRedirect(t *testing.T) {
 	t.Parallel()
 	for name, config := range map[string]string{
@@ -67,12 +69,13 @@ func TestForcedRedirect(t *testing.T) {
 	}
 }
 
+// checkRedirectsForHost combines one Host value with forwarding headers, and with paths that could cause an open redirect.
 func redirectsOf(t *testing.T, g *gateway, host string, trusting bool) {
 	t.Helper()
 	for _, more := range []string{"X: y", "X-Forwarded-Host: " + host, "X-Forwarded-Host: evil.test, " + host,
 		"X-Forwarded-Proto: HTTP", "X-Forwarded-Proto: ftp", "X-Forwarded-Proto: http, https"} {
 		if strings.HasPrefix(more, "X-Forwarded-Proto") && trusting {
-			continue // a proxy that is trusted may say so
+			continue // a trusted proxy is allowed to set the scheme
 		}
 		for _, target := range []string{"/x", "//evil.test/x", "/\\evil.test", "/?a=//evil.test", "/@evil.test"} {
 			redirected(t, g, get(target, "Host: "+host, "Connection: close", more))
@@ -80,12 +83,12 @@ func redirectsOf(t *testing.T, g *gateway, host string, trusting bool) {
 	}
 }
 
-// redirected sends a request that must be redirected to the host that it asked, or refused.
+// expectRedirectOrRejection sends a raw request. The gateway must reject it, or redirect it to HTTPS on the requested host.
 func redirected(t *testing.T, g *gateway, raw string) {
 	t.Helper()
 	a, err := g.exchange(raw, "GET")
 	if err != nil {
-		return // refused without a word
+		return // closing the connection counts as a rejection
 	}
 	switch a.status {
 	case 400:
@@ -94,6 +97,7 @@ func redirected(t *testing.T, g *gateway, raw string) {
 		if err != nil || to.Scheme != "https" || to.Host == "" || to.User != nil {
 			t.Fatalf("%q: Location %q: %v", cut(raw, 200), a.header.Get("Location"), err)
 		}
+		// The text search cannot find the host in a bracketed IPv6 address or in a list, so those requests are exempt.
 		asked := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(to.Hostname())) || to.Hostname() == "::1" || strings.Contains(raw, ", ")
 		if !asked {
 			t.Fatalf("%q: led to %q", cut(raw, 200), to.Host)

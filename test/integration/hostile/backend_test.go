@@ -18,10 +18,10 @@ import (
 	"headgate/test/kit/product"
 )
 
-// seen is one request as a backend got it.
+// receivedRequest is a request as a test backend has read it. The backend echoes it as JSON in its response.
 type seen struct {
 	Backend string `json:"backend"`
-	// Head is the request line and the header, byte by byte, without the empty line.
+	// Head is the raw request line and headers, without the final empty line.
 	Head string `json:"head"`
 	Body string `json:"body"`
 }
@@ -33,7 +33,7 @@ func (s seen) target() string {
 	return target
 }
 
-// header gives the values of a field, in order.
+// header returns all values of the named header, in order.
 func (s seen) header(name string) []string {
 	var values []string
 	for line := range strings.SplitSeq(s.Head, "\r\n") {
@@ -44,19 +44,19 @@ func (s seen) header(name string) []string {
 	return values
 }
 
-// backend reads HTTP/1.1 as literally as a server can, and keeps what it read: each request that it sees
-// counts, wherever its bytes came from. It forgives nothing, so that a proxy that hands on what is ambiguous
-// shows.
+// backend is a strict HTTP/1.1 server that records every request, including any that was smuggled inside another. It fails the test if
+// the proxy forwards a malformed or ambiguous request.
 type backend struct {
 	name     string
 	address  string
 	listener net.Listener
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	seen   []seen
-	faults []string // what no careful proxy sends
+	faults []string // protocol violations, reported when the test ends
 }
 
+// backend returns the backend with this name, and starts it on first use.
 func (g *gateway) backend(name string) *backend {
 	if g.backends[name] == nil {
 		g.backends[name] = startBackend(g.t, name)
@@ -78,7 +78,7 @@ func startBackendAt(t *testing.T, name, address string) *backend {
 			if err != nil {
 				return
 			}
-			// The proxy closes its connections when it ends, which is before the backends do.
+			// This goroutine needs no cleanup: it ends when the proxy stops and closes the connection.
 			go b.serve(conn)
 		}
 	})
@@ -88,13 +88,13 @@ func startBackendAt(t *testing.T, name, address string) *backend {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		for _, f := range b.faults {
-			t.Errorf("backend %s got what a proxy must not send: %s", name, f)
+			t.Errorf("backend %s received an invalid request: %s", name, f)
 		}
 	})
 	return b
 }
 
-// requests gives all that came since the last call.
+// takeRequests returns the requests that have arrived since the last call.
 func (b *backend) requests() []seen {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -138,7 +138,7 @@ func (b *backend) serve(conn net.Conn) {
 	}
 }
 
-// tunnel answers 101 and sends each line back.
+// tunnel accepts a protocol upgrade, and then echoes each line, prefixed with the backend's name.
 func (b *backend) tunnel(conn net.Conn, r *bufio.Reader, protocol string) {
 	_, _ = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: %s\r\nConnection: Upgrade\r\n\r\n", protocol)
 	lines := bufio.NewScanner(r)
@@ -151,7 +151,7 @@ func (b *backend) tunnel(conn net.Conn, r *bufio.Reader, protocol string) {
 
 var errFraming = errors.New("framing")
 
-// read reads one request. Its error ends the connection.
+// readRequest reads one request. After an error, the caller must close the connection.
 func (b *backend) read(conn net.Conn, r *bufio.Reader) (seen, error) {
 	var head []byte
 	for !bytes.HasSuffix(head, []byte("\r\n\r\n")) {
@@ -184,7 +184,7 @@ func (b *backend) read(conn net.Conn, r *bufio.Reader) (seen, error) {
 	return one, nil
 }
 
-// suspicious says what two servers could read in two ways.
+// findAmbiguity returns the reason why two servers could parse the request differently, or "" if there is none.
 func suspicious(s seen) string {
 	lines := strings.Split(s.Head, "\r\n")
 	if strings.Count(lines[0], " ") != 2 || !strings.HasSuffix(lines[0], " HTTP/1.1") {
@@ -231,7 +231,7 @@ func newChunkedReader(r *bufio.Reader) io.Reader { return &chunked{r: textproto.
 
 type chunked struct {
 	r    *textproto.Reader
-	left int64
+	left int64 // unread bytes of the current chunk
 	done bool
 }
 
@@ -264,16 +264,16 @@ func (c *chunked) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// answer is what came back to the client.
+// clientResponse is a response as the test's client has received it.
 type answer struct {
 	status int
 	header http.Header
 	body   string
-	seen   seen // zero unless a backend answered
-	last   bool // the gateway closes the connection behind it
+	seen   seen // the request that the backend echoed; zero if the gateway itself responded
+	last   bool // the gateway closes the connection after this response
 }
 
-// String gives "status backend", or the status alone where no backend answered.
+// String returns the status and the backend's name, such as "200 shop", or only the status if no backend responded.
 func (a answer) String() string {
 	if a.seen.Backend == "" {
 		return strconv.Itoa(a.status)
@@ -281,7 +281,7 @@ func (a answer) String() string {
 	return fmt.Sprintf("%d %s", a.status, a.seen.Backend)
 }
 
-// readAnswer reads one answer to a request of that method. Interim answers are skipped.
+// readResponse reads the response to a request with the given method. It skips "100 Continue".
 func readAnswer(r *bufio.Reader, method string) (answer, error) {
 	for {
 		res, err := http.ReadResponse(r, &http.Request{Method: method})

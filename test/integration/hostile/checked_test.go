@@ -15,13 +15,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// manyPeers answers on all addresses of loopback: 500 on those whose last byte ends in 0, 200 on the others.
+// endpointFarm simulates thousands of endpoints with one server that listens on all loopback addresses. It responds with 500 if the
+// last byte of the address is a multiple of 10, and otherwise with 200.
 type manyPeers struct {
 	port string
 
-	mu        sync.Mutex // guards the rest
-	now, most int        // requests
-	gate      chan struct{}
+	mu        sync.Mutex // guards the fields below
+	now, most int
+	gate      chan struct{} // requests block until release closes this channel
 }
 
 func startManyPeers(t *testing.T) *manyPeers {
@@ -58,7 +59,7 @@ func (m *manyPeers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// open lets the requests go that wait, and says how many waited at most.
+// release unblocks all current and future requests, and returns the highest number of concurrent requests so far.
 func (m *manyPeers) open() (most int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -69,7 +70,7 @@ func (m *manyPeers) open() (most int) {
 
 func ill(ip net.IP) bool { return ip.To4()[3]%10 == 0 }
 
-// addresses are n of them, of which every tenth is ill.
+// addresses returns n endpoint addresses, starting at the index from. Every tenth is unhealthy.
 func (m *manyPeers) addresses(from, n int) []string {
 	var list []string
 	for i := from; i < from+n; i++ {
@@ -78,7 +79,7 @@ func (m *manyPeers) addresses(from, n int) []string {
 	return list
 }
 
-// allocated is how many bytes the daemon has allocated so far, freed ones too.
+// totalAllocatedBytes returns how many bytes the daemon has allocated since its start, including freed memory.
 func (g *gateway) allocated() int64 {
 	g.t.Helper()
 	const label = "\n# TotalAlloc = "
@@ -98,8 +99,8 @@ func (g *gateway) files() int {
 	return len(entries)
 }
 
-// TestThousandsOfChecks: 2,000 peers are checked, never more of them at once than the pool has room for; those that are ill
-// get no request; it costs the daemon little; and when they go, nothing of them stays.
+// The daemon runs active health checks for 2,000 endpoints. It must respect its concurrency limit, keep requests away from unhealthy
+// endpoints, allocate little per check, and leak no goroutines or files once the endpoints are removed.
 func TestThousandsOfChecks(t *testing.T) {
 	const many, slots, mostEach = 2000, 64, 16 << 10
 	g := start(t, fmt.Sprintf("healthChecks: {concurrency: %d}\n", slots))
@@ -114,7 +115,7 @@ func TestThousandsOfChecks(t *testing.T) {
 			product.Service{Name: "many", PortName: "web"}.Slice("many-2", peers.addresses(many/2, many/2)...))
 	}
 
-	// No peer answers: the pool fills up, and the others wait.
+	// While no endpoint responds, the checks reach the concurrency limit, and the remaining checks are delayed.
 	write("1m")
 	product.Until(g.t, "the pool is full and checks are late", func() bool {
 		h := g.Status(g.t).Health
@@ -130,7 +131,7 @@ func TestThousandsOfChecks(t *testing.T) {
 		return h.Up == many-many/10 && h.Down == many/10 && h.Unknown == 0
 	})
 	product.Until(g.t, "the proxy has all verdicts", func() bool {
-		g.get("many.test", "/") // it reports on upstreams that are used
+		g.get("many.test", "/") // the proxy has metrics only for Services that get requests
 		told, err := g.scrape()
 		return err == nil && told.sum("headgate_proxy_upstream_peers", `upstream="default/many/80"`, `state="down"`) == many/10
 	})
@@ -153,14 +154,14 @@ func TestThousandsOfChecks(t *testing.T) {
 		h := g.Status(g.t).Health
 		return h.Up+h.Down+h.Unknown+h.Running == 0
 	})
-	const slack = 8 // of the commands that ask
+	const slack = 8 // the test's own status queries also use goroutines and files
 	product.Until(g.t, "goroutines and files of the checks are gone", func() bool {
 		return g.goroutines() <= goroutines+slack && g.files() <= files+slack
 	})
 	g.stillWell(t, "good.test", "200 good")
 }
 
-// flapper is a peer that dies and comes back.
+// flappingEndpoint is a server that TestFlappingPeers repeatedly kills and restarts on the same address.
 type flapper struct {
 	t       *testing.T
 	address string
@@ -168,9 +169,9 @@ type flapper struct {
 	server  *http.Server
 }
 
-// counterOf counts what several peers got together.
+// requestCounter is an HTTP handler that counts the requests of all endpoints that share it.
 type counterOf struct {
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards requests
 	requests int
 }
 
@@ -178,7 +179,7 @@ func (c *counterOf) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	c.requests++
 	c.mu.Unlock()
-	select { // so that some are in flight whenever a peer dies
+	select { // respond slowly, so that some requests are in flight whenever an endpoint is killed
 	case <-time.After(3 * time.Millisecond):
 	case <-r.Context().Done():
 	}
@@ -191,7 +192,6 @@ func (c *counterOf) total() int {
 	return c.requests
 }
 
-// live starts to listen.
 func (f *flapper) live() {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp4", f.address)
 	if err != nil {
@@ -203,5 +203,5 @@ func (f *flapper) live() {
 	go func(s *http.Server) { _ = s.Serve(listener) }(f.server)
 }
 
-// die closes the listener and all connections, whatever is on its way.
+// kill closes the listener and all connections, without waiting for requests in flight.
 func (f *flapper) die() { _ = f.server.Close() }

@@ -15,7 +15,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// call speaks to the control socket as nobody should.
+// callControl sends an arbitrary request to nginx's control socket, through which the daemon normally pushes routes and endpoints. It
+// returns the status and body of the response.
 func (p *proxy) call(method, target string, header map[string]string, body []byte) (int, string, error) {
 	got := httpclient.Unix(p.Dir+"/control.sock").Do(p.t.Context(), httpclient.Request{
 		Method: method, URL: "http://control" + target, Header: httpclient.HeaderLines(header), Body: string(body),
@@ -23,6 +24,7 @@ func (p *proxy) call(method, target string, header map[string]string, body []byt
 	return got.Status, got.Body, got.Err
 }
 
+// pushSingleRoute pushes a valid configuration that routes one.test to the address.
 func (p *proxy) serveOne(address string) {
 	p.t.Helper()
 	p.push(&model.Model{
@@ -33,7 +35,12 @@ func (p *proxy) serveOne(address string) {
 	})
 }
 
-// What comes over the control socket is refused unless it is whole and right; the state that is served stays.
+// The control socket must reject incomplete or invalid pushes, and nginx must keep serving the previous configuration.
+// A push is a sequence of binary records (operation, key, value):
+//   - 'B' stores a body under its hash.
+//   - 'P' points a name, such as "host/one.test", to a hash.
+//   - 'R' commits the push with its revision number.
+//   - 'D' deletes a pointer.
 func TestHostileControl(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
@@ -42,6 +49,7 @@ func TestHostileControl(t *testing.T) {
 		return luastate.AppendRecord(nil, luastate.Record{Op: op, Key: key, Value: []byte(value)})
 	}
 	hash := luastate.Hash([]byte("{}"))
+	// pushHeaders returns the headers of a valid push of revision 99. overrides are alternating header names and values.
 	push := func(more ...string) map[string]string {
 		h := map[string]string{"X-Headgate-Schema": "1", "X-Headgate-Pusher": "x", "X-Headgate-Revision": "99", "X-Headgate-Base": "*"}
 		for i := 0; i+1 < len(more); i += 2 {
@@ -96,6 +104,7 @@ func TestHostileControl(t *testing.T) {
 			}
 		})
 	}
+	// Malformed requests for the other control paths must not cause a Lua error either.
 	for _, c := range []struct{ method, target, body string }{
 		{"GET", "/v1/peers?upstream=" + strings.Repeat("x", 3000), ""}, {"GET", "/v1/peers", ""}, {"GET", "/v1/peers?upstream=a&upstream=b", ""},
 		{"DELETE", "/v1/state", ""}, {"GET", "/v1/../evil", ""}, {"GET", "/", ""}, {"POST", "/v1/regex", ""}, {"POST", "/v1/regex", "{"}, {"POST", "/v1/regex", "[1]"},
@@ -106,15 +115,15 @@ func TestHostileControl(t *testing.T) {
 			t.Errorf("%s %s %q: %d %s %v", c.method, cut(c.target, 80), cut(c.body, 80), status, cut(text, 300), err)
 		}
 	}
-	p.revision = 1000 // some of what was refused had committed its revision before
+	p.revision = 1000 // skip ahead, because some pushes above may have committed a revision before they failed
 	p.serveOne(startBackend(t, "other").address)
 	if got := p.get("one.test", "/"); got != "200 other" {
 		t.Errorf("after it all: %s", got)
 	}
 }
 
-// The regexes that take longest to compile are checked in turns (lua/spec/control/api_spec.lua counts them): requests of the same
-// worker go on between.
+// The daemon has nginx compile regular expressions to validate them. With many expensive patterns, the worker must pause between
+// batches, so that it keeps serving requests. lua/spec/control/api_spec.lua counts those pauses.
 func TestRegexesThatCompileLong(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
@@ -128,7 +137,7 @@ func TestRegexesThatCompileLong(t *testing.T) {
 		verdicts, err := p.client.CheckRegexes(t.Context(), patterns)
 		for _, v := range verdicts {
 			if v != "" && err == nil {
-				err = errors.New("a pattern that should be a hard one is refused: " + v)
+				err = errors.New("an expensive but valid pattern was rejected: " + v)
 			}
 		}
 		done <- err

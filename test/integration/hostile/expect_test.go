@@ -14,9 +14,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestExpectContinue: a client that asks before it sends its body (RFC 9110 section 10.1.1) is told at once what will not be
-// taken, as far as its header says so: too large a body, nobody's host, a redirect. Of a chunked body the size is not known
-// before it came: that client is asked to send, and told 413 in the middle of it.
+// A client that sends "Expect: 100-continue" (RFC 9110, section 10.1.1) gets the final status at once if the headers already decide
+// it: the body is too large, the host is unknown, or the request is redirected. The size of a chunked body is not known in advance, so
+// that client first gets a 100, and then a 413 while it is sending.
 func TestExpectContinue(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
@@ -30,7 +30,7 @@ func TestExpectContinue(t *testing.T) {
 	length := func(n int) string { return fmt.Sprintf("Content-Length: %d\r\n", n) }
 	for _, c := range []struct {
 		name, host, framing, version, expect string
-		body                                 string // sent when the client was asked to go on
+		body                                 string // see sendWithExpect for when it is sent
 		want                                 string // statuses, in order
 		reaches                              bool
 	}{
@@ -50,7 +50,7 @@ func TestExpectContinue(t *testing.T) {
 		{name: "two expectations", host: "one.test", framing: "Expect: 100-continue\r\n" + length(4), want: "400"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g.backends["one"].requests()
+			g.backends["one"].requests() // discard the requests of earlier cases
 			got := g.expecting(t, fmt.Sprintf("POST /x HTTP/%s\r\nHost: %s\r\nExpect: %s\r\n%s\r\n",
 				cmp.Or(c.version, "1.1"), c.host, cmp.Or(c.expect, "100-continue"), c.framing), c.body)
 			if got != c.want {
@@ -64,8 +64,9 @@ func TestExpectContinue(t *testing.T) {
 	g.stillWell(t, "one.test", "200 one")
 }
 
-// expecting sends a head, sends the body once it was asked to (or at once, where HTTP/1.0 cannot ask, or when it was answered
-// unasked), and gives the statuses that came. The connection must then either be closed or serve a request of its own.
+// sendWithExpect sends a request, and returns the statuses of all responses, such as "100 200", followed by any error.
+// It holds back the body until the first response, unless the request is HTTP/1.0 or does not expect 100-continue.
+// If the connection stays open, it sends a second request, the sentinel, to check that the body was not parsed as a request.
 func (g *gateway) expecting(t *testing.T, head, body string) string {
 	t.Helper()
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
@@ -87,7 +88,7 @@ func (g *gateway) expecting(t *testing.T, head, body string) string {
 		}
 		statuses = append(statuses, fmt.Sprint(res.StatusCode))
 		if res.StatusCode == http.StatusContinue {
-			go func() { _, _ = io.WriteString(conn, body) }() // the gateway may stop to read
+			go func() { _, _ = io.WriteString(conn, body) }() // in the background, because the gateway may stop reading
 			continue
 		}
 		_, err = io.Copy(io.Discard, res.Body)
@@ -97,7 +98,7 @@ func (g *gateway) expecting(t *testing.T, head, body string) string {
 		if res.Close {
 			return strings.Join(statuses, " ")
 		}
-		if asks && len(statuses) == 1 { // it may send the body anyway, which must not be taken for a request
+		if asks && len(statuses) == 1 { // a client may send the body even after a final status
 			if _, err := io.WriteString(conn, body); err != nil {
 				return strings.Join(append(statuses, err.Error()), " ")
 			}

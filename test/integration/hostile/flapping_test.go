@@ -14,9 +14,9 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// TestFlappingPeers: of five peers four die and come back all the time, each in a rhythm of its own, with requests in flight.
-// While one of them lives no request fails; who fails is ejected and returns, both are counted; and retries stay within the
-// budget, for a storm of them would make it worse.
+// Four of five endpoints are killed and restarted at random intervals, under load. No request may fail. The metrics must count how
+// often endpoints are ejected from load balancing and return. Retries must stay within the retry budget, because a retry storm would
+// make such an outage worse.
 func TestFlappingPeers(t *testing.T) {
 	const flapping, deaths = 4, 60
 	seed := seed.Of(t)
@@ -31,7 +31,7 @@ func TestFlappingPeers(t *testing.T) {
 		f.live()
 		peers, addresses = append(peers, f), append(addresses, f.address)
 	}
-	// One try for each peer: a request may meet several deaths, above all when a busy machine wakes their timers together.
+	// Allow one attempt per endpoint. A request may hit several dying endpoints, especially if a busy machine fires their timers together.
 	tries := annotated("proxy-next-upstream-tries", fmt.Sprint(len(peers)))
 	g.Write("site.yaml", product.Class("edge")+ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)+
 		serviceWith("flapping", []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}, addresses...))
@@ -74,12 +74,12 @@ func TestFlappingPeers(t *testing.T) {
 	flaps.Wait()
 	steady.die()
 
-	// A connection that was refused is no load: what counts against the budget reached a peer.
+	// Only attempts that reached an endpoint count against the budget. A refused connection causes no load.
 	attempts := got.total()
-	// 20 % and three a second; the first and the last second are begun.
+	// The budget is 20% of the requests plus three retries per second. Add two seconds for the partial first and last second.
 	most := float64(requests)*1.2 + 3*(took.Seconds()+2)
 	retries, denied := told("retries_total"), told("retries_denied_total")
-	t.Logf("%d deaths, %d attempts; told: %v retries, %v denied, %v ejections, %v returns", died.Load(), attempts, retries, denied,
+	t.Logf("%d deaths, %d attempts; metrics: %v retries, %v denied, %v ejections, %v returns", died.Load(), attempts, retries, denied,
 		told("ejections_total"), told("returns_total"))
 	if float64(attempts) > most {
 		t.Errorf("%d requests were %d attempts, the budget allows %.0f", requests, attempts, most)

@@ -1,6 +1,6 @@
-// Package hostile feeds the product what nobody well-meaning would: strings that look like syntax, files that
-// are no manifests, requests that are no HTTP. Each test runs the headgate binary with a real nginx of its own
-// and shows that the hostile thing costs nobody but its author. Tests that keep the CPU busy do not run in parallel.
+// Package hostile tests headgate with malicious and malformed input: strings that look like nginx or Lua syntax, files that are not
+// valid manifests, and requests that are not valid HTTP. Each test runs its own headgate and nginx, and checks that the bad input does
+// not affect other routes or clients. CPU-heavy tests do not run in parallel.
 package hostile
 
 import (
@@ -22,11 +22,12 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 // gateway is one running headgate with its proxy.
 type gateway struct {
 	*product.Gateway
-	t        *testing.T // the case that is running
+	t        *testing.T // the current test or subtest
 	backends map[string]*backend
 }
 
-// start runs headgate with a small configuration, extra top-level keys in YAML, and variables of its environment.
+// startGateway runs headgate with a minimal configuration. settings are additional lines of headgate.yaml, and env are additional
+// environment variables.
 func start(t *testing.T, extra string, variables ...string) *gateway {
 	t.Helper()
 	g := &gateway{Gateway: product.NewGateway(t, extra), t: t, backends: map[string]*backend{}}
@@ -35,7 +36,8 @@ func start(t *testing.T, extra string, variables ...string) *gateway {
 	return g
 }
 
-// get asks for a path of a host, both written as they are, and gives "status backend".
+// get sends a GET request without escaping the host or the target. It returns the status and the name of the responding backend, such
+// as "200 shop", or an error message.
 func (g *gateway) get(host, target string) string {
 	a, err := g.exchange(fmt.Sprintf("GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", target, host), "GET")
 	if err != nil {
@@ -44,7 +46,7 @@ func (g *gateway) get(host, target string) string {
 	return a.String()
 }
 
-// wants compares get with what must come.
+// expectGet checks that get returns want.
 func (g *gateway) wants(host, target, want string) {
 	g.t.Helper()
 	if got := g.get(host, target); got != want {
@@ -52,7 +54,7 @@ func (g *gateway) wants(host, target, want string) {
 	}
 }
 
-// exchange sends bytes on a connection of their own and reads one answer.
+// sendRaw writes a raw request to a new connection, and reads one response.
 func (g *gateway) exchange(raw, method string) (answer, error) {
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	if err != nil {
@@ -66,7 +68,8 @@ func (g *gateway) exchange(raw, method string) (answer, error) {
 	return readAnswer(bufio.NewReader(conn), method)
 }
 
-// told waits for a problem whose origin begins with origin and whose message and field hold all words.
+// awaitProblem waits until the daemon reports a configuration problem that contains all the words. origin is a prefix of the problem's
+// source location, such as the name of a manifest file.
 func (g *gateway) told(origin string, words ...string) {
 	g.t.Helper()
 	g.Await(g.t, fmt.Sprintf("a problem of %s says %q", origin, words), func(s admin.Status) bool {
@@ -78,6 +81,7 @@ func (g *gateway) told(origin string, words ...string) {
 	})
 }
 
+// truncate shortens a string for test names and failure messages.
 func cut(s string, most int) string {
 	if len(s) <= most {
 		return s

@@ -15,8 +15,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// site is what the requests of these tests meet: two hosts with paths of each kind, one for the sentinel, one
-// that redirects, and nobody for any other name.
+// serveTestSite configures the hosts for the protocol tests. They cover prefix, exact and regex paths, a wildcard, and a redirect to
+// HTTPS. Any other hostname gets a 404. In prefix("/admin", "admin"), the second argument names the backend.
 func site(t *testing.T, g *gateway) {
 	t.Helper()
 	g.Write("site.yaml", product.Class("edge")+
@@ -32,18 +32,19 @@ func site(t *testing.T, g *gateway) {
 	g.Settle(g.t)
 }
 
-// probe is a hostile request, byte by byte, and all that may come of it.
+// rawRequestCase is a hostile HTTP/1 request with its acceptable outcomes.
 type probe struct {
 	name string
 	raw  string
-	// wants are the outcomes that are right, each "answer, answer … → request, request …": what the client
-	// got, and what the backends saw ("backend target"). "closed" stands for an end without an answer.
+	// wants lists the acceptable outcomes, each as "RESPONSES → BACKEND REQUESTS". For example, "200 one → one /x" means that the client
+	// got a 200 from the backend "one", which received a request for /x. "400 → " means that no backend received anything, and "closed"
+	// that the connection ended without a response.
 	wants []string
-	// answers is how many answers are read; 0 is one.
+	// responseCount is the number of responses to read. The default is 1.
 	answers int
-	// waits says that the gateway rightly waits for more; then nothing may have come through.
+	// incomplete marks a request for which the gateway should wait for more bytes, without forwarding anything.
 	waits  bool
-	method string // for the reader of the answer; "" is GET
+	method string // needed to parse the response; the default is GET
 }
 
 func get(target string, headers ...string) string {
@@ -52,12 +53,13 @@ func get(target string, headers ...string) string {
 
 const sentinel = "GET /sentinel HTTP/1.1\r\nHost: sentinel.test\r\nConnection: close\r\n\r\n"
 
-// outcome sends the probe and, while the connection lives on, a request behind it: were the gateway and the
-// client of two minds about where the probe ended, that one would get another answer than its own.
+// observeOutcome sends the case's request, and describes the result in the format of wants. If the connection stays open, it also
+// sends sentinelRequest. That detects request smuggling: if the gateway misjudged where the first request ends, the sentinel gets the
+// wrong response.
 func (g *gateway) outcome(t *testing.T, p probe) string {
 	t.Helper()
 	for _, b := range g.backends {
-		b.requests()
+		b.requests() // discard the requests of earlier cases
 	}
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	product.Must(t, err)
@@ -87,7 +89,7 @@ func (g *gateway) outcome(t *testing.T, p probe) string {
 			got, open = append(got, a.String()), !a.last
 			for name := range a.header {
 				if strings.HasPrefix(name, "X-Headgate") {
-					t.Errorf("the answer tells of the inside: %s", name)
+					t.Errorf("the response leaks an internal header: %s", name)
 				}
 			}
 		}
@@ -110,7 +112,7 @@ func (g *gateway) outcome(t *testing.T, p probe) string {
 	return strings.Join(got, ", ") + " → " + strings.Join(g.reached(open), ", ")
 }
 
-// reached lists what the backends saw, but for the sentinel of a connection that lived.
+// backendRequests returns the requests that the backends have received, each as "BACKEND TARGET". It omits the sentinel if one was sent.
 func (g *gateway) reached(sentinelSent bool) []string {
 	var list []string
 	for _, name := range []string{"one", "admin", "exact", "deep", "two", "wild", "regex", "tls", "any", "sentinel"} {
@@ -128,9 +130,10 @@ func (g *gateway) reached(sentinelSent bool) []string {
 	return list
 }
 
-// shown is a request target as outcomes have it.
+// shortenTarget truncates a request target for use in an outcome.
 func shown(target string) string { return cut(target, 60) }
 
+// smugglingCases try to hide a request for /admin in the body of another request. CL is Content-Length, and TE is Transfer-Encoding.
 func smuggling() []probe {
 	const head = "POST /x HTTP/1.1\r\nHost: one.test\r\n"
 	const inner = "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
@@ -190,6 +193,7 @@ func smuggling() []probe {
 	}
 }
 
+// hostCases have unusual Host headers and request lines.
 func hosts() []probe {
 	last := "Connection: close"
 	refused := []string{"400 → ", "closed → "}
@@ -256,6 +260,7 @@ func hosts() []probe {
 	}
 }
 
+// targetCases check that the gateway routes by the normalized path, but forwards the original target unless the route rewrites it.
 func targets() []probe {
 	one := func(name, target string, wants ...string) probe {
 		return probe{name: name, raw: get(target, "Host: one.test", "Connection: close"), wants: wants}
@@ -304,7 +309,7 @@ func targets() []probe {
 		one("a longer path", "/"+strings.Repeat("a", 9000), "414 → ", "closed → "),
 		one("many elements", strings.Repeat("/a", 3500), "200 one → one "+shown(strings.Repeat("/a", 3500))),
 		one("many dots", "/"+strings.Repeat("a/../", 1500)+"admin", "200 admin → admin "+shown("/"+strings.Repeat("a/../", 1500)+"admin")),
-		// "." of a regular expression matches no line end, here as in nginx's own rewrite.
+		// "." in a regular expression does not match a newline, as in nginx's rewrite directive.
 		{name: "a regex and a line end", raw: get("/api/v1/a%0d%0ab", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/a%0D"}},
 		{name: "a regex and a carriage return", raw: get("/api/v1/a%0db%00", "Host: regex.test", "Connection: close"), wants: []string{"400 → "}},
 		{name: "a regex and dots", raw: get("/api/v1/../../admin", "Host: regex.test", "Connection: close"), wants: []string{"404 → ", "400 → "}},
@@ -356,7 +361,7 @@ func upgrades() []probe {
 	}
 	plain := []string{"200 one → one /ws"}
 	return []probe{
-		// The tunnel of a client that speaks HTTP/2 to the backend would pass by the router.
+		// An h2c upgrade must be ignored. It would open an HTTP/2 tunnel to the backend, in which requests bypass the gateway's routing.
 		up("h2c", "h2c", "Upgrade, HTTP2-Settings", plain, "HTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA"),
 		up("h2c in other letters", "H2C", "Upgrade", plain),
 		up("h2c in a list", "websocket, h2c", "Upgrade", plain),
@@ -379,7 +384,8 @@ func TestHTTP1(t *testing.T) {
 	}
 }
 
-// stillWell reports whether the site is served as before and no worker had to be started again or complains.
+// assertStillHealthy checks that the host is still served, that nginx was not restarted, and that neither the daemon nor a worker
+// reports errors.
 func (g *gateway) stillWell(t *testing.T, host, want string) {
 	t.Helper()
 	g.wants(host, "/", want)
