@@ -15,7 +15,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// impatient loads the configuration with time-outs of 3 s for clients, so that a test need not wait for the real ones.
+// shortenClientTimeouts sets the client timeouts in nginx.conf to 3 seconds and reloads nginx, to keep the test fast.
 func (p *dpProxy) impatient() {
 	p.t.Helper()
 	file := p.dir + "/nginx.conf"
@@ -31,9 +31,10 @@ func (p *dpProxy) impatient() {
 	p.settle(old)
 }
 
-// TestSlowClientsAreTold: while clients are slow, the connections tell so; when nginx has waited long enough, each of them
-// that had begun a request is one with status 408, by host as far as that was known. Who leaves by itself is 400 before its
-// header was whole, and 499 afterwards.
+// Stalled clients must show up in the connection metrics. When nginx times them out, each client that had begun a request counts as a
+// request with status 408. Its host label is set only if the headers were complete.
+//
+// A client that disconnects by itself is not tested here. It counts as 400 before the end of its headers, and as 499 afterwards.
 func TestSlowClientsAreTold(t *testing.T) {
 	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
@@ -53,13 +54,13 @@ func TestSlowClientsAreTold(t *testing.T) {
 			conns = append(conns, conn)
 		}
 	}
-	open("GET /x HTTP/1.1\r\nHost: a.test\r\nX:")
-	open("POST /x HTTP/1.1\r\nHost: a.test\r\nContent-Length: 1000\r\n\r\nb")
-	open("GE")
-	open("")
-	p.eventually("the connections are told", func() error {
+	open("GET /x HTTP/1.1\r\nHost: a.test\r\nX:")                             // stalls in the headers
+	open("POST /x HTTP/1.1\r\nHost: a.test\r\nContent-Length: 1000\r\n\r\nb") // stalls in the body
+	open("GE")                                                                // stalls in the request line
+	open("")                                                                  // sends nothing
+	p.eventually("the metrics show the connections", func() error {
 		state := dpSeries(p.metrics()["headgate_proxy_connections"])
-		// The scrape is one that writes.
+		// These are lower bounds, because the metrics request itself counts as a writing connection.
 		if state["state=active"] < 4*each || state["state=waiting"] < each || state["state=reading"] < each || state["state=writing"] < each {
 			return fmt.Errorf("%v", state)
 		}
@@ -73,7 +74,7 @@ func TestSlowClientsAreTold(t *testing.T) {
 	}
 	for _, conn := range conns {
 		if _, err := io.Copy(io.Discard, conn); err != nil && !strings.Contains(err.Error(), "reset") {
-			t.Errorf("the gateway does not end a slow client: %v", err)
+			t.Errorf("the gateway does not disconnect a slow client: %v", err)
 		}
 	}
 	want := map[string]float64{
@@ -81,7 +82,7 @@ func TestSlowClientsAreTold(t *testing.T) {
 		"host=a.test,ingress=d/one,kind=Ingress,method=POST,port=80,service=a,status=408": each,
 		"host=,ingress=,kind=,method=OTHER,port=,service=,status=408":                     each,
 	}
-	p.eventually("each is counted", func() error {
+	p.eventually("the timed-out requests are counted", func() error {
 		got := dpSeries(p.metrics()[dpRequestsTotal])
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			return fmt.Errorf("%v, want %v", got, want)

@@ -41,6 +41,7 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 			}
 			reload()
 
+			// Failing requests with long paths write to both logs, and soon fill the pipe.
 			p.eventually("lines are dropped and counted", func() error {
 				for range 100 {
 					p.get("a.test", "/dead/"+strings.Repeat("x", 3000))
@@ -56,6 +57,7 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 				}
 			}
 
+			// Start reading the pipe. Logging must resume, and keep working after the logs are reopened and after a reload.
 			var received product.Log
 			go func() {
 				for lines := bufio.NewScanner(pipe); lines.Scan(); {

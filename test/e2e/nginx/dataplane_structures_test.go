@@ -11,12 +11,15 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestOtherStructuresTurnFeaturesOff moves fields in our declarations, which is what another build of nginx would amount to.
+// Some features read nginx's internal C structures through LuaJIT's FFI, and another nginx build may lay those out differently. The
+// test simulates that by inserting padding into the FFI declarations. Each worker must detect the mismatch, disable and report the
+// affected groups of features, and keep serving requests.
 func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 	t.Parallel()
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(dpNewWirePeer(t, dpAnswers))}, nil)
+	// The columns are a file in lua/headgate/ffi, the text before which the padding goes, and the groups that must be disabled.
 	for _, c := range []struct{ file, field, want string }{
-		{"structures", "", ""},
+		{"structures", "", ""}, // unmodified
 		{"structures", "headgate_request *data;\n    headgate_event", "cache connection overload upstream"},
 		{"structures", "int64_t sent;", "cache connection overload upstream"},
 		{"structures", "uintptr_t number,", "cache connection overload upstream"},
@@ -44,7 +47,7 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		if c.field != "" {
 			write(strings.Replace(string(original), c.field, "void *moved[3]; "+c.field, 1))
 		}
-		p.model.Settings.WorkerConnections++ // another generation
+		p.model.Settings.WorkerConnections++ // changes nginx.conf, so that the new workers have a new generation ID
 		generation := p.reload().Generation
 		for _, w := range p.state().Workers {
 			var groups []string

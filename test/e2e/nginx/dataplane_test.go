@@ -1,5 +1,7 @@
-// Package nginx_test runs the data plane in a real nginx on loopback: rendered configuration, Lua
-// files, pushed state.
+// Package nginx_test tests the data plane with a real nginx on loopback, without the daemon. Each test builds a model of hosts, routes
+// and upstreams, renders nginx.conf from it, and pushes the routes to the Lua code through the control socket.
+//
+// An upstream ID has the form "namespace/service/port", and a peer is one endpoint of an upstream.
 package nginx_test
 
 import (
@@ -24,7 +26,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpServe starts a proxy with one backend "d/a/80" and the hosts.
+// startProxyWithHosts starts nginx with the given hosts, and an echo backend named "a" as the upstream "d/a/80".
 func dpServe(t *testing.T, settings model.Settings, hosts ...*model.Host) (*dpProxy, *dpBackend) {
 	t.Helper()
 	a := dpNewBackend(t, "a")
@@ -35,8 +37,8 @@ func dpServe(t *testing.T, settings model.Settings, hosts ...*model.Host) (*dpPr
 	return p, a
 }
 
-// TestPathMatching is the path match table of the Kubernetes documentation (concepts, Ingress,
-// "Examples"): each row is a host with its paths, a request, and the path that must win ("" for none).
+// This test follows the examples of path matching in the Kubernetes documentation of Ingress. Each row has the paths of a host, a
+// request path, and the path that must match, or "" for none. Each backend is named after its path.
 func TestPathMatching(t *testing.T) {
 	t.Parallel()
 	exact, prefix := model.PathExact, model.PathPrefix
@@ -45,7 +47,7 @@ func TestPathMatching(t *testing.T) {
 		path string
 	}
 	rows := []struct {
-		paths   []match // in matching order, as build sorts them
+		paths   []match // in order of precedence, as the daemon sorts them
 		request string
 		want    string
 	}{
@@ -108,7 +110,7 @@ func TestHosts(t *testing.T) {
 		want       int
 	}{
 		{"a.foo.test", "/exact", 200},
-		{"a.foo.test", "/", 404}, // an exact host that knows no such path does not fall back
+		{"a.foo.test", "/", 404}, // an exact host without a matching path does not fall back to the wildcard
 		{"b.foo.test", "/", 200},
 		{"B.FOO.test.", "/", 200},
 		{"b.foo.test:8080", "/", 200},
@@ -123,6 +125,7 @@ func TestHosts(t *testing.T) {
 			t.Errorf("Host %s %s: %d, want %d", c.host, c.path, got.Status, c.want)
 		}
 	}
+	// A host with an empty name matches every hostname.
 	p.model.Hosts = append(p.model.Hosts, dpHost("", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.push()
 	for _, host := range []string{"x.test", "a.b.foo.test", strings.Repeat("a", 300) + ".test"} {
@@ -166,7 +169,7 @@ func TestRegexHost(t *testing.T) {
 	for path, want := range map[string]int{
 		"/x/something/y":                    404, // anchored at the start
 		"/plain":                            404,
-		"/" + strings.Repeat("a", 40) + "!": 503, // the match limit ends it
+		"/" + strings.Repeat("a", 40) + "!": 503, // backtracks until it hits PCRE's match limit
 	} {
 		if got := p.get("re.test", path); got.Status != want {
 			t.Errorf("%s: %d, want %d", path, got.Status, want)
@@ -174,7 +177,7 @@ func TestRegexHost(t *testing.T) {
 	}
 }
 
-// TestURIs: routing looks at the normalised path, the peer gets what the client sent.
+// Routing uses the normalized path, but the backend receives the path exactly as the client sent it.
 func TestURIs(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/a/b", "d/a/80")))
@@ -195,7 +198,7 @@ func TestURIs(t *testing.T) {
 	}
 }
 
-// TestOddRequests: whatever arrives is answered, never by a 500 and never by an error in Lua.
+// Unusual and malformed requests must never cause a 500 or a Lua error. want is a substring of the raw response.
 func TestOddRequests(t *testing.T) {
 	t.Parallel()
 	p, a := dpServe(t, dpSettings(),
@@ -287,6 +290,7 @@ func TestHSTSOnEveryHTTPSAnswer(t *testing.T) {
 	}
 }
 
+// The proxy overwrites the forwarding headers of a client, unless that client is a trusted proxy.
 func TestRequestHeaders(t *testing.T) {
 	t.Parallel()
 	sent := map[string]string{
@@ -326,7 +330,7 @@ func TestRequestHeaders(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p, _ := dpServe(t, settings, host, plain)
 			check(t, p.do(dpRequest{host: "p.test", path: "/", header: sent}), "p.test", untrusted(p.http.Port()))
-			// A stranger's X-Forwarded-Proto does not switch the redirect off.
+			// An untrusted client cannot avoid the HTTPS redirect with X-Forwarded-Proto.
 			h := map[string]string{"X-Forwarded-Proto": "https"}
 			if got := p.do(dpRequest{host: "h.test", path: "/", header: h}); got.Status != 308 {
 				t.Errorf("redirect: %d", got.Status)
@@ -372,6 +376,7 @@ func TestRequestHeaders(t *testing.T) {
 	})
 }
 
+// BodyClass is the coarse size limit in nginx.conf, and MaxBodyBytes is the route's exact limit.
 func TestBodyLimits(t *testing.T) {
 	t.Parallel()
 	big := dpRoute(model.PathPrefix, "/big", "d/a/80")
@@ -426,6 +431,7 @@ func TestBodyLimits(t *testing.T) {
 	}
 }
 
+// A broken route, a missing upstream and an upstream without endpoints all return 503, without revealing the reason.
 func TestUnavailable(t *testing.T) {
 	t.Parallel()
 	broken := dpRoute(model.PathPrefix, "/broken", "d/a/80")
@@ -444,7 +450,7 @@ func TestUnavailable(t *testing.T) {
 func TestCertificatesBySNI(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
-	settings.WorkerProcesses = 1 // a worker keeps what it has parsed itself
+	settings.WorkerProcesses = 1 // a worker can only fall back to a certificate that it has parsed itself
 	p := dpStart(t, settings)
 	tlsHost := func(name model.HostName, id model.CertificateID) *model.Host {
 		return &model.Host{Name: name, TLS: true, Certificate: id}
@@ -477,7 +483,7 @@ func TestCertificatesBySNI(t *testing.T) {
 	check(map[string]string{
 		"a.foo.test": "renewed", "b.foo.test": "wild", "unknown.test": "fallback", "gone.test": "fallback", "127.0.0.1": "fallback",
 	})
-	// A certificate that is kept stays; one that does not parse leaves the one before it.
+	// Keep tells the proxy to keep its current version of a certificate. An unparsable certificate also leaves the previous one in use.
 	p.model.Certificates[0] = &model.Certificate{ID: "d/exact", Keep: true}
 	p.model.Certificates[1] = &model.Certificate{ID: "d/wild", Chain: [][]byte{[]byte("no DER")}, Key: model.Secret("none")}
 	p.push()
@@ -510,7 +516,7 @@ func TestTLSVersions(t *testing.T) {
 	}
 }
 
-// TestWebSocketOutlivesPushes: a tunnel goes on while routes and peers change around it.
+// An open WebSocket keeps working when routes and endpoints change, and after a reload.
 func TestWebSocketOutlivesPushes(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("ws.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
@@ -552,7 +558,7 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 	}
 }
 
-// TestAccessLogHoldsNoQueries: tokens and codes travel in queries; the log must not keep them.
+// Query strings often contain tokens, so the access log must omit them.
 func TestAccessLogHoldsNoQueries(t *testing.T) {
 	t.Parallel()
 	a := dpNewBackend(t, "a")

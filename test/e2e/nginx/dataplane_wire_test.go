@@ -18,10 +18,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpScript treats one request, of which the head was read, byte by byte, and reports whether the connection goes on.
+// rawHandler handles one request on a raw connection, so it can send malformed HTTP. head holds the request line and headers, which
+// have already been read. The result says whether to keep the connection open.
 type dpScript func(conn net.Conn, r *bufio.Reader, head string) bool
 
-// dpScripted starts a peer that does what script says.
+// startRawPeer starts a backend endpoint (a peer) that passes each request to handler.
 func dpScripted(t *testing.T, script dpScript) model.Peer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -61,7 +62,7 @@ func dpScripted(t *testing.T, script dpScript) model.Peer {
 	return model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1}
 }
 
-// dpHead reads up to the empty line.
+// readRequestHead reads the request line and the headers.
 func dpHead(r *bufio.Reader) (string, error) {
 	var head strings.Builder
 	for {
@@ -73,7 +74,7 @@ func dpHead(r *bufio.Reader) (string, error) {
 	}
 }
 
-// dpSays reads the body that was announced, and sends text.
+// replyWith returns a handler that reads the request body and then writes text.
 func dpSays(text string, goesOn bool) dpScript {
 	return func(conn net.Conn, r *bufio.Reader, head string) bool {
 		var n int64
@@ -88,15 +89,15 @@ func dpSays(text string, goesOn bool) dpScript {
 	}
 }
 
-// dpHostilePeer is a peer that breaks the rules, and what comes of two requests that a client sends at once.
+// malformedCase describes a peer that violates HTTP, and the expected outcome of two pipelined requests to it.
 type dpHostilePeer struct {
 	script dpScript
-	// answers are what the client reads, "status body" each; "broken" is an answer without its end.
+	// wantResponses lists the client's responses as "<status> <body>". "broken" stands for an incomplete response.
 	answers string
-	// statuses are those that are counted, of both requests.
+	// wantCounts is the number of requests per status in the metrics.
 	statuses map[int]int
-	failures int    // in a row, that the peer is charged with
-	tells    string // stands in the error log
+	failures int    // consecutive failures recorded for the peer
+	tells    string // a substring of the error log
 }
 
 func dpHostilePeers() map[string]dpHostilePeer {
@@ -129,20 +130,20 @@ func dpHostilePeers() map[string]dpHostilePeer {
 			tells: "upstream sent too big header"},
 		"a NUL in the head": {script: dpSays(head("X: a\x00b\r\nContent-Length: 0"), true), answers: twice("502 "), statuses: map[int]int{502: 2}, failures: 2,
 			tells: "upstream sent invalid header"},
-		// nginx takes what is not HTTP/1 for HTTP/0.9, which has neither status nor head: 9 stands for it.
+		// nginx treats a response that is not HTTP/1 as HTTP/0.9, which has no status line, and records it as status 9.
 		"no HTTP": {script: dpSays("hello\r\n\r\n", false), answers: "broken", statuses: map[int]int{9: 2}, failures: 2, tells: "upstream sent no valid HTTP/1.0 header"},
 	}
 }
 
-// TestHostilePeers: what a peer sends beside an answer never becomes an answer to somebody, each failure is counted with
-// its status and charged to the peer, and the error log says which one it was and what it did.
+// Extra bytes from a peer must never become the response to another request. The metrics must count each request, the proxy must
+// record the peer's failures, and the error log must name the peer and its mistake.
 func TestHostilePeers(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
 	settings.RequestMetrics = true
 	p := dpStart(t, settings)
 	cases := dpHostilePeers()
-	if !strings.HasPrefix(dpInstallation(t).Version, "1.22.") { // 1.23 and later refuse it
+	if !strings.HasPrefix(dpInstallation(t).Version, "1.22.") { // nginx 1.23 and later reject a response with both headers
 		both := cases["length and chunks at once"]
 		both.answers, both.statuses, both.failures = "502 , 502 ", map[int]int{502: 2}, 2
 		both.tells = `sent "Content-Length" and "Transfer-Encoding" headers at the same time`
@@ -184,7 +185,7 @@ func TestHostilePeers(t *testing.T) {
 				return nil
 			})
 			if got := p.peersOf("d/" + host + "/80").Peers[0].Failures; got != c.failures {
-				t.Errorf("%d failures are told of the peer, want %d", got, c.failures)
+				t.Errorf("%d failures are recorded for the peer, want %d", got, c.failures)
 			}
 			told := false
 			for line := range strings.Lines(p.errorLog()) {
@@ -197,7 +198,7 @@ func TestHostilePeers(t *testing.T) {
 	}
 }
 
-// pipelined sends a POST and a GET at once and gives what is read.
+// sendPipelined sends a POST and a GET in one write, and returns the responses in the format of wantResponses.
 func (p *dpProxy) pipelined(t *testing.T, host string) []string {
 	t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
@@ -213,7 +214,7 @@ func (p *dpProxy) pipelined(t *testing.T, host string) []string {
 			return got
 		}
 		if err != nil {
-			_, _ = io.Copy(io.Discard, conn) // whoever leaves early is counted as 499
+			_, _ = io.Copy(io.Discard, conn) // disconnecting early would be counted as status 499
 			return append(got, "broken")
 		}
 		body, err := io.ReadAll(res.Body)
@@ -221,14 +222,14 @@ func (p *dpProxy) pipelined(t *testing.T, host string) []string {
 			return append(got, "broken")
 		}
 		if res.StatusCode >= 500 {
-			body = nil // nginx's own page
+			body = nil // ignore nginx's error page
 		}
 		got = append(got, fmt.Sprintf("%d %s", res.StatusCode, strings.TrimSpace(string(body))))
 	}
 }
 
-// dpUnframed are answers whose status is invalid (RFC 9110 section 15): nginx passes them on, and what follows has no framing. smuggled
-// stands in each of them where a client would look for the next answer.
+// unframedResponses returns responses whose status is not a valid final status (RFC 9110, section 15). By default, nginx passes on the
+// bytes that follow without framing, so a client could take the part named smuggled for the response to its next request.
 func dpUnframed(t *testing.T) map[string]string {
 	t.Helper()
 	const smuggled = "HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsmuggled"
@@ -244,15 +245,14 @@ func dpUnframed(t *testing.T) map[string]string {
 		"two digits":        "HTTP/1.1 20 OK\r\nContent-Length: 3\r\n\r\nok\n" + smuggled,
 		"four digits":       "HTTP/1.1 2000 OK\r\nContent-Length: 3\r\n\r\nok\n" + smuggled,
 	}
-	if dpInstallation(t).Version >= "1.29" { // it knows Early Hints, and takes what follows for the answer
+	if dpInstallation(t).Version >= "1.29" { // these versions handle 103 Early Hints correctly
 		delete(texts, "103")
 	}
 	return texts
 }
 
-// TestStrictAnswers: where it is asked for, an answer without framing becomes 502, or nothing where nginx can send no head any more,
-// and the end of the connection; no byte of it reaches the client. Each is counted, and the error log names the peer. Answers that
-// are odd and whole stay as they are.
+// In strict mode, the proxy replaces an unframed response with 502 and closes the connection. If nginx can no longer send headers, it
+// only closes the connection. The 502 is counted, and the error log names the peer. Unusual but well-framed responses still pass.
 func TestStrictAnswers(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -276,6 +276,7 @@ func TestStrictAnswers(t *testing.T) {
 	for name, text := range texts {
 		add(name, dpScripted(t, dpSays(text, false)))
 	}
+	// Each case pipelines a second request to this host. Its response shows whether the connection stayed open.
 	add("sentinel", dpScripted(t, dpSays("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsentinel", true)))
 	p.push()
 	for name := range texts {
@@ -309,7 +310,7 @@ func TestStrictAnswers(t *testing.T) {
 				})
 			}
 			if want := fmt.Sprintf("endpoint %s of d/%s/80 answers with status", peers[name].Address, hosts[name]); !strings.Contains(p.errorLog(), want) {
-				t.Errorf("the error log does not tell: %s", want)
+				t.Errorf("the error log lacks: %s", want)
 			}
 		})
 	}
@@ -326,7 +327,7 @@ func TestStrictAnswers(t *testing.T) {
 	}
 }
 
-// TestStrictAnswersKeepTunnels: a WebSocket that the client asked for is one.
+// In strict mode, 101 Switching Protocols is still allowed if the client asked for the upgrade.
 func TestStrictAnswersKeepTunnels(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
@@ -342,8 +343,8 @@ func TestStrictAnswersKeepTunnels(t *testing.T) {
 	}
 }
 
-// TestLateContinue: a peer that sends 100 (Continue) late, which nobody asked it for, or 103 (Early Hints), serves its own
-// client, and nobody else through the connections that were used.
+// A peer sends an unsolicited 100 Continue or 103 Early Hints after it has read the body. Its client must still get the final
+// response, and the next client must not be affected.
 func TestLateContinue(t *testing.T) {
 	t.Parallel()
 	const ok = "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n"
@@ -357,12 +358,12 @@ func TestLateContinue(t *testing.T) {
 			}
 			p := dpServeUpstream(t, &model.Upstream{Peers: []model.Peer{dpScripted(t, late)}}, func(r *model.Route) {
 				dpPatient(1)(r)
-				r.Timeouts.Read = 2 * time.Second // nginx may see no other end of such an answer
+				r.Timeouts.Read = 2 * time.Second // only the timeout may tell nginx that such a response has ended
 			})
 			for range 4 {
 				got := p.do(dpRequest{host: "a.test", path: "/", method: http.MethodPost, body: strings.NewReader("body"), header: map[string]string{"Expect": "100-continue"}})
 				if got.Status != 200 || got.Body != "ok\n" {
-					t.Errorf("the client that it was for: %d %q", got.Status, got.Body)
+					t.Errorf("the first client: %d %q", got.Status, got.Body)
 				}
 				if got := p.get("a.test", "/"); got.Status != 200 || got.Body != "ok\n" {
 					t.Errorf("another client: %d %q", got.Status, got.Body)
@@ -372,7 +373,7 @@ func TestLateContinue(t *testing.T) {
 	}
 }
 
-// TestManyPeersThatRefuse: a request does not go through all of them, or each would hold its worker for seconds.
+// A request tries only a limited number of peers. Trying hundreds that refuse connections would block the worker for seconds.
 func TestManyPeersThatRefuse(t *testing.T) {
 	t.Parallel()
 	const n, most = 500, 16

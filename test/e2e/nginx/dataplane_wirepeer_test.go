@@ -22,30 +22,30 @@ import (
 	"headgate/test/kit/product"
 )
 
-// dpWays are the ways in which a dpWirePeer treats a request.
+// peerBehavior says how a fakePeer handles requests.
 type dpWays int32
 
 const (
-	dpAnswers    dpWays = iota // with status
-	dpHolds                    // answers after release
-	dpSilent                   // takes the request and says nothing
-	dpResets                   // resets the connection before an answer
-	dpResetsOnce               // likewise, and answers from then on
-	dpBreaksOff                // resets it in the middle of one
+	dpAnswers    dpWays = iota // responds at once, with fakePeer.status
+	dpHolds                    // responds when the test calls release
+	dpSilent                   // reads the request and never responds
+	dpResets                   // resets the connection instead of responding
+	dpResetsOnce               // resets one connection, and then switches to peerResponds
+	dpBreaksOff                // closes the connection in the middle of the body
 )
 
-// dpWirePeer is a peer that misbehaves at the level of its connections.
+// fakePeer is a backend endpoint (a peer) that can fail at the TCP level, for tests of retries, ejection and concurrency limits.
 type dpWirePeer struct {
 	address        netip.AddrPort
-	way            atomic.Int32
+	way            atomic.Int32 // a peerBehavior
 	status         atomic.Int32
 	requests       atomic.Int64
 	inFlight, most atomic.Int64
-	forgotten      atomic.Int64  // counts up to have all open connections reset at their next request
+	forgotten      atomic.Int64  // increment it to reset every open connection on its next request
 	done           chan struct{} // closed at the end of the test
 
-	mu   sync.Mutex // guards gate
-	gate chan struct{}
+	mu   sync.Mutex    // guards gate
+	gate chan struct{} // held requests wait until release closes this channel
 }
 
 func dpNewWirePeer(t *testing.T, way dpWays) *dpWirePeer {
@@ -79,7 +79,7 @@ func (p *dpWirePeer) serve(conn net.Conn) {
 	defer close(served)
 	go func() {
 		select {
-		case <-p.done: // ends the wait for a next request
+		case <-p.done: // unblocks the read of the next request
 			_ = conn.Close()
 		case <-served:
 		}
@@ -91,7 +91,7 @@ func (p *dpWirePeer) serve(conn net.Conn) {
 			return
 		}
 		if req.UserAgent() == "headgate-probe" {
-			return // a closed connection satisfies the probe, and tests count only their own requests
+			return // ignore the proxy's own probes, which accept a closed connection
 		}
 		if p.forgotten.Load() != forgotten {
 			_ = conn.(*net.TCPConn).SetLinger(0)
@@ -106,9 +106,9 @@ func (p *dpWirePeer) serve(conn net.Conn) {
 	}
 }
 
-// treat deals with one request and reports whether the connection goes on.
+// handleRequest applies the current behavior to one request, and reports whether to keep the connection open.
 func (p *dpWirePeer) treat(conn net.Conn) bool {
-	// Before it is counted: whoever sees the count may release it, or change the way.
+	// Read both values before counting the request. Once the test sees the count, it may call release or change the behavior.
 	p.mu.Lock()
 	gate, way := p.gate, dpWays(p.way.Load())
 	p.mu.Unlock()
@@ -116,6 +116,7 @@ func (p *dpWirePeer) treat(conn net.Conn) bool {
 	now := p.inFlight.Add(1)
 	leave := sync.OnceFunc(func() { p.inFlight.Add(-1) })
 	defer leave()
+	// Atomically raise the recorded maximum.
 	for most := p.most.Load(); now > most && !p.most.CompareAndSwap(most, now); most = p.most.Load() {
 	}
 	switch way {
@@ -138,12 +139,12 @@ func (p *dpWirePeer) treat(conn net.Conn) bool {
 		_ = conn.(*net.TCPConn).CloseWrite()
 		return false
 	}
-	leave() // before the answer, which lets the next request in
+	leave() // before responding, because the proxy may send the next request at once
 	_, err := fmt.Fprintf(conn, "HTTP/1.1 %d Status\r\nContent-Length: 3\r\nX-Peer: %s\r\n\r\nok\n", p.status.Load(), p.address)
 	return err == nil
 }
 
-// release lets go of all requests that are held, and of none that come later.
+// release responds to all requests that are currently held. Later requests are held again.
 func (p *dpWirePeer) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,17 +152,17 @@ func (p *dpWirePeer) release() {
 	p.gate = make(chan struct{})
 }
 
-// is sets the way in which the next requests are treated.
+// setBehavior changes how the peer handles later requests.
 func (p *dpWirePeer) is(way dpWays) { p.way.Store(int32(way)) }
 
 const dpUpstreamID model.UpstreamID = "d/u/80"
 
-// dpServeUpstream starts a proxy that sends all of a.test to u over a route that change may change. Profiles
-// are those that the route uses.
+// serveUpstream starts nginx with one route that sends all of a.test to u. editRoute may be nil. If it gives the route other nginx
+// settings (a profile), profiles must include them.
 func dpServeUpstream(t *testing.T, u *model.Upstream, change func(*model.Route), profiles ...model.Profile) *dpProxy {
 	t.Helper()
 	settings := dpSettings()
-	settings.RequestMetrics = true // so that requests are seen to end, from the start
+	settings.RequestMetrics = true // enables the log phase, in which the proxy notices that a request has ended
 	p := dpStart(t, settings, profiles...)
 	route := dpRoute(model.PathPrefix, "/", dpUpstreamID)
 	if change != nil {
@@ -172,7 +173,7 @@ func dpServeUpstream(t *testing.T, u *model.Upstream, change func(*model.Route),
 	return p
 }
 
-// setUpstream pushes another u.
+// setUpstream replaces the route's upstream in the running nginx.
 func (p *dpProxy) setUpstream(u *model.Upstream) {
 	p.t.Helper()
 	u.ID = dpUpstreamID
@@ -188,9 +189,9 @@ func dpWirePeers(peers ...*dpWirePeer) []model.Peer {
 	return list
 }
 
-// dpPeers is what the proxy reports on an upstream.
+// upstreamReport is the proxy's response to GET /v1/peers.
 type dpPeers struct {
-	Panic  bool
+	Panic  bool // so many peers are ejected that the balancer uses all of them again
 	Queued int
 	Peers  []struct {
 		Address                                          string
@@ -212,7 +213,7 @@ func (p *dpProxy) peersOf(id string) dpPeers {
 	return s
 }
 
-// ejected counts the peers that are out.
+// ejected counts the peers that are temporarily excluded because they failed.
 func (s dpPeers) ejected() int {
 	n := 0
 	for _, p := range s.Peers {
@@ -231,17 +232,17 @@ func (s dpPeers) inFlight() int {
 	return n
 }
 
-// only runs do while all workers but one are stopped, so that this one serves.
+// onWorker pauses all other nginx workers while do runs, so that the given worker handles all requests.
 func (p *dpProxy) only(worker int, do func()) {
 	p.t.Helper()
-	p.idle() // a busy worker may hold the lock of a dict
+	p.idle() // never pause a worker that may hold the lock of a shared dict
 	for _, pid := range p.workerPIDs() {
 		if pid == worker {
 			continue
 		}
 		product.Must(p.t, syscall.Kill(pid, syscall.SIGSTOP))
 		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
-		// Until it has stopped, the kernel may wake it for a connection, and nobody else.
+		// Until the worker has really stopped, the kernel may wake only this worker for a new connection, which would then hang.
 		p.eventually("the worker has stopped", func() error {
 			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 			if err == nil && !bytes.Contains(stat, []byte(") T ")) {
@@ -253,13 +254,13 @@ func (p *dpProxy) only(worker int, do func()) {
 	do()
 }
 
-// dpEnd is the end of a request that was made aside.
+// asyncResult is the outcome of a request that ran in the background.
 type dpEnd struct {
 	httpclient.Response
 	err error
 }
 
-// start makes a request aside.
+// sendAsync sends a request in the background.
 func (p *dpProxy) start(r dpRequest) <-chan dpEnd {
 	done := make(chan dpEnd, 1)
 	go func() {

@@ -17,7 +17,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// includesTrial asks the real nginx.
+// newIncludeValidator returns a validator for include files that uses the real `nginx -t`. Include files hold an operator's own nginx
+// directives, in a folder for each nginx context: main, http, server and location.
 func includesTrial(t *testing.T) includes.Trial {
 	t.Helper()
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
@@ -34,6 +35,8 @@ func includesTrial(t *testing.T) includes.Trial {
 	}}
 }
 
+// Each step replaces all files on disk (written). An invalid file must be reported (refused) and keep its last good version, while the
+// valid files take effect. want lists the files in use after the step.
 func TestIncludesAreJudgedOneByOne(t *testing.T) {
 	t.Parallel()
 	type files map[string]string
@@ -83,7 +86,7 @@ func TestIncludesAreJudgedOneByOne(t *testing.T) {
 			product.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
 			product.Must(t, os.WriteFile(path, []byte(text), 0o644))
 			if strings.HasSuffix(name, "open.conf") {
-				product.Must(t, os.Chmod(path, 0o664))
+				product.Must(t, os.Chmod(path, 0o664)) // group-writable, which is not allowed
 			}
 		}
 		result := trial.Accept(t.Context(), last)
@@ -106,7 +109,8 @@ func TestIncludesAreJudgedOneByOne(t *testing.T) {
 	}
 }
 
-// A file that nginx no longer accepts, here because the folder of its log is gone, never takes its access control with it.
+// nginx can reject a file that used to be valid, here because the folder of its log is gone. Dropping the file must not drop its
+// access control: allow and deny rules are kept on their own, and any other restriction makes all requests return 503.
 func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 	t.Parallel()
 	type files map[string]string

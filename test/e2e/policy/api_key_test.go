@@ -12,7 +12,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// backendGot checks headers, given as names and values in turns. "" means that the header is absent.
+// expectBackendHeaders checks the headers that the echo backend received. headers alternates names and values, and "" means absent.
 func (s *site) backendGot(got httpclient.Response, headers ...string) {
 	s.t.Helper()
 	for pair := range slices.Chunk(headers, 2) {
@@ -33,11 +33,15 @@ func posting(url string, header ...string) httpclient.Request {
 	return httpclient.Request{Method: http.MethodPost, URL: url, Header: header, Body: "{}"}
 }
 
-// apiKeyOf is the key that the tests give a consumer.
+// apiKeyOf returns the test API key of a consumer, which is a named client of an API.
 func apiKeyOf(consumer string) string { return "the-api-key-of-" + consumer }
 
 func withAPIKey(consumer string) string { return "X-Api-Key: " + apiKeyOf(consumer) }
 
+// The manifest defines two consumers. acme has the plan "partner", which may also POST, and globex has the plan "free". /healthz needs
+// no key. The backend must receive the consumer and its plan, but never the key or values that the client forged.
+//
+// In this file, the expected result "web" means that the request reached the backend.
 func TestAPIKeysWithPlans(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -48,6 +52,7 @@ func TestAPIKeysWithPlans(t *testing.T) {
 	s.backendGot(s.expect(posting("/orders", acme), "web"), "X-Consumer", "acme", "X-Plan", "partner", "X-Api-Key", "")
 	s.expect(posting("/orders", globex), "403")
 	s.challenges(s.expect(get("/orders"), "401"), `APIKey header="X-Api-Key"`)
+	// A wrong, empty or repeated key is rejected.
 	for _, headers := range [][]string{{acme + "0"}, {"X-Api-Key: "}, {acme, acme}, {acme, "X-Api-Key: other"}, {"X-Api-Key: other", acme}} {
 		s.expect(get("/orders", headers...), "401")
 		s.expect(get("https://"+s.host+"/orders", headers...), "401")
@@ -65,21 +70,23 @@ func TestKeysAreReplacedAndRevoked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	var many []string
-	for i := range 6000 { // two pages
+	for i := range 6000 { // enough keys that the gateway splits the list into two pages
 		many = append(many, fmt.Sprint("c", i), apiKeyOf(fmt.Sprint("c", i)))
 	}
 	s.secret("many", many...)
 	s.secret("keys", "ann", apiKeyOf("ann"), "bob", apiKeyOf("bob"))
 	s.policy("api", "authenticate: [{apiKey: {secret: many}}, {apiKey: {secret: keys}}], forward: {X-User: sub}")
-	s.ingress("api", "/", "api", "rewrite-target", "/new")
+	s.ingress("api", "/", "api", "rewrite-target", "/new") // name, path, policy and one annotation
 	s.await(get("/", withAPIKey("bob")), "web")
 	for i := 0; i < 6000; i += 333 {
 		s.backendGot(s.expect(get("/", withAPIKey(fmt.Sprint("c", i))), "web"), "X-User", fmt.Sprint("c", i))
 	}
+	// If one of the policy's Secrets is missing, the whole route fails closed.
 	s.remove("secret-many")
 	s.expect(get("/", withAPIKey("ann")), "503")
 	s.reports("api", "there is no Secret "+s.namespace+"/many")
 
+	// An invalid entry affects only its own consumer. A consumer can have several keys, one per line, to rotate them.
 	s.secret("many", "broken", "two words")
 	s.secret("keys", "ann", apiKeyOf("ann")+"\n"+apiKeyOf("ann-2"))
 	s.await(get("/", withAPIKey("ann")), "web")

@@ -10,10 +10,13 @@ import (
 )
 
 const (
+	// officeAddress is the client IP that the test policies allow. Requests without a From address count as outsiders.
 	officeAddress = "127.0.0.2"
 	onlyOffice    = "clients: {allow: [" + officeAddress + "]}"
 )
 
+// The list "except" of a policy exempts requests from that policy only, and an ambiguous path cannot use an exemption. Each Ingress is
+// given as a name, a path prefix and the policies that it references. The result "web" means that the backend responded.
 func TestOnlyItsOwnExceptLiftsAPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -40,6 +43,8 @@ func TestOnlyItsOwnExceptLiftsAPolicy(t *testing.T) {
 	}
 }
 
+// When auth-url points to another route of the same gateway, the call must not bypass the policies of that route. If they reject the
+// call, the original request fails with 500.
 func TestAuthURLPassesNoPolicyOfTheServersRoute(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -58,6 +63,8 @@ func TestAuthURLPassesNoPolicyOfTheServersRoute(t *testing.T) {
 	s.expect(httpclient.Request{URL: "/keys", From: officeAddress}, "500")
 }
 
+// The host's configuration can apply a policy to whole namespaces. Their routes fail closed while that policy is missing. Changing
+// policies needs no nginx reload, and they are enforced after a reboot, even before the daemon starts.
 func TestPoliciesOfTheConfigurationArePushedAndSurviveABoot(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "policies: [{use: platform/base, namespaces: [test-*]}]")
@@ -85,7 +92,7 @@ func TestPoliciesOfTheConfigurationArePushedAndSurviveABoot(t *testing.T) {
 		t.Errorf("nginx.conf was written again (%v, %v)", err, nowErr)
 	}
 
-	// As after a boot: no daemon, no objects, and nothing in the runtime folder.
+	// Simulate a reboot: start nginx alone, without the daemon, the manifests or the runtime folder.
 	d.Stop()
 	product.Must(t, errors.Join(os.RemoveAll(d.RuntimeDir), os.RemoveAll(d.Manifests), os.Mkdir(d.Manifests, 0o755)))
 	d.Configure("proxy: {workerProcesses: 1}")

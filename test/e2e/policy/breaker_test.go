@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+// A circuit breaker opens when too many requests to a backend fail, and then returns 503 until its pause ends. Routes that use the
+// same policy and Service, here an Ingress and an HTTPRoute, share one breaker.
 func TestBreaker(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -18,12 +20,13 @@ func TestBreaker(t *testing.T) {
 	}))
 	s.policy("long", "breaker: {failures: 75%, window: 5m, minRequests: 4, pause: 1h}")
 	s.policy("short", "breaker: {failures: 1%, window: 5m, minRequests: 1, pause: 1s}")
-	s.ingress("web", "/", "long")
+	s.ingress("web", "/", "long") // name, path, policy
 	s.gateway("")
-	s.route("web", "", rule("/", "long"), rule("/short", "short"))
+	s.route("web", "", rule("/", "long"), rule("/short", "short")) // each rule has a path and a policy
 	routes := "http://" + s.routeHost
 	s.await(get(routes+"/"), "200")
 
+	// After one success, three failures reach the threshold of 75%.
 	status.Store(http.StatusInternalServerError)
 	for _, url := range []string{"/", routes + "/", "/"} {
 		s.expect(get(url), "500")
@@ -39,6 +42,7 @@ func TestBreaker(t *testing.T) {
 	}
 	s.counts(`headgate_proxy_breaker_opened_total{policy="` + s.namespace + `/long",upstream="` + s.namespace + `/web/80"} 1`)
 
+	// The other policy has its own breaker. It opens after one failure, and closes again once the backend has recovered.
 	s.expect(get(routes+"/short"), "500")
 	s.await(get(routes+"/short"), "503")
 	status.Store(http.StatusOK)

@@ -12,7 +12,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// TestCacheBehindAProxy has a daemon that trusts its clients as proxies.
+// The response cache must never give one user's response to another. This test covers identities that come from a trusted proxy, a
+// plugin, an nginx snippet or a token. A cache miss for the second user proves that the two users have separate entries.
 func TestCacheBehindAProxy(t *testing.T) {
 	t.Parallel()
 	plugins := product.PublicDir(t)
@@ -27,6 +28,7 @@ func TestCacheBehindAProxy(t *testing.T) {
 	s.policy("cache", "cache: {ttl: 1h, staleIfError: 1h}")
 	s.policy("org", "plugins: [{name: org}]")
 	s.policy("tokens", "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys, from: X-Badge}}], except: [{path: /tokens/open}]")
+	// The arguments are the name, the path prefix, the policies, and optionally an annotation with its value.
 	s.ingress("plain", "/", "cache")
 	s.ingress("plugin", "/plugin", "cache, org")
 	s.ingress("tokens", "/tokens", "cache, tokens")
@@ -43,6 +45,7 @@ func TestCacheBehindAProxy(t *testing.T) {
 	}
 
 	t.Run("what the proxy says", func(t *testing.T) { client(t, s.host).keepsForwardedApart() })
+	// A header that a plugin or snippet sets is part of the cache key, even if the client already sent the same value.
 	t.Run("a header that keeps its value", func(t *testing.T) {
 		c := client(t, s.host)
 		for _, path := range []string{"/plugin", "/sent", "/input"} {
@@ -54,12 +57,12 @@ func TestCacheBehindAProxy(t *testing.T) {
 	t.Run("a rewrite into another route", func(t *testing.T) {
 		c := client(t, s.host)
 		if c.ask("/moved", "X-Org: ann").Body == c.ask("/moved", "X-Org: bob").Body {
-			t.Error("two paths have the same answer")
+			t.Error("two rewritten paths share a cached response")
 		}
 	})
 	t.Run("a token in any header", func(t *testing.T) {
 		c := client(t, s.host)
-		for _, org := range []string{"a", "b"} { // of one subject
+		for _, org := range []string{"a", "b"} { // both tokens have the same subject
 			token := "X-Badge: " + signJWT(t, jose.HS256, []byte(key), jwtClaims{"org": org}, nil)
 			c.stores("/tokens", token)
 			c.gets("BYPASS", "/tokens/open", token)
@@ -71,6 +74,8 @@ func TestCacheBehindAProxy(t *testing.T) {
 	}
 }
 
+// checkForwardedHeadersInKey checks that a trusted proxy's identity, host and scheme headers separate cache entries. The client IP and
+// the request ID do not, unless the response asks for that with Vary.
 func (c cacheClient) keepsForwardedApart() {
 	for _, name := range []string{"X-Forwarded-Email", "Tailscale-User-Login", "X-Consumer-ID", "X-SSL-Cert", "X-Forwarded-Prefix", "X-Forwarded-Host"} {
 		c.stores("/me", name+": ann")
@@ -87,11 +92,13 @@ func (c cacheClient) keepsForwardedApart() {
 	}
 }
 
+// checkStaleResponsesOverTLS checks that the cache serves stale responses of an HTTPS backend while it revalidates them, while the
+// backend fails, and while the Service has no endpoints.
 func (c cacheClient) coversATLSBackend(origin *cacheOrigin) {
 	fresh := c.stores("/fresh?chunked&size=9000")
 	updated := sending("/updated", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
 	first := c.gets("MISS", updated)
-	product.Until(c.t, "the answer is replaced", func() bool { return c.gets("STALE UPDATING", updated) != first })
+	product.Until(c.t, "the cached response is replaced", func() bool { return c.gets("STALE UPDATING", updated) != first })
 	covered := sending("/failing", expired...)
 	c.gets("MISS", covered)
 	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} {

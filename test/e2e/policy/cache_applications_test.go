@@ -10,8 +10,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// passesStreamsOn reads the first line of responses that never end. A gateway that buffers them sends nothing until the
-// route's read timeout, which is longer than the test waits.
+// testStreamsAreNotBuffered checks that a route with a response cache still passes streams on at once. It reads the first line of
+// responses that never end, which the query parameter "live" requests. If the gateway buffered them, the test would time out.
 func (s *cacheSite) passesStreamsOn(t *testing.T) {
 	c := s.client(t, "live")
 	for i, stream := range []struct{ method, contentType, cacheControl, cookie string }{
@@ -38,6 +38,7 @@ func (s *cacheSite) passesStreamsOn(t *testing.T) {
 	product.Until(t, "the backend notices that the clients have left", func() bool { return s.origin.live.Load() == 0 })
 }
 
+// A URL with a signature or a token in its query must bypass the cache, so that the backend can reject it once it has expired.
 func (s *cacheSite) leavesSignedLinksToTheBackend(t *testing.T) {
 	c := s.client(t, "plain")
 	for i, parameters := range []string{"X-Amz-Date=20260101T000000Z&X-Amz-Expires=3&X-Amz-Signature=ab12", "access_token=ab12"} {
@@ -49,15 +50,18 @@ func (s *cacheSite) leavesSignedLinksToTheBackend(t *testing.T) {
 			t.Errorf("%s: %+v", parameters, got)
 		}
 	}
-	c.stores("/search?keyword=signature")
+	c.stores("/search?keyword=signature") // an ordinary query is still cached
 	s.client(t, "keys").gets("BYPASS", "/signed?sig=ab12", "X-Badge: key-of-ann-0123456789")
 }
 
+// A successful write removes the cache entry that its Location or Content-Location header names, if that URL is on the same host.
 func (s *cacheSite) invalidatesByLocation(t *testing.T) {
 	c := s.client(t, "plain")
+	// put sends a PUT request to which the backend responds with the given status and header.
 	write := func(status int, header string) {
 		c.with(http.MethodPut).gets("BYPASS", fmt.Sprintf("%s&status=%d", sending("/orders/new", header), status))
 	}
+	// Cache a 404 for an order that does not exist yet.
 	s.origin.failures.Store("/orders/7", http.StatusNotFound)
 	c.stores("/orders/7")
 	s.origin.failures.Delete("/orders/7")
@@ -70,11 +74,12 @@ func (s *cacheSite) invalidatesByLocation(t *testing.T) {
 		c.stores("/orders/7")
 	}
 
-	// The write may go through another edge host, so the 404 of a probe is not stored at all.
+	// Clients often check with HEAD that an object is missing, and then create it. That write may go through another gateway host, where
+	// it cannot invalidate this host's cache, so a 404 for HEAD is never stored.
 	s.origin.failures.Store("/orders/8", http.StatusNotFound)
 	c.with(http.MethodHead).gets("MISS", "/orders/8")
 	s.origin.failures.Delete("/orders/8")
 	if got := c.ask("/orders/8"); got.Status != http.StatusOK {
-		t.Errorf("after a probe: %+v", got)
+		t.Errorf("after the HEAD request: %+v", got)
 	}
 }
