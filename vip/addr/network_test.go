@@ -15,8 +15,8 @@ import (
 	"headgate/vip/addr"
 )
 
-// uplink is a host whose interface has no address of its own, as people have it who save public ones: a router, the default
-// route to it, and VIPs that bring their network.
+// uplink is a test host whose interface has no address of its own, a setup that saves public IP addresses. It has only a default route
+// to a router. Its virtual IP addresses (VIPs) have a prefix length, so that addr.Set adds a route to their subnet.
 type uplink struct {
 	*host
 	router *netns.Namespace
@@ -35,7 +35,8 @@ func newUplink(t *testing.T) uplink {
 	lan.Join(t, n, iface)
 	lan.Join(t, router, iface, router4, router6)
 	router.AddAddress(t, "lo", netip.PrefixFrom(far4, 32))
-	for key, value := range map[string]string{"arp_ignore": "2", "arp_announce": "2", "promote_secondaries": "1"} { // the strictest that VIPs can have
+	// these are the strictest ARP settings with which VIPs must work
+	for key, value := range map[string]string{"arp_ignore": "2", "arp_announce": "2", "promote_secondaries": "1"} {
 		n.Sysctl(t, "net/ipv4/conf/"+iface+"/"+key, value)
 	}
 	u := uplink{&host{Namespace: n, t: t, state: filepath.Join(t.TempDir(), "vip.json")}, router}
@@ -50,6 +51,7 @@ func newUplink(t *testing.T) uplink {
 	return u
 }
 
+// routes returns the destinations of the interface's routes, without the routes that the kernel adds automatically.
 func (u uplink) routes(family int) []string {
 	u.t.Helper()
 	routes, err := u.Netlink().RouteList(u.Link(u.t, iface), family)
@@ -77,8 +79,8 @@ func (u uplink) wantRoutes(when string, family int, want ...string) {
 	}
 }
 
-// The VIP comes and goes, and comes back: it answers the neighbours and everybody behind the router, and the administrator's
-// route outlives it.
+// The VIPs are added and removed twice. They must be reachable from the subnet and from behind the router, and the administrator's
+// default route must survive their removal.
 func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 	u := newUplink(t)
 	four, six := on(up4), on(up6)
@@ -99,7 +101,7 @@ func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 	}
 }
 
-// Of two VIPs that bring the same network either may go first.
+// If two VIPs are in the same subnet, the subnet route must stay when either VIP is removed.
 func TestVIPsShareTheirNetwork(t *testing.T) {
 	u := newUplink(t)
 	one, two := on(up4), on(up4.Next())
@@ -116,7 +118,8 @@ func TestVIPsShareTheirNetwork(t *testing.T) {
 	u.wantRoutes("after the cleanup", netlink.FAMILY_V4, "default")
 }
 
-// Where the host has an address in the network its route is the host's. The VIP is reached whether that one comes or goes.
+// If the host has its own address in the VIP's subnet, the kernel's route for that address is enough. The VIP must stay reachable when
+// the host loses that address and gets it back.
 func TestANetworkOfTheHostGetsNoSecondRoute(t *testing.T) {
 	u := newUplink(t)
 	four, own := on(up4), netip.PrefixFrom(up4.Next(), 29)
@@ -126,7 +129,7 @@ func TestANetworkOfTheHostGetsNoSecondRoute(t *testing.T) {
 	u.wantRoutes("with an own address", netlink.FAMILY_V4, "default")
 	for range 2 {
 		reach(t, u.router, u.Namespace, up4)
-		u.RemoveAddress(t, iface, own) // the lease is lost
+		u.RemoveAddress(t, iface, own) // as if the DHCP lease had expired
 		u.apply(four)
 		u.wantRoutes("without it", netlink.FAMILY_V4, "203.0.113.8/29", "default")
 		reach(t, u.router, u.Namespace, up4)
@@ -135,7 +138,8 @@ func TestANetworkOfTheHostGetsNoSecondRoute(t *testing.T) {
 	}
 }
 
-// While the loopback has a VIP for connections of before a move its network stays, and the other VIP's address is the source.
+// After a VIP has moved to another host, it stays on the loopback interface while its connections drain. The subnet route must stay
+// for that time. New outgoing connections must use a VIP that is still on the uplink as their source.
 func TestTheNetworkStaysForKeptConnections(t *testing.T) {
 	u := newUplink(t)
 	gone, left := on(up4), on(up4.Next())
@@ -144,17 +148,18 @@ func TestTheNetworkStaysForKeptConnections(t *testing.T) {
 	u.AddAddress(t, "lo", netip.PrefixFrom(up4, 32))
 	u.apply(left)
 	if from := reach(t, u.Namespace, u.router, router4.Addr()); from != left.IP {
-		t.Errorf("the host speaks from %s, want %s", from, left.IP)
+		t.Errorf("the host connects from %s, want %s", from, left.IP)
 	}
 	u.RemoveAddress(t, "lo", netip.PrefixFrom(up4, 32))
 	u.AddAddress(t, "lo", netip.PrefixFrom(left.IP, 32))
 	u.apply()
-	u.wantRoutes("kept", netlink.FAMILY_V4, "203.0.113.8/29", "default")
+	u.wantRoutes("while draining", netlink.FAMILY_V4, "203.0.113.8/29", "default")
 	u.RemoveAddress(t, "lo", netip.PrefixFrom(left.IP, 32))
-	u.wantRoutes("no longer", netlink.FAMILY_V4, "default")
+	u.wantRoutes("after draining", netlink.FAMILY_V4, "default")
 }
 
-// A lease is lost: without an address, a route of the interface and a default route nobody gets an answer.
+// A host that loses its own address, for example when a DHCP lease expires, cannot respond on a /32 VIP unless it has another route.
+// With arp_ignore=2, even a route is not enough. An empty reason means that the VIP is reachable.
 func TestMute(t *testing.T) {
 	h := newHost(t, host4)
 	mute := func(when, want string) {
@@ -179,8 +184,8 @@ func TestMute(t *testing.T) {
 	mute("with an address again", "")
 }
 
-// A host that answers on its loopback what began before the VIP moved asks for its neighbours, and they must not take it for the
-// owner.
+// A host keeps a moved VIP on its loopback interface while connections drain. It must not use that VIP as the sender of ARP requests,
+// because its neighbours would then send the VIP's traffic to this host instead of the new owner.
 func TestAVIPOnTheLoopbackAsksForNobody(t *testing.T) {
 	u := newUplink(t)
 	u.apply(addr.Address{IP: up4, Interface: "lo"})
@@ -196,12 +201,13 @@ func TestAVIPOnTheLoopbackAsksForNobody(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The question is asked in the call above, and the neighbour's kernel has read it then.
+	// No wait is needed: the write sends the ARP request, and the router's namespace has processed it when the write returns.
 	if hardware := u.router.Neighbour(t, iface, up4); hardware != nil {
 		t.Errorf("the router takes %s for the owner of %s", hardware, up4)
 	}
 }
 
+// connectFrom is like connect, but binds the client to the source address.
 func reachFrom(t *testing.T, source netip.Addr, from, to *netns.Namespace, ip netip.Addr) netip.Addr {
 	t.Helper()
 	return reachBy(t, &net.Dialer{Timeout: limit, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}, from, to, ip)

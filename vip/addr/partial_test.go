@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Where the kernel could not list all addresses because too much changed, what is not listed is removed anyway.
+// The kernel's listing of addresses is incomplete ("partial") if addresses change while it is read. An address that is no longer
+// wanted must be removed even if the listing misses it. The test runs the steps of Apply with an empty, partial listing.
 func TestRemovingWhatIsNotListed(t *testing.T) {
 	n := netns.New(t)
 	netns.Veth(t, netns.End{Namespace: n, Interface: "eth0"}, netns.End{Namespace: netns.New(t), Interface: "eth0"})
@@ -38,12 +39,13 @@ func TestRemovingWhatIsNotListed(t *testing.T) {
 	if got := n.Addresses(t, "eth0"); len(got) != 1 || got[0].Addr() != one {
 		t.Errorf("the interface has %v, want %s alone", got, one)
 	}
-	// The interface's other name of the same address keeps it.
+	// After an interface is renamed, the state file lists the address under the old name too. Dropping that stale entry must not remove
+	// the address from the kernel.
 	s.owned.add(entry{Interface: "old0", Index: wanted[0].index, IP: one, Bits: 32})
 	if err := s.dropAllBut(wanted, unlisted, &changed); err != nil {
 		t.Fatal(err)
 	}
 	if got := n.Addresses(t, "eth0"); len(got) != 1 || len(s.owned.list()) != 1 {
-		t.Errorf("the interface has %v, ours are %v", got, s.owned)
+		t.Errorf("the interface has %v, the state file lists %v", got, s.owned)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// A VIP serves clients, also one on an interface without any other address, and is never the address from which
-// the host itself speaks: such a connection would break with the next move.
+// A virtual IP address (VIP) must accept connections, even on an interface that has no other address. But a host with its own
+// addresses must not use a VIP as the source of outgoing connections, because they would break when the VIP moves to another host.
 func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 	client4, client6 := netip.MustParsePrefix("192.0.2.11/24"), netip.MustParsePrefix("2001:db8::11/64")
 	for name, own := range map[string][]netip.Prefix{"with own addresses": {host4, host6}, "without": nil} {
@@ -23,7 +23,7 @@ func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 			h := &host{Namespace: n, t: t, state: filepath.Join(t.TempDir(), "vip.json")}
 			h.set = h.open()
 			h.apply(on(vip4), on(vip6))
-			// A VIP brings no route: without an address of its own the host needs one to its clients.
+			// A /32 or /128 VIP has no subnet route, so a host without its own addresses needs explicit routes to its clients.
 			if own == nil {
 				for _, to := range []netip.Prefix{client4, client6} {
 					h.routeOnLink(to.Masked())
@@ -37,14 +37,14 @@ func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 			}
 			for own, to := range map[netip.Prefix]netip.Prefix{host4: client4, host6: client6} {
 				if got := reach(t, h.Namespace, client, to.Addr()); got != own.Addr() {
-					t.Errorf("the host speaks from %s, want %s", got, own.Addr())
+					t.Errorf("the host connects from %s, want %s", got, own.Addr())
 				}
 			}
 		})
 	}
 }
 
-// reach connects to a server and returns the address that it did so from.
+// connect opens a TCP connection from the client namespace to ip in the server namespace, and returns its source address.
 func reach(t *testing.T, from, to *netns.Namespace, ip netip.Addr) netip.Addr {
 	t.Helper()
 	return reachBy(t, &net.Dialer{Timeout: limit}, from, to, ip)

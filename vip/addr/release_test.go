@@ -6,6 +6,7 @@ import (
 	"headgate/test/kit/samples"
 )
 
+// After an upgrade, the state files that release 0.4 has written must still be readable. Each sample lists one address.
 func TestFilesOfRelease04(t *testing.T) {
 	for _, name := range []string{"addresses.json", "flows.json"} {
 		sample := samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/"+name)

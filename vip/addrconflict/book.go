@@ -1,5 +1,6 @@
-// Package addrconflict tracks who claims an address on the network. It turns the claims that vip/arp and vip/ndp receive into conflicts, and into
-// answers to probes. It reads no socket and decides nothing.
+// Package addrconflict detects when another machine uses one of this host's IP addresses. A "claim" is an ARP or NDP packet in which a
+// machine says that it has an address. The packages vip/arp and vip/ndp receive these packets and pass them to a [Tracker], which
+// reports them as conflicts or as responses to probes. The caller decides how to react.
 package addrconflict
 
 import (
@@ -13,29 +14,29 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Conflict is the claim of somebody else on a watched address.
+// Conflict reports that another machine has claimed a watched address.
 type Conflict struct {
 	IP           netip.Addr
-	HardwareAddr net.HardwareAddr // the claimant's
-	At           time.Time        // of the newest claim
+	HardwareAddr net.HardwareAddr // the MAC address of the other machine
+	At           time.Time        // the time of the newest claim
 }
 
-// Book tracks claims. Its methods may be called from any goroutine, and never wait for the reader of the conflicts.
+// Tracker collects claims. It is safe for concurrent use, and its methods do not block if nobody reads the conflicts.
 type Book struct {
-	conflicts chan Conflict // capacity 0: what waits is in pending, the newest of each address
-	wake      chan struct{} // capacity 1: one token is enough to look again
+	conflicts chan Conflict // unbuffered, so that a newer claim can still replace a conflict in pending
+	wake      chan struct{} // capacity 1; tells deliverLoop that pending has changed
 	closed    chan struct{}
 	ended     chan struct{}
 	closing   sync.Once
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	watched map[netip.Addr]bool
-	pending map[netip.Addr]Conflict
-	order   []netip.Addr // of pending, by their first claims; what is no longer pending may stand there, too
+	pending map[netip.Addr]Conflict // the newest undelivered conflict of each address
+	order   []netip.Addr            // the delivery order of pending, by first claim; may contain stale addresses
 	probes  map[netip.Addr][]chan net.HardwareAddr
 }
 
-// Open makes a book that watches nothing and starts the goroutine that hands conflicts out. The caller closes it.
+// Open creates a Tracker without watched addresses, and starts the goroutine that delivers conflicts. The caller must close it.
 func Open() *Book {
 	b := &Book{
 		conflicts: make(chan Conflict), wake: make(chan struct{}, 1), closed: make(chan struct{}), ended: make(chan struct{}),
@@ -45,15 +46,13 @@ func Open() *Book {
 	return b
 }
 
-// Close ends the goroutine and returns when it has ended. The channel of the conflicts stays open. Closing
-// twice does no harm.
+// Close stops the goroutine and waits for it. It does not close the Conflicts channel, and may be called more than once.
 func (b *Book) Close() {
 	b.closing.Do(func() { close(b.closed) })
 	<-b.ended
 }
 
-// Watch sets the addresses whose claims are conflicts. It replaces those of before, and forgets conflicts of
-// addresses that are no longer among them.
+// Watch replaces the set of addresses for which conflicts are reported. Undelivered conflicts of other addresses are dropped.
 func (b *Book) Watch(ips []netip.Addr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -80,7 +79,7 @@ func (b *Book) Claim(ip netip.Addr, by net.HardwareAddr) {
 	for _, answer := range b.probes[ip] {
 		select {
 		case answer <- by:
-		default: // the first answer counts
+		default: // a probe only needs the first response
 		}
 	}
 	if !b.watched[ip] {
@@ -93,14 +92,15 @@ func (b *Book) Claim(ip netip.Addr, by net.HardwareAddr) {
 	b.lookAgain()
 }
 
-// lookAgain withdraws an offered conflict that is no longer the newest.
+// wakeDelivery makes deliverLoop read pending again, so that it does not keep trying to deliver an outdated conflict.
 func (b *Book) lookAgain() { wakeup.Send(b.wake) }
 
-// Probe gives a channel that gets the first claimant of the address from now on, until stop is called.
+// Probe returns a channel that receives the MAC address of the next machine that claims ip. The caller sends the probe packet itself,
+// and calls stop when it no longer waits for a response.
 func (b *Book) Probe(ip netip.Addr) (answer <-chan net.HardwareAddr, stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	mine := make(chan net.HardwareAddr, 1) // capacity 1: the first answer waits for the one who asked
+	mine := make(chan net.HardwareAddr, 1) // buffers the first response until the caller reads it
 	b.probes[ip] = append(b.probes[ip], mine)
 	return mine, func() {
 		b.mu.Lock()
@@ -112,7 +112,7 @@ func (b *Book) Probe(ip netip.Addr) (answer <-chan net.HardwareAddr, stop func()
 	}
 }
 
-// Conflicts gives the newest claim of each watched address. Nobody need read it.
+// Conflicts returns a channel that delivers the newest claim of each watched address. Reading it is optional.
 func (b *Book) Conflicts() <-chan Conflict { return b.conflicts }
 
 func (b *Book) handOut() {
@@ -130,7 +130,7 @@ func (b *Book) handOut() {
 		select {
 		case b.conflicts <- next:
 			b.handedOut(next)
-		case <-b.wake: // perhaps a newer claim, or it is no longer watched
+		case <-b.wake: // next may have been replaced by a newer claim, or may no longer be watched
 		case <-b.closed:
 			return
 		}
@@ -149,7 +149,7 @@ func (b *Book) first() (Conflict, bool) {
 	return Conflict{}, false
 }
 
-// handedOut forgets the conflict, unless a newer claim took its place meanwhile.
+// markDelivered removes the conflict from pending, unless a newer claim has replaced it in the meantime.
 func (b *Book) handedOut(c Conflict) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"headgate/vip/addrconflict"
 )
 
+// In these tests, Claim(ip, mac) simulates an ARP or NDP packet in which the machine with that MAC address says that it has the IP.
 var (
 	one   = netip.MustParseAddr("192.0.2.1")
 	two   = netip.MustParseAddr("2001:db8::2")
@@ -17,7 +18,7 @@ var (
 	berta = net.HardwareAddr{2, 0, 0, 0, 0, 2}
 )
 
-// next reads a conflict, or says that there is none once all goroutines wait.
+// nextConflict waits until all goroutines are idle, and then returns the next conflict, or false if there is none.
 func next(b *addrconflict.Book) (addrconflict.Conflict, bool) {
 	synctest.Wait()
 	select {
@@ -33,28 +34,28 @@ func TestTheNewestClaimOfEachAddressWaits(t *testing.T) {
 		b := addrconflict.Open()
 		defer b.Close()
 		b.Watch([]netip.Addr{one, two})
-		// Nobody reads; nothing blocks.
+		// Claim must not block although nobody reads the conflicts.
 		for range 1000 {
 			b.Claim(one, ann)
 			b.Claim(two, ann)
 		}
-		time.Sleep(time.Second) // fake time of the bubble
+		time.Sleep(time.Second) // advances the fake clock of synctest
 		b.Claim(one, berta)
 		for _, want := range []struct {
-			ip net.HardwareAddr
-			at netip.Addr
+			mac net.HardwareAddr
+			ip  netip.Addr
 		}{{berta, one}, {ann, two}} {
 			c, ok := next(b)
-			if !ok || c.IP != want.at || c.HardwareAddr.String() != want.ip.String() {
-				t.Errorf("got %+v, %t; want %s by %s", c, ok, want.at, want.ip)
+			if !ok || c.IP != want.ip || c.HardwareAddr.String() != want.mac.String() {
+				t.Errorf("got %+v, %t; want %s by %s", c, ok, want.ip, want.mac)
 			}
 		}
 		if c, ok := next(b); ok {
-			t.Errorf("one more: %+v", c)
+			t.Errorf("unexpected conflict: %+v", c)
 		}
 		b.Claim(one, ann)
 		if c, ok := next(b); !ok || c.IP != one || !c.At.Equal(time.Now()) {
-			t.Errorf("got %+v, %t; want a conflict of now", c, ok)
+			t.Errorf("got %+v, %t; want a conflict with the current time", c, ok)
 		}
 	})
 }
@@ -64,19 +65,19 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 		b := addrconflict.Open()
 		defer b.Close()
 		b.Claim(one, ann)
-		b.Watch([]netip.Addr{netip.AddrFrom16(one.As16()), two})
+		b.Watch([]netip.Addr{netip.AddrFrom16(one.As16()), two}) // an IPv4-mapped address counts as IPv4
 		if b.Cares(netip.MustParseAddr("192.0.2.9")) || !b.Cares(one) {
-			t.Error("cares for what nobody watches, or not for what somebody does")
+			t.Error("IsWatched does not match the watched addresses")
 		}
 		b.Claim(one, ann)
 		b.Claim(two, ann)
 		synctest.Wait()
 		b.Watch([]netip.Addr{two})
 		if c, ok := next(b); !ok || c.IP != two {
-			t.Errorf("got %+v, %t; want that of %s alone", c, ok, two)
+			t.Errorf("got %+v, %t; want only the conflict of %s", c, ok, two)
 		}
 		if c, ok := next(b); ok {
-			t.Errorf("one more: %+v", c)
+			t.Errorf("unexpected conflict: %+v", c)
 		}
 	})
 }
@@ -97,11 +98,11 @@ func TestAProbeGetsTheFirstAnswer(t *testing.T) {
 		}
 		stopFirst()
 		if !b.Cares(one) {
-			t.Error("the second probe still waits")
+			t.Error("the address is not watched although the second probe still runs")
 		}
 		stopSecond()
 		if b.Cares(one) {
-			t.Error("nobody waits any more")
+			t.Error("the address is still watched after all probes have stopped")
 		}
 		if c, ok := next(b); ok {
 			t.Errorf("an unwatched address gave %+v", c)

@@ -1,5 +1,5 @@
-// Package election chooses the owner of a VIP among candidates. Every host computes the same owner from the same candidates, so no messages
-// are needed. It has no state, clock or network; vip/speaker calls it whenever a candidate changes.
+// Package election chooses which host owns a virtual IP address (VIP). Every host computes the same owner from the same candidates, so
+// no voting is needed. The package has no state and does no I/O; vip/speaker calls it whenever a candidate changes.
 package election
 
 import (
@@ -11,40 +11,40 @@ import (
 // Host is the name of a host, unique in its cluster.
 type Host string
 
-// The priorities of VRRP (RFC 5798 section 5.2.4) without its two special ones: 0 says that a router leaves, 255 that
-// it owns the address by configuration.
+// Priorities have the range of VRRP (RFC 5798 section 5.2.4), without its special values 0 (the router is leaving) and 255 (the router
+// owns the address by configuration).
 const (
 	MinPriority     = 1
 	MaxPriority     = 254
 	DefaultPriority = 100
 )
 
-// Candidate is a host that lives and has the VIP in its configuration.
+// Candidate is a live host that has the VIP in its configuration.
 type Candidate struct {
 	Host Host
 	// Priority is from MinPriority to MaxPriority; the highest one wins. 0 counts as DefaultPriority.
 	Priority uint8
-	// Ready reports that the host can serve the VIP: its proxy is ready with a complete revision, its link is up.
+	// Ready reports that the host can serve the VIP: its proxy has loaded a complete configuration, and its link is up.
 	Ready bool
-	// Draining reports that the administrator wants the host empty. It owns a VIP only when nobody else can.
+	// Draining reports that the administrator wants all VIPs moved off the host. It then owns a VIP only if no other host can.
 	Draining bool
-	// Level is the host's health for this VIP: 0 is the best. It counts before the priority.
+	// Level is the host's health for this VIP, where 0 is the healthiest. It takes precedence over Priority.
 	Level int
-	// Settled reports that the candidate has been ready for the VIP's preempt delay. The present owner gives the VIP
-	// to a better candidate only when that one is settled; a VIP without an owner waits for nobody to settle.
+	// Settled reports that the candidate has been ready for at least the VIP's preempt delay. Only a settled candidate can preempt the
+	// current owner. A VIP without an owner is assigned at once, even to a candidate that is not settled.
 	Settled bool
 }
 
-// Policy is how one VIP is given away.
+// Policy holds the election settings of one VIP.
 type Policy struct {
-	// VIP is the name by which every host knows it; it takes part in the hash that spreads VIPs among equals.
+	// VIP is the name of the VIP, the same on all hosts. It is hashed to spread VIPs over equally ranked hosts.
 	VIP string
-	// NoPreempt leaves the VIP with its owner for as long as that one can serve it.
+	// NoPreempt leaves the VIP with its current owner as long as the owner can serve it, even if there is a better candidate.
 	NoPreempt bool
 }
 
-// Owner names the host that should own the VIP, given who owns it now ("" for nobody). The answer is "" when no
-// candidate is ready. The order of candidates does not matter.
+// Owner returns the host that should own the VIP, or "" if no candidate is ready. current is the present owner, or "" if there is
+// none. The order of the candidates does not matter.
 func Owner(p Policy, candidates []Candidate, current Host) Host {
 	ranked := Rank(p.VIP, candidates)
 	if len(ranked) == 0 {
@@ -64,17 +64,17 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 	return current
 }
 
-// Rank gives the candidates that are ready, the best one first: those that are not draining, then the healthier ones, then the higher
-// priority, then the order that the hash of host and VIP gives, so that several VIPs spread over equals and a host
-// that comes or goes moves only what is its own (rendezvous hashing).
+// Rank returns the ready candidates, best first. Hosts that are not draining come first, then healthier hosts, then hosts with a
+// higher priority. Ties are broken by a hash of host and VIP (rendezvous hashing). This spreads VIPs evenly, and a host that joins or
+// leaves causes no moves between the other hosts.
 func Rank(vip string, candidates []Candidate) []Candidate {
 	ready := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool { return !c.Ready })
 	slices.SortFunc(ready, func(a, b Candidate) int { return compare(vip, a, b) })
 	return slices.CompactFunc(ready, func(a, b Candidate) bool { return a.Host == b.Host })
 }
 
-// Better reports whether a comes before b for the VIP. It looks at neither readiness nor draining: two hosts that both
-// own the VIP resolve it by what does not change while they talk.
+// Better reports whether a ranks before b. It decides which host keeps a VIP that both own at the same time. It ignores readiness and
+// draining, because these can change while the two hosts resolve the conflict.
 func Better(vip string, a, b Candidate) bool {
 	a.Draining, b.Draining = false, false
 	return compare(vip, a, b) < 0
@@ -109,8 +109,8 @@ func priority(c Candidate) int {
 	return int(c.Priority)
 }
 
-// weight hashes host and VIP. FNV-1a alone keeps names that differ in their last letter close together in the high
-// bits, which decide here; the finalizer of SplitMix64 spreads them.
+// rendezvousHash hashes a host together with a VIP. With FNV-1a alone, names that differ only in their last letter get similar high
+// bits, and the high bits decide the ranking. So the result is mixed with the finalizer of SplitMix64.
 func weight(host Host, vip string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(host)) // documented never to fail

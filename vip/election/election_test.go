@@ -8,6 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
+// TestOwner checks which host is elected to own a virtual IP address (VIP). A candidate is "settled" once it has been ready for the
+// preempt delay, and only then may it take the VIP from the current owner. A "draining" host is being taken out of service.
 func TestOwner(t *testing.T) {
 	ready := func(host Host, priority uint8) Candidate {
 		return Candidate{Host: host, Priority: priority, Ready: true, Settled: true}
@@ -18,8 +20,8 @@ func TestOwner(t *testing.T) {
 	for name, c := range map[string]struct {
 		noPreempt  bool
 		candidates []Candidate
-		current    Host
-		want       Host
+		current    Host // the owner before the election
+		want       Host // the owner after the election; "" means that there is none
 	}{
 		"nobody":                         {want: ""},
 		"nobody is ready":                {candidates: []Candidate{unready(ready("a", 1)), unready(ready("b", 2))}, current: "a", want: ""},
@@ -61,7 +63,7 @@ func candidates(t *rapid.T) []Candidate {
 	return list
 }
 
-// Equal views give one owner, in whatever order they were put together, and it is one that can serve.
+// The same candidates must yield the same owner in any order, and that owner must be ready.
 func TestEqualViewsGiveOneOwner(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		list := candidates(t)
@@ -77,15 +79,15 @@ func TestEqualViewsGiveOneOwner(t *testing.T) {
 			t.Fatalf("owner %q of %+v", owner, list)
 		}
 		if again := Owner(p, list, owner); again != owner && !p.NoPreempt && current == "" {
-			// Only a candidate that was taken for free and did not settle may differ, and never for long.
+			// A settled host that has just won an unowned VIP must keep it when the election is repeated.
 			if list[at].Settled {
-				t.Fatalf("%q, and once it owns the VIP %q", owner, again)
+				t.Fatalf("the first election chose %q, the second %q", owner, again)
 			}
 		}
 	})
 }
 
-// A host that leaves moves only the VIPs that it owned; one that joins takes only for itself.
+// When a host leaves, only its own VIPs move. When it returns, it gets exactly those VIPs back.
 func TestMinimalMovement(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		list := candidates(t)
@@ -110,7 +112,7 @@ func TestMinimalMovement(t *testing.T) {
 	})
 }
 
-// Several VIPs spread over equals.
+// Hosts of equal priority each get their fair share of the VIPs, within 25%.
 func TestSpread(t *testing.T) {
 	for hosts := 2; hosts <= 5; hosts++ {
 		var list []Candidate
@@ -138,6 +140,7 @@ func TestBetterIsATotalOrder(t *testing.T) {
 		list := candidates(t)
 		for _, a := range list {
 			for _, b := range list {
+				// For two different hosts, exactly one must be better than the other.
 				if (a.Host != b.Host) != (Better("v", a, b) != Better("v", b, a)) {
 					t.Fatalf("%+v and %+v: %t, %t", a, b, Better("v", a, b), Better("v", b, a))
 				}

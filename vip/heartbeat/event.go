@@ -6,32 +6,37 @@ import (
 	"time"
 )
 
-// Kind says what an Event reports.
+// Kind is the type of an Event.
+//
+// Events are about members, which are the other hosts of the failover group. Each member is watched through several detectors at once:
+// a TCP session, UDP heartbeats, and Ethernet broadcasts. The kinds Up, Crashed, Silent and Left also serve as the verdict on whether
+// the member is alive.
 type Kind int
 
 // The kinds of events.
 const (
-	// Up: the host proved that it is alive. That may be for the first time, after a wrong verdict of death, or as a new process (Restarted).
+	// Up means that the host has proved to be alive: for the first time, after it was wrongly declared dead, or after a restart.
 	Up Kind = iota + 1
-	// State: the host published another state.
+	// State means that the host has published a new state.
 	State
-	// Crashed: the process is dead beyond reasonable doubt. The session ended, the redial was refused, and no detector got an answer.
+	// Crashed means that the process is almost certainly dead. Its TCP session was closed, a new connection was refused, and it did not
+	// respond on any other detector.
 	Crashed
-	// Silent: all detectors are quiet; dead, cut off, or stalled.
+	// Silent means that all detectors have timed out. The host may be dead, unreachable or stalled.
 	Silent
-	// Left: the process said that it stops.
+	// Left means that the process has announced its shutdown.
 	Left
-	// Lost: one detector is quiet while another hears the host. It is only reported.
+	// Lost means that one detector receives nothing while another still receives heartbeats. The verdict does not change.
 	Lost
-	// Regained: that detector hears the host again.
+	// Regained means that a lost detector receives heartbeats again.
 	Regained
-	// Clash: two processes answer to one name, this host's or a member's.
+	// Clash means that two processes use the same host name, which may be the name of this host or of a member.
 	Clash
-	// Quiet: all detectors have been quiet for so long that Silent may follow. It is reported once for each such period.
+	// Quiet is an early warning that all detectors are about to time out. It is reported once per gap in the heartbeats.
 	Quiet
 )
 
-// String is the word for logs and metrics.
+// String returns the name of the kind for logs and metrics.
 func (k Kind) String() string {
 	switch k {
 	case Up:
@@ -56,25 +61,25 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", int(k))
 }
 
-// Event is something that the caller should know.
+// Event reports a change in the liveness or the published state of a host.
 type Event struct {
 	Host string
 	Kind Kind
 	// Detector is set with Lost and Regained.
 	Detector Via
-	// State is the newest that is known, with every kind. The receiver may keep it.
+	// State is the newest payload that the host has passed to Publish. It is set for every kind, and the receiver may keep it.
 	State []byte
-	// Incarnation names the process that it is about; another one means that the host's process was started again.
+	// Incarnation is the random ID of the host's process. It changes when the process restarts.
 	Incarnation uint64
-	// Restarted, with Up: a new process of a host that was known. What its predecessor held may still be there.
+	// Restarted is set with Up if a known host has a new process. The host may still have the addresses of its previous process.
 	Restarted bool
-	// At is when it was judged; it has a monotonic reading.
+	// At is the time of the event. It includes a monotonic clock reading.
 	At time.Time
-	// Reason is a clause for a person.
+	// Reason is a short, human-readable explanation.
 	Reason string
 }
 
-// Via names a detector, a way to hear a member: Session, UDP, or "link:" and the interface.
+// Via names the detector through which heartbeats arrive: Session, UDP, or an Ethernet interface such as "link:eth0".
 type Via string
 
 // The detectors that every member has.
@@ -85,42 +90,43 @@ const (
 
 func linkVia(name string) Via { return Via("link:" + name) }
 
-// MemberStatus is how the detectors see a member.
+// MemberStatus holds the current verdict on a member, and its statistics.
 type MemberStatus struct {
 	Host    string         `json:"host"`
 	Address netip.AddrPort `json:"address"`
-	// Verdict is Up, Crashed, Silent or Left; 0 for a host that was never heard.
+	// Verdict is Up, Crashed, Silent or Left. It is 0 if the host has never responded.
 	Verdict Kind `json:"-"`
-	// Word is Verdict as a word; "unknown" for 0.
+	// VerdictName is Verdict as a string, or "unknown" for 0.
 	Word string `json:"verdict"`
-	// Since is when it was judged so; zero for a host that was never heard.
+	// Since is the time of the verdict. It is zero if the host has never responded.
 	Since  time.Time `json:"since,omitzero"`
 	Reason string    `json:"reason,omitempty"`
-	// Incarnation is that of the process that is believed; 0: none yet.
+	// Incarnation is the ID of the process whose packets are accepted, or 0 if there is none yet.
 	Incarnation uint64 `json:"incarnation"`
-	// Crashes and Silences count verdicts; FalseCrashes and FalseSilences those that the same process took back.
+	// Crashes and Silences count the verdicts Crashed and Silent. FalseCrashes and FalseSilences count how often the same process later
+	// turned out to be alive.
 	Crashes       uint64 `json:"crashes"`
 	Silences      uint64 `json:"silences"`
 	FalseCrashes  uint64 `json:"falseCrashes"`
 	FalseSilences uint64 `json:"falseSilences"`
-	// Doubts counts suspected crashes that a challenge refuted before they were reported.
+	// Doubts counts suspected crashes that were never reported, because the member responded to a liveness challenge in time.
 	Doubts    uint64           `json:"doubts"`
 	Detectors []DetectorStatus `json:"detectors"`
 }
 
-// DetectorStatus is one detector of a member.
+// DetectorStatus holds the statistics of one detector for one member.
 type DetectorStatus struct {
 	Detector Via `json:"detector"`
-	// Heard is when the member was last heard there; zero: never.
+	// Heard is when this detector last accepted a packet from the member. It is zero if that has never happened.
 	Heard time.Time `json:"heard,omitzero"`
-	// Lost: quiet while another detector hears the member.
+	// Lost is true while this detector receives nothing, although another detector receives heartbeats.
 	Lost bool `json:"lost"`
-	// Heartbeats counts those that were believed.
+	// Heartbeats counts the accepted packets.
 	Heartbeats uint64 `json:"heartbeats"`
-	// Old counts authentic packets that were not newer than the last: duplicates, overtaken ones, replays.
+	// Old counts authentic packets that were dropped as duplicated, reordered or replayed.
 	Old uint64 `json:"old"`
-	// Unproven counts authentic packets of a process that has not proven that it lives now: an earlier boot
-	// replayed, a new one before its handshake, or a dead one.
+	// Unproven counts authentic packets from a process that has not proved to be alive. Examples are replays from an earlier process,
+	// packets of a new process before its handshake, and packets of a process that was declared dead.
 	Unproven uint64 `json:"unproven"`
 	// Losses and Regains count the transitions of Lost.
 	Losses  uint64 `json:"losses"`

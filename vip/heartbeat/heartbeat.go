@@ -1,17 +1,19 @@
-// Package heartbeat is the failure detector of the VIP process. It exchanges heartbeats with the other hosts, reports whether they are
-// alive, and carries the state of vip/speaker between them.
+// Package heartbeat detects failed hosts, so that their virtual IP addresses (VIPs) can move to another host. It exchanges heartbeats
+// with the other hosts of the group (the members), and reports whether they are alive. Heartbeats also carry a small opaque state for
+// vip/speaker, which decides how to react to a failure.
 //
-// Three detectors run side by side: a TCP session to each member, a broadcast heartbeat on the link (EtherType 0x88B5,
-// IEEE 802 local experimental; it needs no ARP and passes host firewalls), and a unicast heartbeat by UDP. A crash is
-// proven by the end of the session (FIN or RST) plus a redial that is refused or closed before its greeting, plus a
-// challenge over the other detectors that nobody answers; it takes milliseconds. Everything else is silence, and
-// only the silence of all detectors counts.
+// Three detectors run side by side:
+//   - a TCP session with each member;
+//   - unicast UDP heartbeats;
+//   - Ethernet broadcasts on the link (EtherType 0x88B5, IEEE 802 local experimental), which need no ARP and pass host firewalls.
 //
-// Every packet is authenticated. A process draws a random incarnation at its start, and its packets carry a counter that only
-// rises. A member believes an incarnation only after it has sent back a nonce that the member drew a moment before, and
-// after a verdict of death it believes nothing but such an answer again: recordings prove nothing.
+// A crashed process is detected within milliseconds, from three signs together: its session ends with FIN or RST, a new connection is
+// refused or closed before the handshake, and it does not respond to a challenge on the other detectors. Any other failure is detected
+// when all detectors time out, and the member is then called silent.
 //
-// The package says what it sees. What follows from it is the caller's.
+// Every packet is authenticated. To prevent replays, each process picks a random ID (its incarnation) and numbers its packets. An
+// incarnation is accepted only after it has responded to a challenge by echoing a fresh nonce. A member that was declared dead must
+// respond to a challenge again.
 package heartbeat
 
 import (
@@ -33,26 +35,25 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Config of a Detector. Host, Keys and Listen must be given.
+// Config configures a Detector. Host, Keys and Listen are required.
 type Config struct {
-	// Host is the name of this host: 1 to MaxHost letters, digits, '.', '-' and '_', no other host may have it.
+	// Host is the unique name of this host: 1 to MaxHost letters, digits, '.', '-' and '_'.
 	Host string
-	// Keys are secrets of 16 bytes or more, the same on all hosts: the first is used for what is sent, all are accepted.
+	// Keys are shared secrets of at least 16 bytes. The first key signs outgoing packets, and all keys verify incoming packets.
 	Keys [][]byte
-	// Listen is the address of the TCP sessions and of the UDP heartbeats. A given address is also the source of
-	// what is sent, so that no VIP becomes it. Port 0 lets the kernel choose (tests).
+	// Listen is the address for TCP sessions and UDP heartbeats. A specific IP is also used as the source of outgoing packets, so that
+	// the kernel does not choose a VIP. Port 0 lets the kernel choose the port, which is useful in tests.
 	Listen netip.AddrPort
-	// Interfaces are those with a link heartbeat, by name; they may be missing, down, or come later. Empty: none.
+	// Interfaces lists the interfaces for Ethernet heartbeats. It may be empty, and an interface may be down or appear later.
 	Interfaces []string
-	// Interval is the time between two heartbeats: 10 ms to 10 s. 0: 50 ms where the process runs under a
-	// real-time scheduler (sched(7)), 100 ms elsewhere; faster ones were seen to misfire under load.
+	// Interval is the time between two heartbeats, from 10 ms to 10 s. The default is 50 ms under a real-time scheduler (see sched(7)),
+	// and 100 ms otherwise. Shorter intervals have caused false alarms under load.
 	Interval time.Duration
-	// Misses is how many intervals all detectors must be quiet until a host counts as silent: 2 to 100. 0: 3.
+	// Misses is the number of intervals without any packet after which a host is silent, from 2 to 100. The default is 3.
 	Misses int
-	// Confirm is how long a host whose session ended and that refused the redial has to answer a challenge on the
-	// other detectors: 1 ms to 1 s. 0: 5 ms.
+	// Confirm is how long a host that seems to have crashed has to respond to the final challenge, from 1 ms to 1 s. The default is 5 ms.
 	Confirm time.Duration
-	// Log takes transitions. nil: discarded.
+	// Log receives changes in the liveness of members. If it is nil, nothing is logged.
 	Log *slog.Logger
 }
 
@@ -98,7 +99,7 @@ func (c Config) check() error {
 	return nil
 }
 
-// Member is another host and where its detector listens.
+// Member is another host, with the address on which its Detector listens.
 type Member struct {
 	Host    string
 	Address netip.AddrPort
@@ -108,39 +109,39 @@ type Member struct {
 type Detector struct {
 	cfg         Config
 	incarnation uint64
-	counter     atomic.Uint64
+	counter     atomic.Uint64 // the sequence number of the last packet sent
 	keys        atomic.Pointer[keyring]
 	state       atomic.Pointer[[]byte]
-	moreLinks   atomic.Pointer[[]string]
+	moreLinks   atomic.Pointer[[]string] // the interfaces passed to AddInterfaces
 
 	listener  *net.TCPListener
 	udp       *net.UDPConn
-	datagrams rawio.Conn // of udp
+	datagrams rawio.Conn // wraps udp
 	strangers *strangers
-	answers   limiter
+	answers   limiter // limits the rate of responses to challenges
 
-	published chan struct{} // capacity 1: the newest state is read when it is sent
-	linksSet  chan struct{} // capacity 1: likewise
-	news      chan struct{} // capacity 1: the judge has events that were not logged yet
-	events    chan Event    // capacity 0: what nobody took yet waits in the judge, where states coalesce
+	published chan struct{} // signals that state has changed
+	linksSet  chan struct{} // signals that extraInterfaces has changed
+	news      chan struct{} // signals that the monitor has new events
+	events    chan Event    // unbuffered, so that events wait in the monitor, where a newer state replaces an older state
 	closeOnce sync.Once
 
-	// mu guards the rest, and answers. Each goroutine does its own work under it, because handing a heartbeat to another one would wake a second
-	// thread.
+	// mu guards the fields below and responseLimiter. Each receiving goroutine processes its packets itself under this lock, because
+	// passing them to a central goroutine would wake a second thread for every heartbeat.
 	mu       sync.Mutex
-	judge    *judge
+	judge    *judge // decides which members are alive
 	wanted   []Member
-	follow   func() // makes members equal to wanted; nil before Run
+	follow   func() // reconciles members with wanted; nil before Run
 	members  map[string]*remote
 	sessions map[*session]struct{}
 	links    []*link
-	deadline *time.Timer // for a look of the judge between two heartbeats
-	beats    uint64
+	deadline *time.Timer // triggers an extra check of the members between two heartbeats
+	beats    uint64      // the number of heartbeat rounds so far
 	stopped  bool
 }
 
-// New opens the listeners; a port that is taken is an error that names it. Run closes them, or Close where Run is
-// never called.
+// New opens the TCP and UDP listeners. If the port is in use, the error names it. Run closes the listeners when it returns; call Close
+// if Run is never called.
 func New(cfg Config) (*Detector, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
@@ -154,7 +155,7 @@ func New(cfg Config) (*Detector, error) {
 	var random [8]byte
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	d := &Detector{
-		cfg: cfg, incarnation: binary.BigEndian.Uint64(random[:]) | 1, // 0 stands for none
+		cfg: cfg, incarnation: binary.BigEndian.Uint64(random[:]) | 1, // never 0, which means "unknown"
 		strangers: newStrangers(cfg.Log), published: make(chan struct{}, 1), linksSet: make(chan struct{}, 1),
 		news: make(chan struct{}, 1), events: make(chan Event), members: map[string]*remote{}, sessions: map[*session]struct{}{},
 	}
@@ -173,7 +174,7 @@ func New(cfg Config) (*Detector, error) {
 
 // Address is where the detector listens.
 func (d *Detector) Address() netip.AddrPort {
-	return d.listener.Addr().(*net.TCPAddr).AddrPort() //nolint:forcetypeassert // a *net.TCPListener has no other
+	return d.listener.Addr().(*net.TCPAddr).AddrPort() //nolint:forcetypeassert // a TCP listener always has a TCP address
 }
 
 // Close closes the listeners of a Detector that is not run.
@@ -183,8 +184,8 @@ func (d *Detector) Close() error {
 	return err
 }
 
-// SetMembers says whom to watch from now on. A member that is no longer named is forgotten without an event; this
-// host itself is left out. Names that are not valid and addresses without a port are an error, and change nothing.
+// SetMembers replaces the watched members, ignoring an entry for this host itself. Removing a member causes no event. If a name or an
+// address is invalid, SetMembers returns an error and changes nothing.
 func (d *Detector) SetMembers(members []Member) error {
 	var list []Member
 	for _, p := range members {
@@ -206,8 +207,8 @@ func (d *Detector) SetMembers(members []Member) error {
 	return nil
 }
 
-// SetKeys replaces the keys at once: the first is used for what is sent, all are accepted. It does not block. A
-// rotation without a gap adds the new key behind the old one on all hosts, then puts it first on all, then drops the old.
+// SetKeys replaces Config.Keys without blocking. To rotate a key without an outage, complete each of these steps on all hosts: append
+// the new key, move it to the front, and remove the old key.
 func (d *Detector) SetKeys(secrets [][]byte) error {
 	ring, err := newKeyring(secrets)
 	if err != nil {
@@ -217,8 +218,8 @@ func (d *Detector) SetKeys(secrets [][]byte) error {
 	return nil
 }
 
-// Publish sets the state that the members get: at once, and with each heartbeat from now on. It copies the bytes and does
-// not block; of several in a row only the last may arrive. More than MaxState bytes are an error.
+// Publish sends state to the members at once, and with every later heartbeat. It copies the bytes and does not block. After several
+// calls in quick succession, members may see only the last state. A state longer than MaxState is an error.
 func (d *Detector) Publish(state []byte) error {
 	if len(state) > MaxState {
 		return fmt.Errorf("state of %d bytes: at most %d", len(state), MaxState)
@@ -229,29 +230,29 @@ func (d *Detector) Publish(state []byte) error {
 	return nil
 }
 
-// Events says what changed. A slow reader misses no verdict, but it may miss states of a host that a newer one follows.
-// The channel is never closed.
+// Events returns the channel of events, which is never closed. A slow reader misses no change of liveness, but may get only the newest
+// of a host's consecutive State events.
 func (d *Detector) Events() <-chan Event { return d.events }
 
 // Interval is the time between two heartbeats, with the default applied.
 func (d *Detector) Interval() time.Duration { return d.cfg.Interval }
 
-// Status says how the detectors see each member, by host.
+// Status returns the status of each member, sorted by host name.
 func (d *Detector) Status() []MemberStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.judge.status()
 }
 
-// Stalls is how often this process was found to have been stalled; judging paused after each.
+// Stalls returns how often this process has noticed that it was stalled. Each stall restarts the timeouts of all members.
 func (d *Detector) Stalls() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.judge.stalls
 }
 
-// Strangers lists whose packets were not believed and why, newest last; at most maxStrangers are kept.
-// It leaves out a member whose first heartbeats merely arrived before SetMembers listed it.
+// RejectedSenders lists the senders whose packets were rejected, newest last. At most maxRejectedSenders are kept. It omits a member
+// whose first heartbeats merely arrived before SetMembers listed it.
 func (d *Detector) Strangers() []Stranger {
 	d.mu.Lock()
 	members := d.wanted
@@ -261,8 +262,8 @@ func (d *Detector) Strangers() []Stranger {
 	})
 }
 
-// Run sends, listens and judges until ctx ends. It then says goodbye to the members, and waits for its goroutines. It returns nil, or why the
-// listeners or the timer failed.
+// Run exchanges heartbeats until ctx ends. It then announces its shutdown to the members, and waits for its goroutines. It returns an
+// error if a listener or the timer fails.
 func (d *Detector) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -273,7 +274,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	d.follow = func() { d.setMembers(ctx, &running) }
 	d.follow()
 	d.mu.Unlock()
-	failed := make(chan error, 3) // one for each of these goroutines, so that none waits
+	failed := make(chan error, 3) // one slot for each of the next three goroutines, so that none blocks
 	running.Go(func() { failed <- d.accept(ctx, &running) })
 	running.Go(func() { failed <- d.receiveUDP(ctx) })
 	running.Go(func() {
@@ -295,9 +296,9 @@ func (d *Detector) Run(ctx context.Context) error {
 	return errors.Join(err, closing)
 }
 
-// serve follows the caller's changes, and hands it the events.
+// serve is the main loop. It applies the calls of Publish and AddInterfaces, and logs and delivers the monitor's events.
 func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync.WaitGroup) error {
-	var out chan Event // nil while next is not valid
+	var out chan Event // nil while there is no event to deliver, which disables the send below
 	var next Event
 	for {
 		select {
@@ -328,7 +329,8 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 	}
 }
 
-// do runs f under the lock, unless the detector has stopped. Then it carries out what the judge asks for.
+// withLock runs f under the lock, unless the detector has stopped. Afterwards it sends the challenges that the monitor has queued,
+// wakes serve for new events, and schedules an earlier check if the monitor needs one.
 func (d *Detector) do(f func(now time.Time)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -350,7 +352,7 @@ func (d *Detector) do(f func(now time.Time)) {
 	}
 }
 
-// look has the judge check the members. The lock is held.
+// checkMembers checks the members for crashes and timeouts. The caller holds d.mu.
 func (d *Detector) look(now time.Time) {
 	d.deadline.Stop()
 	d.judge.tick(now)
@@ -359,7 +361,7 @@ func (d *Detector) look(now time.Time) {
 func (d *Detector) tell(e Event) {
 	log := d.cfg.Log.With("peer", e.Host, "verdict", e.Kind.String(), "reason", e.Reason)
 	switch e.Kind {
-	case State, Quiet: // neither changes anything yet
+	case State, Quiet: // not logged, because the member's liveness has not changed
 	case Crashed, Silent, Clash:
 		log.Warn("state of a host changed")
 	case Up, Left:

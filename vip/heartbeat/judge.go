@@ -10,49 +10,59 @@ import (
 )
 
 const (
-	// nonceLife bounds the age of a challenge whose answer counts as proof of life.
+	// nonceLifetime is how long the response to a challenge is accepted as proof that the member is alive.
 	nonceLife = time.Second
-	// lostMisses is how many intervals one detector must be quiet to be reported; more than a TCP retransmission needs.
+	// lostMisses is the number of intervals without packets after which a single detector is reported as Lost. It allows enough time for
+	// a TCP retransmission.
 	lostMisses = 10
-	// keptIncarnations is how many earlier processes of a host are remembered: one that comes back is a clash.
+	// keptIncarnations is how many earlier processes of a host are remembered. If one of them responds again, two processes are using the
+	// same host name.
 	keptIncarnations = 8
-	// challengesPerInterval is how often a member that is in doubt is challenged.
+	// challengesPerInterval is how often a member is challenged while its heartbeats are overdue.
 	challengesPerInterval = 4
-	// manyMembers is the number of other hosts from which on heartbeats are saved.
+	// largeGroupSize is the number of members at which this host starts to send fewer heartbeats over TCP.
 	manyMembers = 5
 )
 
-// judge holds what is known of the members and decides the verdicts. It uses no sockets, and gets the time as an argument.
+// monitor is the state machine that decides whether the other hosts of the group (the members) are alive. It does no I/O: the caller
+// passes in packets and the current time, and takes the queued events and challenges. It uses these terms:
+//
+//   - A detector is one path for heartbeats: the TCP session, UDP, or an Ethernet interface.
+//   - An incarnation is the random ID that a member's process picks when it starts.
+//   - A challenge is a fresh nonce that a member must echo. Unlike a heartbeat, the response cannot be a replay.
+//   - The verdict on a member is Up, Crashed, Silent (timed out) or Left (shut down).
 type judge struct {
 	rules
 	detectors []Via
-	optional  []Via // those of them that a member need not use
+	optional  []Via // the detectors that members need not use, and that are never reported as Lost
 	members   map[string]*member
 	ticked    time.Time
 	expected  time.Time // the latest time for the next tick
-	grace     time.Time // no silence is judged before
-	stalls    uint64
-	mirror    member // another process with this host's name, to be challenged
+	grace     time.Time // no member is declared Silent before this time
+	stalls    uint64    // how often this process was stalled
+	mirror    member    // holds the challenge for another process that uses this host's name
 
-	out    []Event // for the caller, oldest first
-	logged int     // how many of out have been logged
+	out    []Event // undelivered events, oldest first
+	logged int     // how many of the undelivered events have been logged
 	asks   []ask   // challenges to send
 }
 
 type rules struct {
-	self        string
+	self        string // the name of this host
 	incarnation uint64
-	interval    time.Duration
-	misses      int
-	confirm     time.Duration
+	interval    time.Duration // the time between two heartbeats
+	misses      int           // the number of missed heartbeats after which a member is Silent
+	confirm     time.Duration // how long a member has to disprove a suspected crash
 }
 
 func (r rules) silence() time.Duration { return time.Duration(r.misses) * r.interval }
 
-// doubt is the silence after which Quiet is reported. That leaves the caller time for a probe, and late heartbeats rarely reach it.
+// quietThreshold is the time without packets after which the early warning Quiet is reported. It leaves the caller time to probe the
+// member before memberTimeout, but is long enough that late heartbeats rarely trigger it.
 func (r rules) doubt() time.Duration { return r.silence() - min(r.interval, r.silence()/3) }
 
-// late is the delay of a tick that counts as a stall. A shorter one cannot take a member from no doubt to silence.
+// stallThreshold is how late a tick must be to count as a stall of this process. It is at most the gap between quietThreshold and
+// memberTimeout, so an unnoticed stall cannot make a member time out without being challenged first.
 func (r rules) late() time.Duration { return min(r.interval*3/4, r.silence()-r.doubt()) }
 
 type ask struct {
@@ -62,48 +72,49 @@ type ask struct {
 
 type member struct {
 	Member
-	incarnation uint64 // of the process that is believed; 0: none
+	incarnation uint64 // the process whose packets are accepted; 0 if there is none yet
 	earlier     []uint64
 	verdict     Kind
-	since       time.Time
+	since       time.Time // when the verdict was reached
 	reason      string
 	ears        map[Via]*detectorState
 
-	state        []byte
-	stateCounter uint64
+	state        []byte // the payload that the member has published
+	stateCounter uint64 // the sequence number of the packet that carried state
 
-	nonce [nonceBytes]byte // of the challenge that is open
-	asked time.Time        // when nonce was drawn; zero: none is open
-	sent  time.Time        // when it was last sent
+	nonce [nonceBytes]byte // the nonce of the outstanding challenge
+	asked time.Time        // zero if no challenge is outstanding
+	sent  time.Time
 
-	ended     bool // the process closed a session, and has proven nothing since
-	suspected bool // and the redial was refused
-	suspicion string
-	until     time.Time
+	ended     bool      // the process closed a TCP session, and has not proved to be alive since
+	suspected bool      // a crash is suspected, because reconnecting has failed too
+	suspicion string    // the reason for the suspicion
+	until     time.Time // when the suspected crash will be reported
 
-	doubted bool      // Quiet was reported, and nothing was heard since
-	clashed time.Time // when a clash was reported last
+	doubted bool      // Quiet was reported, and no packet has arrived since
+	clashed time.Time // when Clash was last reported
 
+	// These counters are described in MemberStatus.
 	crashes, silences, falseCrashes, falseSilences, doubts uint64
 }
 
 // detectorState is the state of one detector for a member.
 type detectorState struct {
 	DetectorStatus
-	counter uint64 // of the newest packet
+	counter uint64 // the highest sequence number received
 }
 
 func newJudge(r rules, now time.Time) *judge {
 	return &judge{rules: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, ticked: now, expected: now.Add(r.interval)}
 }
 
-// resume begins to judge: what happened between newJudge and now was not a stall.
+// start resets the timers, so that the time since newMonitor is not mistaken for a stall.
 func (j *judge) resume(now time.Time) {
 	j.ticked, j.expected = now, now.Add(j.interval)
 	j.grace = now.Add(j.silence())
 }
 
-// watch replaces the members.
+// setMembers replaces the watched members. Members that were already watched keep their state.
 func (j *judge) watch(members []Member) {
 	wanted := map[string]bool{}
 	for _, p := range members {
@@ -133,8 +144,8 @@ func (j *judge) addOptional(d Via) {
 	}
 }
 
-// hear handles an authentic packet of a member. It believes only a process that has proven itself, and only packets newer than the last on the
-// same detector. Anything else causes a challenge.
+// handlePacket processes an authenticated packet. If the sending process has not proved to be alive, the packet only triggers a
+// challenge. A packet that is not newer than the last packet on the same detector is counted and dropped.
 func (j *judge) hear(now time.Time, via Via, p packet) {
 	from := j.members[p.from]
 	if from == nil || from.ears[via] == nil {
@@ -170,11 +181,12 @@ func (e *detectorState) listen(now time.Time, counter uint64) {
 	e.counter = max(e.counter, counter)
 }
 
+// isValidResponse reports whether the packet responds to the outstanding challenge in time.
 func (j *judge) proves(now time.Time, from *member, p packet) bool {
 	return !from.asked.IsZero() && p.to == j.self && p.nonce == from.nonce && now.Sub(from.asked) <= nonceLife
 }
 
-// greeted notes a completed handshake, which is a proof of life.
+// handleHandshake records a completed TCP handshake with a member. It includes a challenge, so it proves that the member is alive.
 func (j *judge) greeted(now time.Time, host string, incarnation uint64) {
 	if from := j.members[host]; from != nil {
 		j.prove(now, from, incarnation)
@@ -182,7 +194,7 @@ func (j *judge) greeted(now time.Time, host string, incarnation uint64) {
 	}
 }
 
-// prove notes that the process is alive now.
+// markAlive records that the given process of a member has just proved to be alive.
 func (j *judge) prove(now time.Time, from *member, incarnation uint64) {
 	from.asked = time.Time{}
 	if incarnation == from.incarnation {
@@ -224,6 +236,7 @@ func (j *judge) refute(from *member) {
 	}
 }
 
+// revokeVerdict marks a process as Up after it was declared Crashed, Silent or Left.
 func (j *judge) takeBack(now time.Time, from *member) {
 	reason := "it came back after it had left"
 	switch from.verdict {
@@ -248,6 +261,7 @@ func (j *judge) revive(now time.Time, from *member, e Event) {
 	j.emit(now, from, e)
 }
 
+// updateState stores the payload of a packet, unless a newer packet has already arrived through another detector.
 func (j *judge) hearState(now time.Time, from *member, p packet) {
 	if from.verdict != Up || p.incarnation != from.incarnation || p.counter <= from.stateCounter {
 		return
@@ -259,33 +273,33 @@ func (j *judge) hearState(now time.Time, from *member, p packet) {
 	}
 }
 
-// ended notes that the other side's kernel closed a session with the process.
+// handleSessionClosed records that the member's side has closed a TCP session, which is the first sign of a crash.
 func (j *judge) ended(host string, incarnation uint64) {
 	if from := j.members[host]; from != nil && from.incarnation == incarnation {
 		from.ended = true
 	}
 }
 
-// refused notes that nothing serves the host's port: a dial was refused, or ended before the greeting. After a closed session that means a
-// crash, unless the process answers a last challenge.
+// handleDialRefused records that a new connection to the member was refused, or closed before the handshake. If the member has also
+// closed its session, it has probably crashed, and gets a final challenge.
 func (j *judge) refused(now time.Time, host, why string) {
 	from := j.members[host]
 	if from == nil || from.verdict != Up || !from.ended || from.suspected {
 		return
 	}
 	from.suspected, from.suspicion, from.until = true, "its session ended, and the redial: "+why, now.Add(j.confirm)
-	from.asked = time.Time{} // an answer that is under way already proves nothing
+	from.asked = time.Time{} // forces a new nonce, because a response in flight may predate the crash
 	j.challenge(now, from)
 }
 
-// due is when a verdict may be due: a suspected crash, or the end of a host's silence. Ticks alone would be late by
-// part of an interval.
+// nextDeadline returns the earliest time at which a member may become Quiet, Silent or Crashed, or false if no member is Up. The
+// periodic ticks alone would notice that up to an interval late.
 func (j *judge) due() (time.Time, bool) {
 	var next time.Time
 	for _, p := range j.members {
-		at := later(p.heard().Add(j.silence()+1), j.grace)
+		at := later(p.heard().Add(j.silence()+1), j.grace) // +1 ns, because the timeout must be exceeded
 		if !p.doubted {
-			at = at.Add(j.doubt() - j.silence())
+			at = at.Add(j.doubt() - j.silence()) // Quiet is due before Silent
 		}
 		if p.suspected && p.until.Before(at) {
 			at = p.until
@@ -316,8 +330,8 @@ func (j *judge) hurry(now time.Time) bool {
 	return true
 }
 
-// confirmed reports the suspected crashes that were not refuted in time. If the judge itself is late, it waits once more, because the answer
-// may be queued.
+// confirmCrashes reports the suspected crashes whose deadline has passed. If this process is itself late, it extends the deadline,
+// because the member's response may be waiting in a socket buffer.
 func (j *judge) confirmed(now time.Time) {
 	for _, p := range j.sorted() {
 		switch {
@@ -347,8 +361,8 @@ func (j *judge) bury(now time.Time, p *member, e Event) {
 	j.emit(now, p, e)
 }
 
-// tick checks for crashes and silence. It must be called once in an interval, and sooner if hurry says so. A late call means that this process
-// was stalled, so the members get the full time again.
+// tick checks for crashes and timeouts. It must be called once per interval, and sooner if advanceNextTick says so. A late call means
+// that this process was stalled and could not receive packets, so the timeouts of all members restart.
 func (j *judge) tick(now time.Time) {
 	if now.Sub(j.expected) > j.late() {
 		j.stalls++
@@ -363,6 +377,7 @@ func (j *judge) tick(now time.Time) {
 	}
 }
 
+// checkTimeouts reports a member as Quiet or Silent if its heartbeats are overdue, and then checks each of its detectors.
 func (j *judge) listenFor(now time.Time, p *member) {
 	heard := p.heard()
 	quiet := now.Sub(heard)
@@ -391,7 +406,8 @@ func (j *judge) listenFor(now time.Time, p *member) {
 	}
 }
 
-// compare reports a detector that is quiet while another one hears the member.
+// checkDetector reports Lost if one detector receives nothing while the member is otherwise alive, and Regained when it recovers.
+// memberIdle is the time since the last packet on any detector.
 func (j *judge) compare(now time.Time, p *member, e *detectorState, quiet time.Duration) {
 	mine := now.Sub(later(e.Heard, p.since))
 	switch {
@@ -410,14 +426,15 @@ func (j *judge) compare(now time.Time, p *member, e *detectorState, quiet time.D
 	}
 }
 
-// datagramsSuffice reports that the sessions with a member need not carry every heartbeat, which is most of the work in a large group. If only our
-// datagrams are lost, the member challenges this host over the sessions before it judges.
+// udpSuffices reports whether most TCP heartbeats to a member can be skipped, because the group is large and the member's UDP
+// heartbeats arrive. TCP heartbeats are most of the work in a large group. Skipping them is safe even if this host's UDP packets are
+// lost, because the member sends a challenge over TCP before it declares this host Silent.
 func (j *judge) datagramsSuffice(now time.Time, host string) bool {
 	p := j.members[host]
 	return len(j.members) >= manyMembers && p != nil && now.Sub(p.ears[UDP].Heard) < j.doubt()
 }
 
-// heard is when the member was last heard at all; its proof counts.
+// lastHeard returns the time of the member's last packet on any detector, or the time of its verdict if that is later.
 func (p *member) heard() time.Time {
 	last := p.since
 	for _, e := range p.ears {
@@ -433,8 +450,8 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// challenge asks for a proof of life, at most challengesPerInterval times in an interval. The nonce of an open challenge
-// is used again while it is young, so that a slow answer counts.
+// challenge queues a challenge, at most challengesPerInterval times per interval. A repeated challenge reuses the nonce for half of
+// nonceLifetime, so that a slow response to an earlier attempt still counts.
 func (j *judge) challenge(now time.Time, p *member) {
 	if p.asked.IsZero() || now.Sub(p.asked) > nonceLife/2 {
 		_, _ = rand.Read(p.nonce[:]) // never fails (crypto/rand)
@@ -448,8 +465,8 @@ func (j *judge) challenge(now time.Time, p *member) {
 	j.asks = append(j.asks, ask{host: p.Host, nonce: p.nonce})
 }
 
-// hearSelf handles an authentic packet of another process with our name. It may be a replay from an earlier boot, so it is reported only after
-// it has answered a challenge.
+// handleOwnName processes an authenticated packet from another process that uses this host's name. The packet may be a replay from
+// before a restart, so a clash is reported only after the sender has responded to a challenge.
 func (j *judge) hearSelf(now time.Time, p packet) {
 	j.mirror.Host = j.self
 	if p.kind == answer && j.proves(now, &j.mirror, p) {
@@ -459,7 +476,7 @@ func (j *judge) hearSelf(now time.Time, p packet) {
 	j.challenge(now, &j.mirror)
 }
 
-// selfClash reports that another process has proven to bear our name.
+// reportOwnNameClash reports that another live process uses this host's name.
 func (j *judge) selfClash(now time.Time) {
 	j.mirror.Host = j.self
 	j.mirror.incarnation = j.incarnation
@@ -467,7 +484,7 @@ func (j *judge) selfClash(now time.Time) {
 	j.clash(now, &j.mirror, "another process bears the name of this host: give each host a name of its own")
 }
 
-// clash reports at most once a minute.
+// reportClash emits a Clash event, at most once a minute per member.
 func (j *judge) clash(now time.Time, p *member, reason string) {
 	if p.clashed.IsZero() || now.Sub(p.clashed) >= time.Minute {
 		p.clashed = now
@@ -483,7 +500,8 @@ func (j *judge) emit(now time.Time, p *member, e Event) {
 	j.queue(e)
 }
 
-// queue appends an event. It replaces an undelivered state of the same host, in place if no other event of that host came after it.
+// enqueue adds an event to the queue. If both the event and the last queued event of the same host are State events, the new event
+// replaces the old one.
 func (j *judge) queue(e Event) {
 	if e.Kind == State {
 		for i := len(j.out) - 1; i >= 0; i-- {
@@ -500,7 +518,7 @@ func (j *judge) queue(e Event) {
 	j.out = append(j.out, e)
 }
 
-// taken drops the first of out: the caller has it.
+// popEvent removes the oldest event after the caller has taken it.
 func (j *judge) taken() {
 	j.out = slices.Delete(j.out, 0, 1)
 	j.logged = max(j.logged-1, 0)

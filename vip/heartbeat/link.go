@@ -22,25 +22,26 @@ const (
 	// etherType is IEEE 802 local experimental 1 (RFC 9542 section B.2).
 	etherType      = 0x88B5
 	ethernetHeader = 14
-	// reopen is the longest wait before a missing or unusable link is tried again. A change that the kernel reports is handled at once.
+	// reopenDelay is the wait before a missing or unusable interface is tried again. A link event from the kernel ends it early.
 	reopen = time.Second
 )
 
-// link is the heartbeat on one interface. The detector's lock guards own and conn.
+// link is a packet socket that exchanges heartbeats with the other hosts as Ethernet broadcasts on one interface. It complements the
+// heartbeats over TCP and UDP. Detector.mu guards mac and conn.
 type link struct {
 	name string
 	own  net.HardwareAddr // nil while the interface is not open
 	conn rawio.Conn
 }
 
-// AlsoUse starts a link heartbeat on those interfaces that have none yet; it does not block. They keep it until Run ends. Members need
-// not use them, so such a detector is never reported as lost.
+// AddInterfaces starts Ethernet heartbeats on additional interfaces, without blocking. They continue until Run returns. Other hosts
+// need not use these interfaces, so missing heartbeats on them never cause a Lost event.
 func (d *Detector) AlsoUse(interfaces []string) {
 	d.moreLinks.Store(new(slices.Clone(interfaces)))
 	wakeup.Send(d.linksSet)
 }
 
-// addLinks follows what AlsoUse wants. The lock is held.
+// addLinks starts a link for each interface from AddInterfaces that has none yet. The caller holds d.mu.
 func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 	for _, name := range *d.moreLinks.Load() {
 		if slices.ContainsFunc(d.links, func(l *link) bool { return l.name == name }) {
@@ -53,9 +54,9 @@ func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 	}
 }
 
-// runLink keeps the heartbeat on the interface, through its absence, renaming and re-creation.
+// runLink runs the heartbeats on one interface until ctx ends. It retries if the interface is missing, renamed or recreated.
 func (d *Detector) runLink(ctx context.Context, l *link) {
-	changes := make(chan struct{}, 1) // capacity 1: the newest state of the interface is read
+	changes := make(chan struct{}, 1) // signals coalesce, because the receiver reads the interface's current state
 	var watching sync.WaitGroup
 	watching.Go(func() { d.watchLinks(ctx, changes) })
 	defer watching.Wait()
@@ -65,7 +66,7 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err.Error() != told { // the same reason again is not news
+		if err.Error() != told { // do not log the same error repeatedly
 			told = err.Error()
 			d.cfg.Log.Warn("no heartbeat on the link: relying on the other detectors", "iface", l.name, "err", err)
 		}
@@ -73,7 +74,8 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 	}
 }
 
-// useLink opens the interface, and sends and receives until the name refers to another one. It clears told once it works.
+// serveLink opens a packet socket on the interface, and uses it until ctx ends or the interface disappears or is replaced. Once the
+// socket is open, it clears loggedError.
 func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}, told *string) error {
 	iface, err := net.InterfaceByName(l.name)
 	if err != nil {
@@ -110,7 +112,7 @@ func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}
 	return errors.Join(err, closing)
 }
 
-// stay returns when the name no longer refers to the opened interface.
+// waitUntilReplaced returns an error once the interface is gone, recreated or has another MAC address. It returns nil when ctx ends.
 func (d *Detector) stay(ctx context.Context, opened *net.Interface, changes <-chan struct{}) error {
 	for {
 		select {
@@ -131,7 +133,8 @@ func (d *Detector) stay(ctx context.Context, opened *net.Interface, changes <-ch
 func (d *Detector) sendLink(l *link, message outgoing) {
 	if l.own != nil {
 		broadcast := net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
-		_ = l.conn.Send(frame(broadcast, l.own, d.seal(message, overLink))) // down, or full: the member judges by what comes
+		// If the link is down or its queue is full, the packet counts as lost, which the protocol tolerates.
+		_ = l.conn.Send(frame(broadcast, l.own, d.seal(message, overLink)))
 	}
 }
 
@@ -150,7 +153,8 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	for ctx.Err() == nil {
 		n, err := conn.Read(buffer)
 		if err != nil {
-			// The link is down (packet(7): ENETDOWN): the socket works again when it is up. Closed: ctx has ended.
+			// Either the link is down (ENETDOWN, see packet(7)), and the socket will work again when it is up, or the socket was closed because
+			// ctx has ended.
 			if !retry.Sleep(ctx, d.cfg.Interval/challengesPerInterval) {
 				return
 			}
@@ -159,6 +163,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		if n < ethernetHeader {
 			continue
 		}
+		// Bytes 6 to 11 of the frame are the sender's MAC address.
 		d.receive(via, overLink, buffer[ethernetHeader:n], net.HardwareAddr(buffer[6:12]), reply)
 	}
 }
@@ -173,7 +178,7 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 		}
 		return
 	}
-	wakeup.Send(changes) // for a change before the subscription
+	wakeup.Send(changes) // covers a change that happened before the subscription
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {

@@ -10,25 +10,30 @@ import (
 	"sync"
 )
 
-// A packet on the wire, the same on all three channels (integers big-endian):
+// Hosts exchange heartbeat packets over three channels: a TCP session, UDP, and Ethernet broadcasts. The wire format is the same on
+// all of them. Sizes are in bytes, and integers are big-endian:
 //
-//	magic     4  "HGB1"
-//	kind      1
-//	channel   1  on which it may travel: a packet seen on one is worth nothing on another
-//	keyID     4  which key made the code
-//	incarnation 8, counter 8, nonce 16
-//	from      1+n, to 1+n, state 2+n
-//	code      16 HMAC-SHA256 of all before it, cut to 128 bits (RFC 2104 section 5)
+//	magic        4    "HGB1"
+//	kind         1    the type of the packet
+//	channel      1    the intended channel, so that a packet cannot be replayed on another channel
+//	keyID        4    identifies the key that signed the packet
+//	incarnation  8    the random ID of the sending process
+//	counter      8    the sequence number
+//	nonce        16   used by challenges and their responses
+//	from         1+n  the sender's host name, preceded by its length
+//	to           1+n  the recipient's host name, which may be empty
+//	state        2+n  an opaque payload
+//	HMAC         16   HMAC-SHA256 of all preceding bytes, truncated to 128 bits (RFC 2104 section 5)
 //
-// What follows is padding of the link (Ethernet frames have at least 60 bytes).
+// Trailing bytes are ignored, because Ethernet pads frames to 60 bytes.
 const (
 	magic      = "HGB1"
 	fixedBytes = 4 + 1 + 1 + keyIDBytes + 8 + 8 + nonceBytes
 	nonceBytes = 16
 	keyIDBytes = 4
 	codeBytes  = 16
-	// MaxHost and MaxState are the longest host name and state in bytes. With both a packet has 1,188 bytes:
-	// with the headers of UDP and IPv6 it fits the smallest MTU, 1,280.
+	// MaxHost and MaxState are the maximum lengths of a host name and of the state, in bytes. The largest packet has 1,188 bytes, so with
+	// its UDP and IPv6 headers it fits into the minimum IPv6 MTU of 1,280.
 	MaxHost    = 63
 	MaxState   = 1000
 	maxPacket  = fixedBytes + 1 + MaxHost + 1 + MaxHost + 2 + MaxState + codeBytes
@@ -39,10 +44,10 @@ const (
 type kind byte
 
 const (
-	beat      kind = 1 // the sender lives; carries its state
-	challenge kind = 2 // prove that you live now: send the nonce back
-	answer    kind = 3 // the proof; carries the state too
-	farewell  kind = 4 // the sender stops on purpose
+	beat      kind = 1 // a periodic sign of life, with the sender's state
+	challenge kind = 2 // asks the recipient to prove that it is alive by echoing the nonce
+	answer    kind = 3 // echoes the nonce of a challenge, and carries the state too
+	farewell  kind = 4 // the sender is shutting down
 )
 
 type channel byte
@@ -63,7 +68,7 @@ type packet struct {
 	state       []byte
 }
 
-// What keeps a packet from being believed.
+// These are the reasons for rejecting a packet.
 var (
 	errMalformed  = errors.New("no packet of ours")
 	errForeignKey = errors.New("made with a key that this host does not have")
@@ -71,14 +76,14 @@ var (
 	errChannel    = errors.New("made for another channel")
 )
 
-// key is a secret with the name under which packets refer to it.
+// key is an HMAC key, with the ID by which packets refer to it.
 type key struct {
 	id  [keyIDBytes]byte
 	mu  *sync.Mutex // guards mac
-	mac hash.Hash   // kept, because setting it up costs more than a code
+	mac hash.Hash   // reused, because creating it costs more than signing a packet
 }
 
-// newKey derives the identifier from the secret; it reveals nothing about it.
+// newKey creates a key. Its ID is the HMAC of a fixed string, so the ID reveals nothing about the secret.
 func newKey(secret []byte) key {
 	k := key{mu: new(sync.Mutex), mac: hmac.New(sha256.New, secret)}
 	copy(k.id[:], k.code([]byte("headgate heartbeat key id")))
@@ -93,7 +98,7 @@ func (k key) code(b []byte) []byte {
 	return k.mac.Sum(nil)[:codeBytes]
 }
 
-// seal writes the packet; from, to and state must be within their limits.
+// seal encodes and signs a packet. The caller ensures that from, to and state are within their length limits.
 func (k key) seal(p packet) []byte {
 	b := make([]byte, 0, fixedBytes+4+len(p.from)+len(p.to)+len(p.state)+codeBytes)
 	b = append(b, magic...)
@@ -111,7 +116,7 @@ func (k key) seal(p packet) []byte {
 	return append(b, k.code(b)...)
 }
 
-// keyring is the keys that are accepted; the first is used for what we send.
+// keyring holds all keys that are accepted for incoming packets. The first key signs outgoing packets.
 type keyring []key
 
 func newKeyring(secrets [][]byte) (keyring, error) {
@@ -128,8 +133,8 @@ func newKeyring(secrets [][]byte) (keyring, error) {
 	return ring, nil
 }
 
-// open reads a packet that came over the channel. With errForeignKey, errForged and errChannel the packet is what the
-// bytes claim, good for a complaint only.
+// open decodes and verifies a packet. With errUnknownKey, errForged and errWrongChannel it still returns the decoded packet, which is
+// untrusted and may only be used to report the sender.
 func (r keyring) open(b []byte, over channel) (packet, error) {
 	p, id, signed, err := parse(b)
 	if err != nil {
@@ -150,7 +155,7 @@ func (r keyring) open(b []byte, over channel) (packet, error) {
 	return p, errForeignKey
 }
 
-// parse takes the bytes apart and says how many of them the code covers.
+// parsePacket decodes a packet without verifying it. It also returns the key ID, and the number of bytes that the HMAC covers.
 func parse(b []byte) (packet, [keyIDBytes]byte, int, error) {
 	var p packet
 	var id [keyIDBytes]byte
@@ -187,6 +192,7 @@ func parse(b []byte) (packet, [keyIDBytes]byte, int, error) {
 	return p, id, at + length, nil
 }
 
+// readHostName reads a length-prefixed host name. It returns the name, the offset after it, and whether it is valid or empty.
 func name(b []byte, at int) (string, int, bool) {
 	if len(b) < at+1 {
 		return "", at, false
@@ -199,7 +205,7 @@ func name(b []byte, at int) (string, int, bool) {
 	return text, end, text == "" || validHost(text)
 }
 
-// validHost keeps names printable: they stand in logs and statuses before anything about them is proven.
+// validHost allows only short names of safe characters, because names from unverified packets appear in logs and status output.
 func validHost(text string) bool {
 	if text == "" || len(text) > MaxHost {
 		return false

@@ -2,16 +2,18 @@ package heartbeat
 
 import "time"
 
-// No send waits, so that one stuck socket stalls nobody else. A message that a socket does not take is lost, and the member judges by what comes.
+// This file sends heartbeats to the other hosts of the group (the members) over three channels: TCP sessions, UDP, and Ethernet
+// broadcasts on links. Sends never block, so one stuck socket cannot delay the others. If a socket does not accept a message, the
+// message is dropped like any lost packet.
 
-// outgoing is a message. It gets the newest state when it is sealed.
+// outgoing is a message to send. seal adds the sender's identity and its newest published state.
 type outgoing struct {
 	kind  kind
 	nonce [nonceBytes]byte
 	to    string
 }
 
-// seal makes the packet of a message for a channel.
+// seal encodes and signs a message for the given channel.
 func (d *Detector) seal(l outgoing, over channel) []byte {
 	ring := *d.keys.Load()
 	return ring[0].seal(packet{
@@ -20,15 +22,17 @@ func (d *Detector) seal(l outgoing, over channel) []byte {
 	})
 }
 
-// spareBeats is the number of intervals between two heartbeats on the second session with a member. It must stay well below idleMisses.
+// keepaliveIntervals is the number of intervals between two heartbeats on a TCP session that need not carry every heartbeat. It must
+// stay well below idleMisses, after which the other side closes the session.
 const spareBeats = 5
 
-// beat sends the periodic heartbeats, and closes the sessions that have been quiet for too long. The lock is held.
+// sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. A TCP session gets only occasional
+// heartbeats if it is a spare, or if UDP is enough for its member. The caller holds d.mu.
 func (d *Detector) beat(now time.Time) {
 	d.beats++
 	for s := range d.sessions {
 		if s.quiet.Add(int64(d.cfg.Interval)) > int64(d.cfg.idle()) {
-			_ = s.conn.Close() // its reader ends with it
+			_ = s.conn.Close() // also stops the goroutine that reads the session
 		} else if d.beats%spareBeats == 0 || !d.isSpare(s) && !d.judge.datagramsSuffice(now, s.host) {
 			d.sendSession(s, outgoing{kind: beat})
 		}
@@ -36,8 +40,8 @@ func (d *Detector) beat(now time.Time) {
 	d.sendDatagrams(outgoing{kind: beat})
 }
 
-// isSpare reports whether there is a second session with the same member, which the host with the lower name has dialed. Both hosts prefer
-// that one, so that their heartbeats carry each other's acknowledgements.
+// isSpare reports whether s is the redundant one of two sessions with a member. Two hosts dial each other, and both prefer the session
+// dialed by the host whose name sorts first. That way, TCP acknowledgements piggyback on the heartbeats.
 func (d *Detector) isSpare(s *session) bool {
 	if s.dialed == (d.cfg.Host < s.host) {
 		return false
@@ -50,7 +54,7 @@ func (d *Detector) isSpare(s *session) bool {
 	return false
 }
 
-// sendAll sends to every member over every channel. The lock is held.
+// sendAll sends a message to every member over every channel. The caller holds d.mu.
 func (d *Detector) sendAll(l outgoing) {
 	for s := range d.sessions {
 		d.sendSession(s, l)
@@ -64,11 +68,11 @@ func (d *Detector) sendDatagrams(l outgoing) {
 	}
 	sealed := d.seal(l, overUDP)
 	for _, p := range d.members {
-		_ = d.datagrams.SendTo(sealed, p.address) // as in sendUDP
+		_ = d.datagrams.SendTo(sealed, p.address) // a failed send counts as a lost packet
 	}
 }
 
-// sendTo sends to one member over every channel; on links all hear it. The lock is held.
+// sendTo sends a message to one member over every channel. Other members receive the Ethernet broadcasts too. The caller holds d.mu.
 func (d *Detector) sendTo(host string, l outgoing) {
 	for s := range d.sessions {
 		if s.host == host {
