@@ -16,14 +16,17 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
+// A BGP OPEN must parse in both formats, even with a capability that the gobgp library cannot decode. Every truncated OPEN must fail.
 func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
-	fixed := []byte{4, 0x5b, 0xa0, 0, 90, 192, 0, 2, 1}
+	fixed := []byte{4, 0x5b, 0xa0, 0, 90, 192, 0, 2, 1} // version, AS_TRANS, hold time of 90 s, router ID
 	capabilities := slices.Concat(
-		[]byte{75, 10}, []byte("Router/1.2"), // a software version without a length of its own
+		[]byte{75, 10}, []byte("Router/1.2"), // software version, in the format without an inner length byte
 		[]byte{1, 4, 0, 2, 0, 1},  // IPv6 unicast
 		[]byte{65, 4, 0, 1, 0, 0}, // AS 65536
 	)
 	size := byte(len(capabilities))
+	// The middle part is the total length, the parameter type 2 (capabilities) and the parameter's length. The extended format of RFC
+	// 9072 starts with 255, 255 and has lengths of two bytes.
 	for name, body := range map[string][]byte{
 		"usual format":    slices.Concat(fixed, []byte{size + 2, 2, size}, capabilities),
 		"extended format": slices.Concat(fixed, []byte{255, 255, 0, size + 3, 2, 0, size}, capabilities),
@@ -45,7 +48,7 @@ func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
 	}
 }
 
-// scriptedRouter lets a test answer each connection of a speaker in its own way.
+// scriptedRouter is a fake router to which a real Speaker connects. The test decides how to respond to each connection.
 type scriptedRouter struct {
 	t        *testing.T
 	listener *net.TCPListener
@@ -68,7 +71,8 @@ func newScriptedRouter(t *testing.T, peer bgpconfig.Peer) *scriptedRouter {
 	return &scriptedRouter{t: t, listener: listener, speaker: s}
 }
 
-// accept returns the next connection, and the hold time in seconds that its OPEN offers. The attempt before it has been recorded by then.
+// accept returns the speaker's next connection, and the hold time in seconds from its OPEN. When it returns, the speaker's status
+// already shows the result of the previous connection.
 func (s *scriptedRouter) accept() (router, uint16) {
 	s.t.Helper()
 	conn, err := s.listener.Accept()
@@ -92,6 +96,8 @@ func notification(code, subcode uint8, data ...byte) []byte {
 	return encode(packet.NewBGPNotificationMessage(code, subcode, data))
 }
 
+// If the router refuses the default hold time of 9 s, the speaker tries 90 s and 180 s before it reports a fault. A hold time that the
+// user has configured is never changed.
 func TestRefusedHoldTime(t *testing.T) {
 	t.Parallel()
 	refusal := notification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNACCEPTABLE_HOLD_TIME)
@@ -112,6 +118,8 @@ func TestRefusedHoldTime(t *testing.T) {
 	}
 }
 
+// The router ends a session with a Cease notification, and then closes the next connection without a message. After a prefix limit or
+// a shutdown, the status must still show the original reason. In the third case, the length of the shutdown message is invalid.
 func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 	t.Parallel()
 	open, _ := packet.NewBGPOpenMessage(64500, 600, netip.MustParseAddr("192.0.2.1"), nil)

@@ -18,12 +18,13 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// router is the other end of a session on loopback. It is an old one, without capabilities.
+// router is the fake router's end of a BGP connection on loopback. It behaves like an old router that advertises no capabilities.
 type router struct {
 	net.Conn
 	t *testing.T
 }
 
+// establish starts a speaker that announces 198.51.100.1, completes the handshake as its router, and reads the initial updates.
 func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -51,6 +52,7 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 	open, _ := packet.NewBGPOpenMessage(64500, 600, netip.MustParseAddr("192.0.2.1"), nil)
 	r.send(encode(open), encode(packet.NewBGPKeepAliveMessage()))
 	r.expect(packet.BGP_MSG_OPEN)
+	// The router lacks four-octet ASNs, so the AS_PATH must have the local ASN 64512 (0xfc00) in two bytes.
 	if update := r.expect(packet.BGP_MSG_UPDATE); !bytes.Contains(update, []byte{packet.BGP_ASPATH_ATTR_TYPE_SEQ, 1, 0xfc, 0}) {
 		t.Errorf("no path of two octets in % x", update)
 	}
@@ -71,7 +73,8 @@ func (r router) send(messages ...[]byte) {
 	}
 }
 
-// expect returns the body of the next message but keepalives.
+// expect reads the next message, skipping KEEPALIVEs, and returns its body. It fails the test if the message has another type. Bytes
+// 16 and 17 of the header are the length, and byte 18 is the type.
 func (r router) expect(kind byte) []byte {
 	r.t.Helper()
 	for header := make([]byte, packet.BGP_HEADER_LENGTH); ; {
@@ -88,11 +91,14 @@ func (r router) expect(kind byte) []byte {
 	}
 }
 
+// The router sends a million routes, and then requests a route refresh. The speaker must discard the routes without allocating memory
+// for them, and respond with only its own route.
 func TestFullTableTakesNoMemoryAndIsNotPassedOn(t *testing.T) {
 	s, r := establish(t, 10*time.Minute)
 	nextHop, _ := packet.NewPathAttributeNextHop(netip.MustParseAddr("192.0.2.1"))
 	attributes := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(0), packet.NewPathAttributeAsPath(nil), nextHop}
 	update := encode(packet.NewBGPUpdateMessage(nil, attributes, nlri([]netip.Prefix{netip.MustParsePrefix("1.0.0.0/24")})))
+	// Repeat the UPDATE with different values in its last three bytes, which hold the /24 prefix.
 	var table []byte
 	for i := range 1 << 20 {
 		table = append(append(table, update[:len(update)-3]...), byte(1+i>>16), byte(i>>8), byte(i))

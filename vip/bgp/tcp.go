@@ -17,6 +17,7 @@ import (
 	"headgate/vip/bfd"
 )
 
+// dial opens the TCP connection to a BGP peer from the given source address. With a password, the connection uses TCP MD5 or TCP-AO.
 func dial(ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration) (*net.TCPConn, error) {
 	dialer := net.Dialer{
 		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
@@ -47,7 +48,8 @@ func readPassword(p bgpconfig.Peer) (bgpconfig.Password, error) {
 	return bgpconfig.Password(password), nil
 }
 
-// sign makes the kernel sign the socket's segments, and drop those of the peer that are not signed.
+// setAuthKey installs the password on a socket, for TCP-AO if the peer configures it and otherwise for TCP MD5. The kernel then signs
+// outgoing segments, and drops incoming segments that are not signed.
 func sign(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	if password == "" {
 		return nil
@@ -100,7 +102,7 @@ func md5Key(peer netip.Addr, password bgpconfig.Password) tcpMD5Sig {
 	return k
 }
 
-// tcpAOAdd is struct tcp_ao_add of linux/tcp.h. The only key of a socket becomes its current one when it connects.
+// tcpAOAdd is struct tcp_ao_add of linux/tcp.h. No flags are needed, because a socket's only key becomes its current key on connect.
 type tcpAOAdd struct {
 	Address                                                         sockaddr
 	Algorithm                                                       [64]byte
@@ -124,7 +126,7 @@ func aoKey(peer netip.Addr, ao bgpconfig.AO, password bgpconfig.Password) tcpAOA
 	return k
 }
 
-// acknowledged reports whether the peer has acknowledged all that was written. Nothing is outstanding on a closed connection.
+// acknowledged reports whether the peer has acknowledged all data written to the connection. It also returns true for a closed connection.
 func acknowledged(conn *net.TCPConn) bool {
 	waiting := 0
 	if raw, err := conn.SyscallConn(); err == nil {

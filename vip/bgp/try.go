@@ -10,7 +10,8 @@ import (
 	"headgate/internal/tick"
 )
 
-// Try opens a session with each peer, without BFD and without routes, and returns how that went.
+// Try tests the configuration of BGP peers. It opens a session with each peer, without BFD and without announcing routes. It returns
+// the status as soon as every session has either been established or failed, or when ctx is canceled, and closes the sessions again.
 func Try(ctx context.Context, host string, peers []bgpconfig.Peer) bgpconfig.Status {
 	peers = slices.Clone(peers)
 	for i := range peers {
@@ -18,13 +19,14 @@ func Try(ctx context.Context, host string, peers []bgpconfig.Peer) bgpconfig.Sta
 	}
 	s := New(host, slog.New(slog.DiscardHandler))
 	s.Configure(bgpconfig.Plan{Peers: peers})
-	defer start(ctx, func(ctx context.Context) { _ = s.Run(ctx) })() // it returns no error
+	stopSpeaker := start(ctx, func(ctx context.Context) { _ = s.Run(ctx) }) // Run always returns nil
+	defer stopSpeaker()
 	for {
 		status := s.Status()
 		waiting := slices.ContainsFunc(status.Sessions, func(s bgpconfig.Session) bool { return !s.Established && s.Fault == "" })
 		if len(status.Sessions) == len(peers) && !waiting || ctx.Err() != nil {
 			return status
 		}
-		<-tick.After(20 * time.Millisecond) // each step of an attempt has a time limit
+		<-tick.After(20 * time.Millisecond) // the loop ends, because every connection attempt has a timeout
 	}
 }

@@ -16,7 +16,8 @@ const (
 	// discoveryInterval is the shortest time between two router solicitations or advertisements while a session is down, and how long a
 	// router gets to answer. It is RTR_SOLICITATION_INTERVAL of RFC 4861 section 10.
 	discoveryInterval = 4 * time.Second
-	// advertisementInterval applies while the session is up, for routers that forget a silent neighbor. FRR uses the same.
+	// advertisementInterval is the time between router advertisements while the session is up. Some routers forget a neighbor that stops
+	// advertising. FRR uses the same interval.
 	advertisementInterval = 10 * time.Second
 )
 
@@ -26,8 +27,8 @@ type linkState struct {
 	// advertising is set if this host sends router advertisements. An unnumbered peer always gets them. A peer with a configured
 	// link-local address gets them once it has rejected a connection, because it may know this host only by the interface.
 	advertising bool
-	advertised  time.Time  // when an attempt to connect last sent one
-	router      netip.Addr // as last discovered
+	advertised  time.Time  // when a connection attempt last sent an advertisement
+	router      netip.Addr // the router's most recently discovered address
 }
 
 // timer fires when an established session should repeat its router advertisement. It is nil if none are sent.
@@ -57,7 +58,8 @@ func (p *peer) resolve(ctx context.Context) (bgpconfig.Peer, error) {
 	return resolved, nil
 }
 
-// discover sends a router advertisement, and looks for the router of an unnumbered peer. A router that is silent keeps its address.
+// discover sends a router advertisement and, for an unnumbered peer, looks for the router's address. If the router does not respond, a
+// previously discovered address stays in use.
 func (p *peer) discover(ctx context.Context) error {
 	if err := p.advertise(); err != nil || !p.Unnumbered() {
 		return err
@@ -85,7 +87,8 @@ func (p *peer) explainDiscovery(err error) error {
 		p.Interface(), err)
 }
 
-// advertise sends one router advertisement. If the router's address is configured, the link may have other machines, which do not get it.
+// advertise sends one router advertisement. If the router's address is configured, the advertisement goes only to that address,
+// because the link may have other machines.
 func (p *peer) advertise() error {
 	if p.Unnumbered() {
 		return ndp.AdvertiseRouter(p.Interface(), netip.IPv6LinkLocalAllNodes())
@@ -93,7 +96,8 @@ func (p *peer) advertise() error {
 	return ndp.AdvertiseRouter(p.Interface(), p.Address.Addr())
 }
 
-// repeatAdvertisement does not end the session on an error: the hold timer and BFD judge the link.
+// repeatAdvertisement sends a router advertisement during a session. It only logs an error, because the hold timer and BFD already
+// detect a failed link.
 func (p *peer) repeatAdvertisement() {
 	if err := p.speaker.Within(p.advertise); err != nil {
 		p.log.Debug("router advertisement not sent", "iface", p.Interface(), "err", err)

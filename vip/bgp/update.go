@@ -14,24 +14,26 @@ import (
 )
 
 const (
-	// prefixesPerUpdate take at most 2,550 of a message's 4,096 bytes, which leaves room for maxCommunities large ones.
+	// prefixesPerUpdate limits the prefixes in one BGP UPDATE. They take at most 2,550 of the message's 4,096 bytes, which leaves room
+	// for maxCommunities large communities.
 	prefixesPerUpdate = 150
-	// maxCommunities bounds those of a prefix that several advertisements select.
+	// maxCommunities limits the communities of one prefix. They can add up if several configured advertisements select the same prefix.
 	maxCommunities   = 100
 	defaultLocalPref = 100
 )
 
-// update sends the difference between what the peer has and what is wanted.
+// syncRoutes sends the UPDATE messages that turn the routes already announced in this session into the desired routes.
 func (s *session) update() error {
 	p := s.peer
 	w, _ := p.speaker.current()
 	addresses := w.addresses
-	if p.pathIsBroken() { // this router gets only the addresses that have no better way to this host
+	// If BFD to this router has failed, announce only the addresses that no healthy session can carry.
+	if p.pathIsBroken() {
 		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return p.speaker.Reach(a) == Reached })
 	}
 	routes := w.plan.Routes(p.speaker.host, p.Name, addresses)
 	unsent := s.dropUnsendable(routes, w.plan)
-	// New routes go first: if an aggregate replaces its addresses, the router always has one of them.
+	// Announce before withdrawing. If an aggregate replaces individual addresses, the router then has a route at all times.
 	if err := s.write(append(s.announcements(routes, s.sent), s.withdrawals(routes)...)...); err != nil {
 		return err
 	}
@@ -43,8 +45,8 @@ func (s *session) update() error {
 	return nil
 }
 
-// dropUnsendable removes the routes of families that the session cannot carry. It says why, unless that is as intended: the family is not
-// offered, or another peer has an address of that family.
+// dropUnsendable removes the routes of address families that the session cannot carry, and returns a warning for the operator. There
+// is no warning if this looks intended: the family is not configured for this peer, or a separate peer handles it.
 func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, plan bgpconfig.Plan) (why string) {
 	for _, family := range []bgpconfig.Family{bgpconfig.IPv4, bgpconfig.IPv6} {
 		if s.peer.carries(family) {
@@ -68,7 +70,8 @@ func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, p
 	return why
 }
 
-// endOfRIB tells the router once that it has all routes (RFC 4724 section 2).
+// sendEndOfRIB sends the End-of-RIB markers, once per session. They tell the router that the initial routes are complete (RFC 4724
+// section 2).
 func (s *session) endOfRIB() error {
 	if s.complete {
 		return nil
@@ -81,7 +84,7 @@ func (s *session) endOfRIB() error {
 	return s.write(markers...)
 }
 
-// announcements packs the routes that differ from the known ones.
+// announcements returns the UPDATE messages for the routes that are missing from alreadySent or have different attributes there.
 func (s *session) announcements(routes, known map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
 	alike := map[string][]netip.Prefix{}
 	for prefix, attributes := range routes {
@@ -95,7 +98,8 @@ func (s *session) announcements(routes, known map[netip.Prefix]bgpconfig.Attribu
 		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
 			attributes := s.pathAttributes(routes[chunk[0]])
 			plain := nlri(chunk)
-			// The constructors only refuse invalid addresses and empty lists.
+			// With an IPv6 next hop, the prefixes move into the attribute MP_REACH_NLRI. The constructors' errors are ignored, because they
+			// occur only for invalid addresses and empty lists.
 			if hops := s.nextHops[family]; hops[0].Is4() {
 				nextHop, _ := packet.NewPathAttributeNextHop(hops[0])
 				attributes = append(attributes, nextHop)
@@ -111,7 +115,7 @@ func (s *session) announcements(routes, known map[netip.Prefix]bgpconfig.Attribu
 	return messages
 }
 
-// withdrawals packs the prefixes that were sent and are not among the routes.
+// withdrawals returns the UPDATE messages that withdraw the announced prefixes which are no longer in routes.
 func (s *session) withdrawals(routes map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
 	gone := map[bgpconfig.Family][]netip.Prefix{}
 	for prefix := range s.sent {
@@ -136,12 +140,12 @@ func (s *session) withdrawals(routes map[netip.Prefix]bgpconfig.Attributes) (mes
 func nlri(prefixes []netip.Prefix) []packet.PathNLRI {
 	list := make([]packet.PathNLRI, len(prefixes))
 	for i, prefix := range prefixes {
-		list[i].NLRI, _ = packet.NewIPAddrPrefix(prefix) // it only refuses an invalid prefix
+		list[i].NLRI, _ = packet.NewIPAddrPrefix(prefix) // fails only for an invalid prefix
 	}
 	return list
 }
 
-// pathAttributes returns all but the next hop.
+// pathAttributes returns all BGP path attributes of a route except for the next hop.
 func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeInterface {
 	list := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.path(a.Prepend))}
 	if s.peer.Internal() {
@@ -169,7 +173,7 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 	return list
 }
 
-// path is empty for an internal peer, which would take its own ASN for a loop.
+// asPath returns an AS_PATH that has the local ASN 1+prepend times. It is empty for an iBGP peer, which would treat its own ASN as a loop.
 func (s *session) path(prepend int) []packet.AsPathParamInterface {
 	switch asn := s.peer.LocalASN; {
 	case s.peer.Internal():

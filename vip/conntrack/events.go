@@ -11,22 +11,25 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Change is what has happened to a flow.
+// Change is the kind of an event that the kernel's connection tracking reports for a flow (a TCP connection or a UDP exchange).
 type Change int
 
-// The changes. A connection that is Closed may also be reported as Forgotten, minutes later.
+// These are the kinds of event. A connection that is Closed may also be reported as Destroyed, minutes later.
 const (
 	Opened Change = iota
-	// HalfClosed is the first FIN. The rules of vip/nat let only spread addresses report it.
+	// HalfClosed means that the first FIN has passed. The nftables rules in vip/nat enable this event only for addresses that all hosts
+	// serve at once.
 	HalfClosed
 	Closed
+	// Destroyed means that the kernel has removed the entry.
 	Forgotten
 )
 
-// Events reports changes of the flows that carry Mark, to one goroutine.
+// Events is a subscription to the events of the flows that headgate forwards, which have the bit Mark in their conntrack mark. Only
+// one goroutine may read the events.
 type Events struct{ socket *nfnetlink.Socket }
 
-// Watch subscribes to the events. The caller closes them.
+// Watch subscribes to the events. The caller must close the subscription.
 func Watch() (*Events, error) {
 	const groups = 1<<(unix.NFNLGRP_CONNTRACK_UPDATE-1) | 1<<(unix.NFNLGRP_CONNTRACK_DESTROY-1)
 	s, err := nfnetlink.Open()
@@ -40,7 +43,8 @@ func Watch() (*Events, error) {
 	return &Events{s}, nil
 }
 
-// loadModule sends a request, which waits until the kernel has loaded the module. A subscription does not, and would miss the first events.
+// loadModule makes sure that nf_conntrack_netlink is loaded. It sends a harmless request, which blocks until the kernel has loaded the
+// module. A subscription alone does not wait for that, and would miss the first events.
 func loadModule() error {
 	s, err := nfnetlink.Open()
 	if err != nil {
@@ -53,16 +57,16 @@ func loadModule() error {
 // Close ends the subscription.
 func (e *Events) Close() { e.socket.Close() }
 
-// Wait returns once Drain has something to report, or with an error when ctx ends. It may run beside Drain, but not beside Close.
+// Wait blocks until events are pending, or returns an error when ctx is canceled. It may run concurrently with Drain, but not with Close.
 func (e *Events) Wait(ctx context.Context) error { return e.socket.Wait(ctx) }
 
-// Drain hands out waiting events, up to a limit. An error means that some were lost.
+// Drain calls handle for up to limit pending events. An error means that events were lost.
 func (e *Events) Drain(limit int, each func(Change, Flow)) error {
 	return e.socket.Drain(limit, func(m nfnetlink.Message) {
 		switch f := decode(m); {
 		case m.Type == msgDelete:
 			each(Forgotten, f)
-		case m.Port != 0: // a program has changed the entry, not a packet
+		case m.Port != 0: // ignore changes that a program has made through netlink
 		case f.State == finWait:
 			each(HalfClosed, f)
 		case f.Open():
@@ -73,32 +77,37 @@ func (e *Events) Drain(limit int, each func(Change, Flow)) error {
 	})
 }
 
-// filter is classic BPF. It drops the events of other connections, such as the proxy's, the steps of TCP's handshakes, and the expiry of
-// closed connections.
+// eventFilter returns a classic BPF program that discards irrelevant events in the kernel: events of unmarked connections such as
+// nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
 func filter() []unix.SockFilter {
 	const (
 		load, word, octet = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND, unix.BPF_LD | unix.BPF_B | unix.BPF_IND
 		kind, extension   = unix.BPF_LDX | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		equal, index      = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
-		// SKF_AD_NLATTR and SKF_AD_NLATTR_NEST: the offset of the attribute of kind X, from offset A on or within the attribute at A.
+		// The extensions SKF_AD_NLATTR and SKF_AD_NLATTR_NEST search for the netlink attribute of type X, and put its offset into A (0 if it
+		// is missing). The first searches from offset A onwards, and the second inside the attribute at A.
 		find, findWithin = 0xfffff000 + 12, 0xfffff000 + 16
-		pass, drop       = 22, 23 // a jump counts from the next instruction
+		pass, drop       = 22, 23 // indexes of the last two instructions; jumps count from the next instruction
 		typeAt           = 4      // nlmsg_type
 	)
-	// BPF loads in network byte order.
+	// The message type is stored in host byte order, but BPF loads it in network byte order.
 	deletion := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, msgDelete))
 	return []unix.SockFilter{
+		// Drop the event unless it has a conntrack mark with the bit Mark.
 		{Code: load, K: nfnetlink.HeaderBytes}, {Code: kind, K: ctaMark}, {Code: extension, K: find},
 		3: {Code: equal, Jt: drop - 4},
 		{Code: index}, {Code: word, K: unix.NLA_HDRLEN},
 		6: {Code: unix.BPF_JMP | unix.BPF_JSET, K: Mark, Jf: drop - 7},
+		// Pass events without protocol information, such as those of UDP.
 		{Code: load, K: nfnetlink.HeaderBytes}, {Code: kind, K: ctaProtoInfo}, {Code: extension, K: find},
 		10: {Code: equal, Jt: pass - 11},
+		// Load the TCP state. Pass Established. Drop closeWait and the states of the opening handshake.
 		{Code: kind, K: infoTCP}, {Code: extension, K: findWithin}, {Code: kind, K: tcpState}, {Code: extension, K: findWithin},
 		{Code: index}, {Code: octet, K: unix.NLA_HDRLEN},
 		17: {Code: equal, K: Established, Jt: pass - 18},
 		18: {Code: equal, K: closeWait, Jt: drop - 19},
 		19: {Code: unix.BPF_JMP | unix.BPF_JGE, K: finWait, Jf: drop - 20},
+		// Pass the remaining closing states, unless the event is the deletion of the entry.
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeAt},
 		21:   {Code: equal, K: uint32(deletion), Jt: drop - 22},
 		pass: {Code: unix.BPF_RET, K: 1 << 16},

@@ -1,5 +1,6 @@
-// Package conntrack lists, watches, adds and deletes the entries of the kernel's connection tracking that belong to TCP and UDP
-// services. It decides nothing. The VIP process runs it.
+// Package conntrack lists, watches, adds and deletes entries of the kernel's connection tracking table. It handles the TCP and UDP
+// flows that the kernel forwards from a service's virtual IP address to a pod. headgate's VIP process uses it, for example to
+// replicate these flows to other hosts. The package itself has no policy.
 package conntrack
 
 import (
@@ -11,16 +12,16 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// The bits of the conntrack mark.
+// These are the bits that headgate sets in the conntrack mark.
 const (
-	// Mark is on all flows of services.
+	// Mark is set on every flow of a forwarded service.
 	Mark uint32 = 0x10000000
-	// Active is on flows to shared addresses until their first FIN, and on copies. The kernel keeps closed connections for two minutes,
-	// and can leave them out of a listing only by their mark.
+	// Active is set on flows to virtual IP addresses until their first FIN, and on flows replicated from other hosts. It lets a listing
+	// skip closed connections, which the kernel keeps for two minutes and can filter out only by their mark.
 	Active uint32 = 0x20000000
 )
 
-// Key is a flow as its client sees it.
+// Key identifies a flow by its addresses before NAT, as the client sees them.
 type Key struct {
 	Protocol        uint8
 	Client, Service netip.AddrPort
@@ -29,13 +30,14 @@ type Key struct {
 // Flow is a TCP connection or an exchange of UDP datagrams.
 type Flow struct {
 	Key
-	// Peer gets the packets, and sees them coming from Source.
+	// Peer and Source are the addresses after NAT: Peer is the backend, and Source is the source address that the backend sees.
 	Peer, Source netip.AddrPort
-	// State is that of TCP; 0 for UDP, and in events that do not change it.
+	// State is the TCP state. It is 0 for UDP, and in events that do not change the state.
 	State          uint8
 	TimeoutSeconds uint32
-	Marked         bool
-	// Assured says of UDP that the flow has gone on for some time after its first reply.
+	// Marked reports whether the conntrack mark has the bit Mark.
+	Marked bool
+	// Assured is the kernel's flag of that name. A UDP flow gets it when traffic continues for some time after the first reply.
 	Assured bool
 }
 
@@ -48,10 +50,11 @@ const (
 	timeWait    = 7
 )
 
-// Open reports whether data may flow, in one direction at least.
+// Open reports whether data can still flow in at least one direction. A UDP flow is always open.
 func (f Flow) Open() bool { return f.State == 0 || f.State >= Established && f.State <= closeWait }
 
-// Movable reports whether the peer replies to the service's address, so that its next owner can carry on.
+// Movable reports whether another host could take over the flow. That is the case if the backend replies to the service's address,
+// because the replies then follow that address to its next host.
 func (f Flow) Movable() bool { return f.Source.Addr() == f.Service.Addr() }
 
 // Messages and attributes of linux/netfilter/nfnetlink_conntrack.h.
@@ -66,14 +69,14 @@ const (
 	ctaDestinationNAT, ctaMarkMask                 = 13, 21
 
 	tupleIP, tupleProto                        = 1, 2
-	ipSource4, ipSource6                       = 1, 3 // the destination follows each
+	ipSource4, ipSource6                       = 1, 3 // add 1 for the destination address
 	protoNumber, protoSource, protoDestination = 1, 2, 3
 	natMin4, natPorts, natMin6                 = 1, 3, 4
 	natPortMin, natPortMax                     = 1, 2
 	infoTCP, tcpState                          = 1, 1
 	tcpFlagsOriginal, tcpFlagsReply            = 4, 5
 
-	seenReply, assured, confirmed = 2, 4, 8 // of the status
+	seenReply, assured, confirmed = 2, 4, 8 // bits of ctaStatus
 )
 
 func decode(m nfnetlink.Message) Flow {
@@ -106,6 +109,7 @@ func ends(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrPort) {
 	return netip.AddrPortFrom(source, uint16(ports.At(protoSource).Number())), netip.AddrPortFrom(destination, uint16(ports.At(protoDestination).Number()))
 }
 
+// sourceIPAttribute returns the type of the attribute that holds a tuple's source address.
 func sourceKind(family uint8) uint16 {
 	if family == unix.AF_INET {
 		return ipSource4
@@ -127,6 +131,7 @@ func (k Key) tuple(kind uint16) nfnetlink.Attributes {
 		nfnetlink.Nested(tupleProto, nfnetlink.Attribute(protoNumber, k.Protocol), port(protoSource, k.Client), port(protoDestination, k.Service)))
 }
 
+// encodeNAT encodes a source or destination NAT to exactly one address and port.
 func translation(kind uint16, to netip.AddrPort) nfnetlink.Attributes {
 	address := uint16(natMin4)
 	if to.Addr().Is6() {

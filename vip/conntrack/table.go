@@ -10,14 +10,16 @@ import (
 	"headgate/vip/nfnetlink"
 )
 
-// Table is the kernel's table, for one goroutine at a time.
+// Table gives access to the kernel's connection tracking table. Its main use is to store copies of flows that another host forwards,
+// so that this host can take them over. It is not safe for concurrent use.
 type Table struct {
 	socket *nfnetlink.Socket
 	rest   func()
 	work   uint
 }
 
-// Open opens a Table, which the caller closes. It calls rest between small pieces of work that may be many.
+// Open opens a Table, which the caller must close. The Table calls yield after every 32 operations, so that the caller can let more
+// urgent work run during a long series.
 func Open(rest func()) (*Table, error) {
 	s, err := nfnetlink.Open()
 	if err != nil {
@@ -35,7 +37,7 @@ func (t *Table) pace() {
 	}
 }
 
-// List hands out the flows that have these bits of the mark. each must not use the Table.
+// List calls visit for each flow whose conntrack mark has all bits of mark. visit must not use the Table.
 func (t *Table) List(mark uint32, each func(Flow)) error {
 	request := nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP, Attributes: slices.Concat(number(ctaMark, mark), number(ctaMarkMask, mark))}
 	err := t.socket.Do(request, func(m nfnetlink.Message) {
@@ -48,7 +50,7 @@ func (t *Table) List(mark uint32, each func(Flow)) error {
 	return nil
 }
 
-// DeleteFunc deletes those flows of List for which outdated is true.
+// DeleteFunc deletes the flows that have all bits of mark, and for which shouldDelete returns true.
 func (t *Table) DeleteFunc(mark uint32, outdated func(Flow) bool) error {
 	var keys []Key
 	err := t.List(mark, func(f Flow) {
@@ -70,14 +72,16 @@ func (t *Table) Delete(k Key) error {
 	return nil
 }
 
+// request sends a netlink request about the flow k, and passes each response to onResponse, which may be nil.
 func (t *Table) do(kind, flags uint16, k Key, each func(nfnetlink.Message), more ...nfnetlink.Attributes) error {
 	t.pace()
 	return t.socket.Do(nfnetlink.Message{Type: kind, Flags: flags, Family: k.family(), Attributes: append(k.tuple(ctaOriginal), slices.Concat(more...)...)}, each)
 }
 
-// Add adds a flow as established. The error is unix.EEXIST if an entry has the same ends on either side.
+// Add creates an established entry for a flow. It returns unix.EEXIST if another entry has the same addresses on the client's side or
+// on the backend's side.
 func (t *Table) Add(f Flow) error {
-	const liberal = 0x08 // sequence numbers are not copied
+	const liberal = 0x08 // IP_CT_TCP_FLAG_BE_LIBERAL: skip window checks, because sequence numbers are not copied
 	var tcp nfnetlink.Attributes
 	if f.Protocol == unix.IPPROTO_TCP {
 		tcp = nfnetlink.Nested(ctaProtoInfo, nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, Established),
@@ -88,7 +92,8 @@ func (t *Table) Add(f Flow) error {
 		number(ctaStatus, seenReply|assured|confirmed), number(ctaTimeout, f.TimeoutSeconds), number(ctaMark, Mark|Active), tcp)
 }
 
-// Put adds a copy or renews its time-out. Entries that stand in its way are deleted, unless the flow passes this host.
+// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, with one exception: if the
+// flow passes through this host untranslated (see isTransit), Put changes nothing.
 func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
@@ -104,12 +109,13 @@ func (t *Table) Put(f Flow) error {
 	return errors.Join(t.Delete(f.Key), t.Delete(Key{f.Protocol, f.Peer, f.Source}), t.Add(f))
 }
 
-// Renew sets the time-out of an entry.
+// Renew sets the timeout of an existing entry to f.TimeoutSeconds.
 func (t *Table) Renew(f Flow) error {
 	return t.do(msgNew, 0, f.Key, nil, number(ctaTimeout, f.TimeoutSeconds))
 }
 
-// NoteFIN tells the entry of a TCP connection, as Find has returned it, of a FIN that has passed another host.
+// RecordFIN updates a TCP entry for a FIN that has passed through another host. The first FIN makes it half closed, and the second
+// closes it. f must be the entry as Find has returned it.
 func (t *Table) NoteFIN(f Flow) error {
 	if f.State == Established {
 		return t.wind(f.Key, closeWait)
@@ -117,16 +123,17 @@ func (t *Table) NoteFIN(f Flow) error {
 	return t.NoteEnd(f)
 }
 
-// NoteEnd tells it that the connection has ended. It still translates late packets, and a SYN replaces it.
+// RecordClose moves a TCP entry to TIME_WAIT. The entry still translates late packets, and a new SYN replaces it.
 func (t *Table) NoteEnd(f Flow) error { return t.wind(f.Key, timeWait) }
 
+// setClosingState sets an entry's TCP state, lets it expire in two minutes, and clears the bit Active in its mark.
 func (t *Table) wind(k Key, state byte) error {
 	const closeInitiated, seconds = 0x04, 120
 	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state), nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
 	return t.do(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), number(ctaTimeout, seconds), number(ctaMark, 0), number(ctaMarkMask, Active))
 }
 
-// DeleteCopy deletes what Put has added, if it exists.
+// DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.
 func (t *Table) DeleteCopy(k Key) error {
 	if old, found := t.Find(k); !found || !old.Marked {
 		return nil
@@ -134,12 +141,12 @@ func (t *Table) DeleteCopy(k Key) error {
 	return t.Delete(k)
 }
 
-// Find returns the entry that has these ends on either side.
+// Find returns the entry whose original or reply tuple equals k.
 func (t *Table) Find(k Key) (f Flow, found bool) {
 	err := t.do(msgGet, 0, k, func(m nfnetlink.Message) { f = decode(m) })
 	return f, err == nil
 }
 
-// passes reports that the entry tracks a flow which another host translates: its client or its peer is this host, or lies behind it.
-// A copy in its place would translate the packets a second time.
+// isTransit reports whether the entry tracks packets that this host sees but that another host translates. This happens if the client
+// or the backend is on this host, or is routed through it. Replacing such an entry with a copy would translate the packets twice.
 func (f Flow) passes(k Key) bool { return !f.Marked && f.Key == k }

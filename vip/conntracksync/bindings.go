@@ -10,22 +10,24 @@ import (
 )
 
 const (
-	// Bindings are read every bindInterval, or less often where that would take more than one part in bindShare of the time.
+	// A binding is an entry of session affinity: it ties a client IP to one backend of a service. Bindings are polled every
+	// bindingPollInterval. If a poll is slow, the pause grows to pollPauseFactor times its duration, to limit the CPU load.
 	bindInterval, bindShare = time.Second, 20
-	// maxArrived bounds the bindings of other hosts that wait for the kernel.
+	// maxPendingBindings limits the bindings from other hosts that are waiting to be written to the kernel.
 	maxArrived = 1 << 18
 )
 
-// sentBinding is what the other hosts have been told about a client.
+// sentBinding is the state of a binding as the other hosts know it. peer is the client's backend.
 type sentBinding struct {
 	peer    netip.AddrPort
 	expires time.Time
 }
 
-// copyBindings copies session affinity in both directions. The kernel reports no changes of it, so it is read again and again.
+// copyBindings replicates session affinity until ctx is canceled. In each round, it writes the bindings received from other hosts to
+// the kernel, and sends them the local changes. It polls, because the kernel has no events for bindings.
 func (c *Copier) copyBindings(ctx context.Context) {
 	var sent map[conntrack.Key]sentBinding
-	var took [2]time.Duration // one slow round may have waited for the CPU
+	var took [2]time.Duration // the shorter one counts, because a round may have been starved of CPU
 	for retry.Sleep(ctx, max(bindInterval, bindShare*min(took[0], took[1]))) {
 		if c.resend.Swap(false) {
 			sent = nil
@@ -50,8 +52,11 @@ func (c *Copier) copyBindings(ctx context.Context) {
 	}
 }
 
-// newsOf returns the records of the bindings that are new, or that their clients have prolonged by more than a tenth. Those that have just
-// arrived for an address that all hosts serve are not sent back, or they would never end.
+// changedBindings encodes the bindings that must be sent, and returns the new state of the other hosts. A binding is sent if it is
+// new, has a new backend, or if client activity has extended its lifetime by more than a tenth.
+//
+// On an address that all hosts serve at once (Spread), a binding that has just been received is not sent back. Otherwise the hosts
+// would keep renewing each other's copies, and the binding would never expire.
 func (c *Copier) newsOf(bindings []conntrack.Flow, arrived map[conntrack.Key]netip.AddrPort, old map[conntrack.Key]sentBinding, now time.Time,
 ) (records []byte, sent map[conntrack.Key]sentBinding) {
 	sent = make(map[conntrack.Key]sentBinding, len(bindings))
@@ -60,7 +65,7 @@ func (c *Copier) newsOf(bindings []conntrack.Flow, arrived map[conntrack.Key]net
 		left := time.Duration(b.TimeoutSeconds) * time.Second
 		if peer, copied := arrived[b.Key]; copied && peer == b.Peer && c.Spread(b.Service.Addr()) {
 			told = sentBinding{b.Peer, now.Add(left)}
-		} else if told.peer != b.Peer || told.expires.Sub(now) < left-left/10-2*time.Second { // seconds are rounded
+		} else if told.peer != b.Peer || told.expires.Sub(now) < left-left/10-2*time.Second { // 2 s allow for rounding
 			told, records = sentBinding{b.Peer, now.Add(left)}, appendRecord(records, opBind, b)
 		}
 		sent[b.Key] = told
@@ -68,7 +73,8 @@ func (c *Copier) newsOf(bindings []conntrack.Flow, arrived map[conntrack.Key]net
 	return records, sent
 }
 
-// bind notes a binding from the owner of its address, or from any host if all serve it. A host that has just started may not know the owner yet.
+// queueBinding stores a received binding for the next round of copyBindings. It accepts the binding only from the host that owns the
+// service's address. Any sender is accepted if all hosts serve the address, or if the owner is not known yet, as right after a start.
 func (r *receiver) bind(b conntrack.Flow) {
 	if owner, _ := r.Edge.Owner(b.Service.Addr()); owner != r.host && owner != "" && !r.Spread(b.Service.Addr()) {
 		return

@@ -1,6 +1,10 @@
-// Package conntracksync copies the connections that the kernel forwards from the owner of their address to the other hosts, which put them
-// into their kernels at once. A takeover therefore needs no work. The connections of an address that all hosts serve go from each host to
-// all others. It never decides who owns an address. The VIP process runs it.
+// Package conntracksync replicates the kernel's connection tracking entries between hosts, so that forwarded TCP and UDP connections
+// (flows) survive a failover. Receivers write the copies into their kernel immediately, so a takeover needs no further work. It runs
+// in the VIP process, and never decides which host serves a virtual IP address (VIP).
+//
+// A VIP usually has one owner, which sends its flows to all other hosts. A "spread" VIP is served by all hosts at once, and each host
+// sends its flows to all others. The hosts divide the NAT source ports of a spread VIP among themselves, and the host that allocates a
+// port is called its "home".
 package conntracksync
 
 import (
@@ -20,52 +24,54 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// Edge is what a Copier knows of the hosts. Its methods are called from many goroutines.
+// Edge gives a Copier information about the group of hosts. Its methods must be safe for concurrent use.
 type Edge interface {
-	// Members are the other hosts that are alive, by name.
+	// Members returns the IP addresses of the other live hosts, by name.
 	Members() map[string]netip.Addr
-	// Addresses are all that the hosts share.
+	// Addresses returns all VIPs of the group.
 	Addresses() []netip.Addr
-	// Owner names the owner of an address. carried reports that it is this host, or was until a planned move a moment ago.
+	// Owner returns the host that owns a VIP. carried is true if this host forwards the VIP's flows: it is the owner, or was the owner
+	// until a planned move a moment ago.
 	Owner(a netip.Addr) (host string, carried bool)
-	// Keys have 32 bytes each. The first one identifies this host, and all are accepted.
+	// Keys returns the shared keys, of 32 bytes each. This host authenticates with the first key, and accepts any of them.
 	Keys() [][]byte
-	// Bindings lists the session affinity of the carried addresses, as flows from port 0. Bind takes that of other hosts.
+	// Bindings returns the session affinity entries of the VIPs that this host carries, as flows with client port 0.
 	Bindings() ([]conntrack.Flow, error)
+	// Bind stores session affinity entries that other hosts have sent. The map values are the backends.
 	Bind(peers map[conntrack.Key]netip.AddrPort) error
 }
 
-// Config is what a Copier needs.
+// Config holds the settings and dependencies of a Copier.
 type Config struct {
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
 	Edge   Edge
 	Host   string
-	// Spread reports that all hosts serve an address at once; nil means none. Home names the host that hands out a source port of such an
-	// address. Both are called from many goroutines.
+	// Spread reports whether all hosts serve a VIP at once. If it is nil, no VIP is spread. It must be safe for concurrent use.
 	Spread func(netip.Addr) bool
-	Home   func(port uint16) string
-	// Rest is called between small pieces of work that may be many.
+	// Home returns the host that allocates a NAT source port of a spread VIP. It must be safe for concurrent use.
+	Home func(port uint16) string
+	// Yield is called regularly during bulk work, so that more urgent goroutines can run.
 	Rest func()
 	Log  *slog.Logger
 }
 
-// Copier sends and receives copies. Its methods are safe for concurrent use.
+// Copier sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
 type Copier struct {
 	Config
-	flush, taken, linked chan struct{} // capacity 1: one token is enough
+	flush, taken, linked chan struct{} // capacity 1; these wake up the sender
 	sent                 atomic.Int64
 	refused, missed      atomic.Uint64
-	resend               atomic.Bool // all bindings
-	reshared             atomic.Bool // the source ports
+	resend               atomic.Bool // all session affinity entries must be sent again
+	reshared             atomic.Bool // the results of Home have changed
 	spread               ledger
 
-	mu      sync.Mutex // guards the rest
-	links   map[string]*link
-	arrived map[conntrack.Key]netip.AddrPort // bindings
+	mu      sync.Mutex                       // guards the fields below
+	links   map[string]*link                 // outgoing connections, by host name
+	arrived map[conntrack.Key]netip.AddrPort // received, but not yet written to the kernel
 }
 
-// New starts nothing.
+// New returns a Copier, which does nothing until Run is called.
 func New(c Config) *Copier {
 	if c.Spread == nil {
 		c.Spread = func(netip.Addr) bool { return false }
@@ -73,33 +79,33 @@ func New(c Config) *Copier {
 	return &Copier{Config: c, flush: make(chan struct{}, 1), taken: make(chan struct{}, 1), linked: make(chan struct{}, 1), links: map[string]*link{}}
 }
 
-// Flush sends even the youngest flows, because an address may be about to move. It does not block.
+// Flush makes the sender skip its usual short delay for new flows. Call it when a VIP may be about to move. It does not block.
 func (c *Copier) Flush() { wakeup.Send(c.flush) }
 
-// Taken reports that this host has become the owner of an address. It does not block.
+// NotifyTakeover tells the Copier that this host has become the owner of a VIP. It does not block.
 func (c *Copier) Taken() { wakeup.Send(c.taken) }
 
-// Reshared reports that Home has changed. It does not block.
+// NotifyPortsReassigned tells the Copier that the results of Config.Home have changed. It does not block.
 func (c *Copier) Reshared() {
 	c.reshared.Store(true)
 	wakeup.Send(c.flush)
 }
 
-// Status is the state of the copies.
+// Status describes the state of the replication.
 type Status struct {
 	// Flows counts the open flows that this host has sent.
 	Flows int64 `json:"flows"`
-	// Refused counts the copies that this host's kernel did not take, and Overruns how often events were lost.
+	// Refused counts the copies that this host's kernel has rejected. Overruns counts how often conntrack events were lost.
 	Refused  uint64       `json:"refused"`
 	Overruns uint64       `json:"overruns"`
 	Hosts    []HostStatus `json:"hosts,omitempty"`
 }
 
-// HostStatus says whether another host gets the copies.
+// HostStatus describes the replication to one other host.
 type HostStatus struct {
 	Host   string `json:"host"`
 	InSync bool   `json:"inSync"`
-	// Error is set once it has been out of reach for some seconds.
+	// Error is set once the host has been unreachable for several seconds.
 	Error string `json:"error,omitempty"`
 }
 
@@ -119,7 +125,7 @@ func (c *Copier) eachLink(do func(*link)) {
 	}
 }
 
-// Run copies until ctx ends, and may then be called again. It fails only at the start.
+// Run replicates flows until ctx is canceled, and may then be called again. It returns an error only if it cannot start.
 func (c *Copier) Run(ctx context.Context) error {
 	table, err := conntrack.Open(c.Rest)
 	if err != nil {
@@ -141,14 +147,14 @@ func (c *Copier) Run(ctx context.Context) error {
 	running.Go(func() { c.connect(network) })
 	running.Go(func() { c.copyBindings(ctx) })
 	newSender(c, table, events).run(ctx)
-	retry.Sleep(network, retryInterval) // the last flows are on their way
+	retry.Sleep(network, retryInterval) // give the last records time to be transmitted
 	hangUp()
 	running.Wait()
 	c.sent.Store(0)
 	return nil
 }
 
-// connect keeps a link to each member.
+// maintainLinks keeps one outgoing link to each live host, and removes the links to hosts that are gone or have a new address.
 func (c *Copier) connect(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()

@@ -16,6 +16,8 @@ import (
 	"headgate/vip/conntrack"
 )
 
+// Each side of a TLS connection authenticates with its first key, and accepts all of its keys. In the table, each letter stands for a
+// key, and each pair lists the keys of the client and of the server.
 func TestBothEndsNeedTheKey(t *testing.T) {
 	configure := func(letters string) *tls.Config {
 		var keys [][]byte
@@ -55,10 +57,12 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 	}
 }
 
+// fixedOwner reports the host named "owner" as the owner of every address.
 type fixedOwner struct{ Edge }
 
 func (fixedOwner) Owner(netip.Addr) (string, bool) { return "owner", false }
 
+// Two hosts send conntrack records for one service address. Both may add flows, but only the address's owner may replace or delete them.
 func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	netns.Require(t)
 	var table *conntrack.Table
@@ -71,7 +75,8 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	end := func(host byte, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
 	}
-	// A flow is two digits: its client and its peer.
+	// Each step sends one record for each letter in ops: P puts the flow, D deletes it, C begins a snapshot, E ends it, and ? is unknown.
+	// A flow is written as two digits, so 15 means client 192.0.2.1 and backend 192.0.2.5. want lists the flows in the kernel afterwards.
 	for i, step := range []struct {
 		from *receiver
 		ops  string
@@ -81,9 +86,9 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		{other, "P", 15, []byte{15}},
 		{other, "PDCE", 16, []byte{15}},
 		{owner, "PP", 16, []byte{16}},
-		{owner, "P", 26, []byte{26}}, // the peer could not tell the two apart
+		{owner, "P", 26, []byte{26}}, // replaces 16, which has the same addresses on the backend's side
 		{owner, "P", 37, []byte{26, 37}},
-		{owner, "CPE", 37, []byte{37}},
+		{owner, "CPE", 37, []byte{37}}, // a snapshot removes the flows that it does not list
 		{owner, "DD?", 37, nil},
 	} {
 		f := conntrack.Flow{

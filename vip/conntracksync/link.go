@@ -20,28 +20,29 @@ import (
 const (
 	retryInterval = 100 * time.Millisecond
 	pingInterval  = time.Second
-	// silenceLimit ends a connection on which nothing is heard.
+	// idleTimeout is how long a connection may receive nothing before it is closed.
 	silenceLimit = 5 * time.Second
-	// maxQueueBytes is how far a host may fall behind. Then it gets a new connection and a snapshot.
+	// maxQueueBytes limits the backlog for a slow host. Beyond it, the link reconnects, and starts over with a snapshot of all flows.
 	maxQueueBytes = 64 << 20
 )
 
-// link sends to one member.
+// link is the outgoing TLS connection over which conntrack entries are replicated to one other host. It reconnects after errors. Each
+// new connection needs a snapshot of all flows, and afterwards carries the changes.
 type link struct {
 	Config
 	host    string
 	address netip.AddrPort
 	stop    func()
-	wake    chan struct{}   // capacity 1: one token is enough
-	linked  chan<- struct{} // tells the sender that fresh was set
+	wake    chan struct{}   // capacity 1; signals that queue has data
+	linked  chan<- struct{} // tells the sender that needsSnapshot was set
 
-	mu     sync.Mutex  // guards the rest
-	abort  func(error) // ends the connection; nil without one
-	fresh  bool        // the connection needs a snapshot
-	inSync bool
-	queue  []byte
+	mu     sync.Mutex  // guards the fields below
+	abort  func(error) // closes the connection; nil while disconnected
+	fresh  bool
+	inSync bool   // the other host has acknowledged a snapshot
+	queue  []byte // encoded records that wait to be written
 	heard  time.Time
-	err    error
+	err    error // why the last connection failed
 }
 
 func (l *link) locked(do func()) {
@@ -60,6 +61,7 @@ func (l *link) status() (s HostStatus) {
 	return s
 }
 
+// send queues encoded records. While the link is disconnected it drops them, because the next connection gets a snapshot.
 func (l *link) send(records []byte) {
 	l.locked(func() {
 		switch {
@@ -86,7 +88,13 @@ func (l *link) run(ctx context.Context) {
 	for more := true; more; {
 		err := l.session(ctx)
 		wait := retryInterval
-		l.locked(func() { l.abort, l.queue, l.fresh, l.inSync, l.err = nil, nil, false, false, err })
+		l.locked(func() {
+			l.abort = nil
+			l.queue = nil
+			l.fresh = false
+			l.inSync = false
+			l.err = err
+		})
 		if l.status().Error != "" {
 			wait = time.Second
 		}
@@ -94,6 +102,7 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
+// runConnection connects to the host, and returns the reason when the connection has ended.
 func (l *link) session(ctx context.Context) error {
 	config, err := secure(l.Edge.Keys())
 	if err != nil {
@@ -111,8 +120,8 @@ func (l *link) session(ctx context.Context) error {
 	g.Go(func() error { return l.write(ctx, conn) })
 	g.Go(func() error { return l.read(conn) })
 	<-ctx.Done()
-	_ = conn.Close() // it ends both
-	_ = g.Wait()     // its error is the cause
+	_ = conn.Close() // unblocks the reader and the writer
+	_ = g.Wait()     // the first error is also the context's cause
 	return context.Cause(ctx)
 }
 
@@ -135,15 +144,20 @@ func (l *link) write(ctx context.Context, conn net.Conn) error {
 	}
 }
 
-// read asks for the snapshot only at the first answer: a client of TLS 1.3 does not learn earlier whether it was accepted.
+// readAcks reads the other host's acknowledgements, of one byte each. It requests the snapshot only after the first of them, because a
+// TLS 1.3 client cannot tell earlier whether the server has accepted its certificate.
 func (l *link) read(conn net.Conn) error {
 	var answer [1]byte
 	for first := true; ; first = false {
-		_ = conn.SetReadDeadline(time.Now().Add(silenceLimit)) // if it is closed, the read fails
+		_ = conn.SetReadDeadline(time.Now().Add(silenceLimit)) // on a closed connection, the read below fails too
 		if _, err := io.ReadFull(conn, answer[:]); err != nil {
 			return err
 		}
-		l.locked(func() { l.heard, l.fresh, l.inSync = time.Now(), l.fresh || first, l.inSync || answer[0] == opEnd })
+		l.locked(func() {
+			l.heard = time.Now()
+			l.fresh = l.fresh || first
+			l.inSync = l.inSync || answer[0] == opEnd // opEnd acknowledges a complete snapshot
+		})
 		if first {
 			wakeup.Send(l.linked)
 		}

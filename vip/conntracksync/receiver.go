@@ -17,9 +17,11 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// maxSessions bounds the incoming connections. Those from other addresses than the members' cost no handshake.
+// maxSessions limits the number of concurrent incoming connections.
 const maxSessions = 32
 
+// acceptConnections serves the connections over which other hosts replicate their conntrack entries to this host. A connection from an
+// address that belongs to no group member is closed before the TLS handshake.
 func (c *Copier) accept(ctx context.Context, listener net.Listener) {
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var sessions errgroup.Group
@@ -42,9 +44,10 @@ func (c *Copier) accept(ctx context.Context, listener net.Listener) {
 			_ = conn.Close() // nothing was written
 		}
 	}
-	_ = sessions.Wait() // each has logged its end
+	_ = sessions.Wait() // each session has already logged its error
 }
 
+// memberAt returns the name of the group member with the given address, or "".
 func (c *Copier) memberAt(remote net.Addr) string {
 	from, _ := netip.ParseAddrPort(remote.String())
 	for host, a := range c.Edge.Members() {
@@ -55,6 +58,8 @@ func (c *Copier) memberAt(remote net.Addr) string {
 	return ""
 }
 
+// receiveRecords applies the records from one host until the connection fails. It acknowledges each ping and each end of a snapshot,
+// and otherwise one record per pingInterval, so that the sender knows that the connection is alive.
 func (c *Copier) receive(ctx context.Context, plain net.Conn, host string) error {
 	defer context.AfterFunc(ctx, func() { _ = plain.Close() })()
 	config, err := secure(c.Edge.Keys())
@@ -70,7 +75,7 @@ func (c *Copier) receive(ctx context.Context, plain net.Conn, host string) error
 	r := receiver{Copier: c, host: host, table: table}
 	input := bufio.NewReader(conn)
 	answered := time.Now()
-	_ = conn.SetDeadline(answered.Add(silenceLimit)) // if it is closed, the read fails
+	_ = conn.SetDeadline(answered.Add(silenceLimit)) // on a closed connection, the next read fails too
 	var record [recordBytes]byte
 	for {
 		if _, err := io.ReadFull(input, record[:]); err != nil {
@@ -83,7 +88,7 @@ func (c *Copier) receive(ctx context.Context, plain net.Conn, host string) error
 		if op != opPing && op != opEnd && time.Since(answered) < pingInterval {
 			continue
 		}
-		if err := verify(conn.ConnectionState(), c.Edge.Keys()); err != nil { // a rotation may have retired the key
+		if err := verify(conn.ConnectionState(), c.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
 			return err
 		}
 		answered = time.Now()
@@ -94,23 +99,27 @@ func (c *Copier) receive(ctx context.Context, plain net.Conn, host string) error
 	}
 }
 
-// receiver takes the records of one host.
+// receiver applies the records from one other host to the local conntrack table.
 type receiver struct {
 	*Copier
 	host  string
 	table *conntrack.Table
-	// Of the snapshot that is arriving; nil without one.
+	// These maps describe the snapshot that is being received, and are nil between snapshots. A snapshot names some service addresses
+	// (opCover), lists all their flows (opPut), and ends with opEnd.
 	covered map[netip.Addr]bool
 	listed  map[conntrack.Key]bool
 }
 
+// fromOwner reports whether the sending host currently owns the flow's service address.
 func (r *receiver) fromOwner(f conntrack.Flow) bool {
 	owner, _ := r.Edge.Owner(f.Service.Addr())
 	return owner == r.host
 }
 
-// take lets only the owner replace or delete entries. Another host may have been cut off, and have outdated ones.
+// applyRecord applies one record. Only the owner of a service address may replace or delete its entries. Other hosts may only add
+// entries, because a host that was partitioned can have outdated flows.
 func (r *receiver) take(op byte, f conntrack.Flow) error {
+	// An address that all hosts serve at once has no owner, and follows other rules.
 	if op != opCover && op != opBind && r.Spread(f.Service.Addr()) {
 		return r.takeSpread(r.table, op, f)
 	}
@@ -138,9 +147,11 @@ func (r *receiver) take(op byte, f conntrack.Flow) error {
 			return r.table.DeleteCopy(f.Key)
 		}
 	case opEnd:
+		// The snapshot is complete. Delete the local flows of its addresses that it did not list.
 		covered := r.covered
 		listed := r.listed
-		if r.covered, r.listed = nil, nil; covered != nil {
+		r.covered, r.listed = nil, nil
+		if covered != nil {
 			return r.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 				return covered[f.Service.Addr()] && f.Movable() && !listed[f.Key] && r.fromOwner(f)
 			})

@@ -9,7 +9,8 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// Release 0.4 has encoded this flow once with each of these operations.
+// testdata/0.4/records.txt holds sampleFlow as release 0.4 encoded it, once for each operation. The keys of sampleOperations are the
+// labels in that file.
 var (
 	flowOfSamples = conntrack.Flow{
 		Key: conntrack.Key{
@@ -26,6 +27,7 @@ var (
 	}
 )
 
+// During a rolling upgrade, hosts of different releases exchange conntrack records. The encoding must therefore stay the same.
 func TestRecordsOfRelease04(t *testing.T) {
 	for label, operation := range operationsOfSamples {
 		sample := samples.Messages(t, "testdata/0.4/records.txt", label)[0]

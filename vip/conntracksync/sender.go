@@ -17,32 +17,36 @@ import (
 )
 
 const (
-	// drainInterval is how often events are read while there are any, and maxEvents how many.
+	// While conntrack events keep arriving, up to maxEvents of them are read every drainInterval.
 	drainInterval, maxEvents = 10 * time.Millisecond, 4096
-	// minAge spares the hosts connections that end at once. Younger ones survive by the hash.
+	// minAge delays the replication of a new flow, so that very short connections are never sent. Most younger flows survive a failover
+	// anyway, because all hosts choose the backend with the same hash.
 	minAge = 50 * time.Millisecond
-	// A sweep finds what events have missed, and renews copies before they expire.
+	// sweepInterval is the time between sweeps. A sweep lists the conntrack table, to catch missed events and to renew expiring copies.
 	sweepInterval = 10 * time.Second
-	// slack is how much longer a copy lasts than its original.
+	// copyTimeoutMargin is how much longer a copy lasts than its original.
 	slack = 3 * sweepInterval
-	// A snapshot also has the receivers delete what they hold beyond it.
+	// snapshotInterval is the time between snapshots. A snapshot is a sweep that sends all flows, and makes the receivers delete all others.
 	snapshotInterval = 5 * time.Minute
-	// calm is the pause after a takeover or an overrun, when the host is busy.
+	// settleDelay postpones a sweep after a takeover or after lost events, because the host is busy at that time.
 	calm = time.Second
 )
 
-// sender decides which flows are sent. It belongs to one goroutine.
+// sender watches the local conntrack table, and sends the other hosts copies of the flows that they need for a failover. This file
+// handles addresses that have one owner. Addresses that all hosts serve at once (Spread) are passed on to spread.go. A sender is used
+// by a single goroutine.
 type sender struct {
 	*Copier
 	table   *conntrack.Table
 	events  *conntrack.Events
-	young   map[conntrack.Key]youngFlow
-	copies  map[conntrack.Key]time.Time // when each expires at the other hosts
-	records []byte
+	young   map[conntrack.Key]youngFlow // new flows that wait for minAge
+	copies  map[conntrack.Key]time.Time // when each sent copy expires on the other hosts
+	records []byte                      // encoded records for the next broadcast
 
 	sweepAt, snapshotAt time.Time
-	purgeAt             time.Time // of the closed flows on source ports that have gone to other hosts; zero: none is due
-	// thorough says that copies may lack flows that are not conntrack.Active, so the next sweep must list those, too.
+	purgeAt             time.Time // when purgeIfDue runs again; zero if it is not scheduled
+	// listInactive makes the next sweep also list the flows without the mark conntrack.Active, such as half-closed connections. It is set
+	// when such flows may be missing from copies.
 	thorough bool
 }
 
@@ -55,11 +59,12 @@ func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sen
 	return &sender{Copier: c, table: table, events: events, young: map[conntrack.Key]youngFlow{}, copies: map[conntrack.Key]time.Time{}}
 }
 
-// run sleeps while no connections come or go: waking up costs more than reading events does.
+// run is the sender's main loop. While connections come and go, it reads their events in batches, because waking up costs more than
+// reading an event. Otherwise it sleeps until the next event or sweep.
 func (s *sender) run(ctx context.Context) {
 	var waiter sync.WaitGroup
 	defer waiter.Wait()
-	idle, arrived := make(chan struct{}, 1), make(chan struct{}, 1) // one token is enough
+	idle, arrived := make(chan struct{}, 1), make(chan struct{}, 1)
 	waiter.Go(func() { s.awaitEvents(ctx, idle, arrived) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -89,7 +94,7 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
-// awaitEvents answers each token from idle with one to arrived.
+// awaitEvents waits for conntrack events each time that run signals idle, and then wakes run up through eventsReady.
 func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, arrived chan<- struct{}) {
 	for {
 		select {
@@ -97,22 +102,25 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, arrived 
 			return
 		case <-idle:
 		}
-		if s.events.Wait(ctx) != nil { // as without a free descriptor: look again soon
+		if s.events.Wait(ctx) != nil { // for example, out of file descriptors: fall back to polling
 			retry.Sleep(ctx, drainInterval)
 		}
 		wakeup.Send(arrived)
 	}
 }
 
+// shouldReplicate reports whether this host is responsible for the flow's address, and another host could take the flow over.
 func (s *sender) carries(f conntrack.Flow) bool {
 	_, carried := s.Edge.Owner(f.Service.Addr())
 	return carried && f.Movable()
 }
 
-// drain reads the events, and sends the flows that are due within ahead. It reports whether there were events, or flows are left.
+// processEvents handles the waiting events, and sends the pending flows that are due by now+lookahead. It returns true if there were
+// events, or if flows are still pending.
 func (s *sender) drain(ahead time.Duration) (busy bool) {
 	now := time.Now()
 	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { busy = true; s.note(c, f, now) }); err != nil {
+		// Events were lost, so schedule an early sweep.
 		s.missed.Add(1)
 		s.thorough = true
 		if soon := now.Add(calm); soon.Before(s.sweepAt) {
@@ -138,7 +146,8 @@ func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) 
 		return
 	}
 	if change == conntrack.Opened {
-		if f.Source.Port() == f.Client.Port() { // no other host could guess a changed port
+		// If NAT has changed the source port, send the flow without delay, because no other host could guess that port.
+		if f.Source.Port() == f.Client.Port() {
 			now = now.Add(minAge)
 		}
 		if s.carries(f) {
@@ -150,18 +159,20 @@ func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) 
 	_, copied := s.copies[f.Key]
 	delete(s.young, f.Key)
 	delete(s.copies, f.Key)
-	// A connection that is neither may have been sent by the previous owner.
+	// A closed connection that is neither copied nor pending may have been replicated by the previous owner, so delete its copies too.
 	if (copied || !young && change == conntrack.Closed) && s.carries(f) {
 		s.records = appendRecord(s.records, opDelete, f)
 	}
 }
 
+// queueCopy queues a record that adds or renews the flow on the other hosts.
 func (s *sender) put(f conntrack.Flow, now time.Time) {
 	if s.Spread(f.Service.Addr()) {
 		s.putSpread(f, now)
 		return
 	}
-	// While data is unacknowledged the kernel shows five minutes, but the connection may then be idle for hours.
+	// While data is unacknowledged, the kernel shows a timeout of only five minutes, although the connection may be idle for hours
+	// afterwards. So give the copy at least a day.
 	const day = 24 * 60 * 60
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > 4*60 {
 		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
@@ -179,13 +190,16 @@ func (s *sender) broadcast() {
 	}
 }
 
+// sweepIfDue runs a sweep if one is due. The sweep becomes a snapshot if that is due, or if a link has just connected.
 func (s *sender) sweepIfDue(now time.Time) {
 	whole := now.After(s.snapshotAt)
 	var fresh []*link
 	s.eachLink(func(l *link) {
 		l.locked(func() {
 			if l.fresh {
-				fresh, whole, l.fresh = append(fresh, l), true, false
+				fresh = append(fresh, l)
+				whole = true
+				l.fresh = false
 			}
 		})
 	})
@@ -193,6 +207,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
+	// Find the addresses that this host is responsible for. A snapshot begins with one opCover record for each.
 	carried := map[netip.Addr]bool{}
 	for _, a := range slices.DeleteFunc(s.Edge.Addresses(), s.Spread) {
 		if _, carried[a] = s.Edge.Owner(a); carried[a] && whole {
@@ -220,7 +235,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 	s.broadcast()
 }
 
-// sweep sends the flows whose copies are missing or about to expire, and deletes the copies of those that have ended.
+// sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended.
 func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
 	old := s.copies
 	mark := conntrack.Mark | conntrack.Active
@@ -229,7 +244,7 @@ func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
 	}
 	s.copies = make(map[conntrack.Key]time.Time, len(old))
 	s.thorough = false
-	// A listing takes 20 ms even if it is empty: the kernel visits each bucket of its table.
+	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
 	if !slices.Contains(slices.Collect(maps.Values(carried)), true) {
 		return nil
 	}
@@ -250,7 +265,8 @@ func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
 		if _, listed := s.copies[key]; listed || !carried[key.Service.Addr()] {
 			continue
 		}
-		if f, found := s.table.Find(key); found && f.Marked { // it may be half closed, or a copy that release 0.2 has added
+		// The listing skips flows without the mark Active. Such a flow may still be alive: half closed, or added as a copy by release 0.2.
+		if f, found := s.table.Find(key); found && f.Marked {
 			renew(f)
 		}
 		if _, open := s.copies[key]; !open {

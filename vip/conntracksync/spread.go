@@ -12,26 +12,30 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// A flow to a spread address has no owner. Routers send the client's packets to one host and the pod's to another, and both translate them.
-// So no kernel may see the whole flow, and the hosts do for each other what connection tracking does for itself:
+// This file replicates the flows of "spread" addresses, which all hosts serve at once through ECMP routing. Routers may send the
+// client's packets to one host and the pod's replies to another, and both hosts must apply the same NAT. No single kernel is sure to
+// see the whole flow, so the hosts manage the flow's conntrack entries together.
 //
-//   - All entries of a flow expire together. A host that sees packets renews them in time.
-//   - The first FIN or reset takes the flow to its home, the host that hands out its source port. The others delete their entries and
-//     forward what follows. The home thus never hands out a port that another host still translates.
+// All entries of a flow expire at the same time. A host that sees packets renews them on all hosts before they expire.
+//
+// Each flow has a "home": the host that allocates its NAT source port. At the first FIN or reset, the home takes the flow over. The
+// other hosts delete their entries, and forward the remaining packets. So the home never reuses a port that another host still
+// translates.
 
 const (
-	// spreadLifetime is that of the entries of a TCP connection. They are renewed after half of it, so a connection may be idle for a day.
+	// spreadLifetime is the timeout of a TCP connection's entries. They are renewed after half of it, so a connection may be idle for a day.
 	spreadLifetime = 48 * time.Hour
-	// unacknowledged is the time-out that the kernel gives a connection whose other direction it does not see.
+	// unacknowledgedTimeout is the timeout that the kernel gives a connection of which it sees only one direction.
 	unacknowledged = 5 * time.Minute
-	// tolerance covers the rounding of time-outs, and the time that a listing takes.
+	// timeoutTolerance allows for the rounding of timeouts, and for the time that listing the table takes.
 	tolerance = 3 * time.Second
 )
 
-// ledger is what the hosts have told each other about spread flows.
+// spreadRegistry records the spread flows that this host has sent or received, and when their copies expire.
 type ledger struct {
-	homed atomic.Int64 // the open ones whose home is this host, at the last sweep
-	// ending is held from reading the state of an entry to changing it: two hosts report the two FINs of a connection at the same moment.
+	homed atomic.Int64 // the number of open flows whose home is this host, as of the last sweep
+	// closeMu is held between reading and changing the state of a conntrack entry, because two hosts can report the two FINs of a
+	// connection at the same moment.
 	ending sync.Mutex
 
 	mu    sync.Mutex // guards flows
@@ -40,12 +44,13 @@ type ledger struct {
 
 type entry struct {
 	source  uint16
-	closing bool // this host may still have to report a FIN that it has seen
+	closing bool // the entry is kept, because this host may still have to report a FIN
 	expires time.Time
 	noted   time.Time
 }
 
-// find reports whether the entry is of this flow, and not of another one from the same port of the client.
+// find returns the entry of a flow. It returns false if there is none, or if the entry has a different NAT source port and thus
+// belongs to another connection from the same client port.
 func (l *ledger) find(f conntrack.Flow) (entry, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -70,7 +75,8 @@ func (l *ledger) close(f conntrack.Flow, now time.Time) {
 	}
 }
 
-// prune forgets the flows that a listing has missed, and returns those of them that were open.
+// prune removes the flows that were missing from a listing of the conntrack table, except for very recent ones. It returns the removed
+// flows that were not known to be closing.
 func (l *ledger) prune(listed map[conntrack.Key]bool, began time.Time) (open []conntrack.Key) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -91,12 +97,13 @@ func lasting(f conntrack.Flow, d time.Duration) conntrack.Flow {
 	return f
 }
 
-// takeSpread carries out a record, from another host or from this one.
+// applySpreadRecord applies a record about a spread flow to the local conntrack table. The record may come from any host, including
+// this one.
 func (c *Copier) takeSpread(table *conntrack.Table, op byte, f conntrack.Flow) error {
 	now := time.Now()
 	if op == opPut {
 		if e, known := c.spread.find(f); known && e.expires.Sub(now) > timeoutOf(f)-tolerance {
-			return nil // each host sends its snapshot
+			return nil // a duplicate, because the snapshots of all hosts contain the flow
 		}
 		err := table.Put(f)
 		if err == nil {
@@ -109,7 +116,7 @@ func (c *Copier) takeSpread(table *conntrack.Table, op byte, f conntrack.Flow) e
 	defer c.spread.ending.Unlock()
 	held, found := table.Find(f.Key)
 	if !found || !held.Marked || held.Source != f.Source || held.State != 0 && held.State < conntrack.Established {
-		return nil // the client has used its port again
+		return nil // the entry is gone, or belongs to a new connection from the same client port
 	}
 	switch op {
 	case opDelete:
@@ -122,7 +129,8 @@ func (c *Copier) takeSpread(table *conntrack.Table, op byte, f conntrack.Flow) e
 	return nil
 }
 
-// worthCopying leaves out short exchanges of UDP, as those of DNS. Their replies reach their host through the tunnel.
+// worthCopying selects established TCP connections and long-lived UDP flows. Short UDP exchanges, such as DNS queries, need no copies:
+// their replies reach the right host through the tunnel between the hosts.
 func worthCopying(f conntrack.Flow) bool {
 	return f.Movable() && (f.State == conntrack.Established || f.Protocol == unix.IPPROTO_UDP && f.Assured)
 }
@@ -135,7 +143,8 @@ func (s *sender) noteSpread(change conntrack.Change, f conntrack.Flow, now time.
 			s.young[f.Key] = youngFlow{f, now.Add(minAge)}
 		}
 	case conntrack.HalfClosed, conntrack.Closed:
-		if delete(s.young, f.Key); copied {
+		delete(s.young, f.Key)
+		if copied {
 			s.sendHome(f, now)
 		}
 	case conntrack.Forgotten:
@@ -153,14 +162,15 @@ func (s *sender) putSpread(f conntrack.Flow, now time.Time) {
 	s.records = appendRecord(s.records, opPut, f)
 }
 
-// sendHome leaves a closing connection to its home. If that is out of reach, this host keeps it.
+// handOverToHome reports a closing connection to its home, and makes all other hosts delete their entries. This host keeps its own
+// entry if it is the home, or if the home is unreachable.
 func (s *sender) sendHome(f conntrack.Flow, now time.Time) {
 	op := byte(opClosed)
 	home := s.Home(f.Source.Port())
 	if f.Open() {
 		op = opFIN
 	}
-	s.broadcast() // the copy may still be among the records
+	s.broadcast() // a queued copy of this flow must be sent first
 	away := false
 	s.eachLink(func(l *link) {
 		if l.host == home && l.status().InSync {
@@ -173,7 +183,7 @@ func (s *sender) sendHome(f conntrack.Flow, now time.Time) {
 	switch {
 	case away:
 		op = opDelete
-	case op == opFIN: // the kernel has seen it
+	case op == opFIN: // the local kernel has already seen this FIN
 		s.spread.close(f, now)
 		return
 	}
@@ -182,7 +192,8 @@ func (s *sender) sendHome(f conntrack.Flow, now time.Time) {
 	}
 }
 
-// sweepSpread renews the flows whose packets this host has seen, sends all flows to the fresh links, and reports the FINs that events have missed.
+// sweepSpread lists the spread flows in the conntrack table. It renews the flows for which this host has seen packets, sends all flows
+// to newly connected hosts, and reports the FINs whose events were missed.
 func (s *sender) sweepSpread(fresh []*link, now time.Time) error {
 	if !slices.ContainsFunc(s.Edge.Addresses(), s.Spread) {
 		return nil
@@ -219,7 +230,7 @@ func (s *sender) sweepSpread(fresh []*link, now time.Time) error {
 	}
 	for _, f := range renewed {
 		if e, _ := s.spread.find(f); !e.closing {
-			_ = s.table.Renew(f) // it may just have ended
+			_ = s.table.Renew(f) // fails if the connection has just ended
 		}
 	}
 	for _, key := range s.spread.prune(listed, now) {
@@ -230,7 +241,8 @@ func (s *sender) sweepSpread(fresh []*link, now time.Time) error {
 	return nil
 }
 
-// renewSpread sends a flow whose copies are missing, or would expire too soon. It reports whether the entry of this host needs their time-out.
+// renewSpread sends a flow again if its copies are missing or would expire too soon. It returns true if the local entry's timeout must
+// be set to match the copies.
 func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 	e, known := s.spread.find(f)
 	left := e.expires.Sub(now)
@@ -242,10 +254,10 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 		short = unacknowledged - time.Minute
 	}
 	switch {
-	case known && e.closing, known && (left-own).Abs() < tolerance: // a packet would have changed the time-out
-		return false
+	case known && e.closing, known && (left-own).Abs() < tolerance:
+		return false // closing, or idle: a packet would have changed the local timeout
 	case known && left > wanted/2+2*sweepInterval:
-		return own < min(short, left)
+		return own < min(short, left) // the copies last long enough, but the local entry may not
 	case !known && own > unacknowledged && own <= spreadLifetime && s.Home(f.Source.Port()) != s.Host:
 		return false // an unused copy from before a restart, whose connection may have ended since
 	}
@@ -253,8 +265,9 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 	return true
 }
 
-// purgeIfDue deletes the closed connections whose source ports another host now hands out. This host would translate the replies to new
-// ones. It does that again after a pause, for those that were just closing, and reports whether it waits for that.
+// purgeIfDue runs after the source ports have been reassigned. It deletes the closed connections whose source ports now belong to
+// another host, because their entries would mistranslate the replies to new connections on these ports. A second pass after
+// settleDelay catches connections that were still closing. The result says whether that second pass is still to come.
 func (s *sender) purgeIfDue(now time.Time) (waits bool) {
 	switch {
 	case s.reshared.Swap(false):

@@ -11,23 +11,26 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// A record is: operation, protocol, client, service, peer, source (each 16 bytes and a port), time-out in seconds. Numbers are
-// big-endian. Unknown operations are ignored.
+// Hosts replicate conntrack entries as a stream of fixed-size records over TLS. A record has the operation (1 byte), the IP protocol
+// (1 byte), four addresses, and the timeout in seconds (4 bytes). The addresses are those of the client, the service, the backend and
+// the NAT source, each with 16 bytes for the IP and 2 for the port. Numbers are big-endian. Receivers ignore unknown operations.
 const (
 	endBytes    = 18
 	recordBytes = 2 + 4*endBytes + 4
 
+	// opPut adds or renews a flow, and opDelete removes it.
 	opPut    = 'P'
 	opDelete = 'D'
-	// opFIN and opClosed tell the home of a spread flow that its first FIN, or its end, has passed the sender.
+	// opFIN and opClosed are used for addresses that all hosts serve at once. They tell the host that allocates the flow's source port
+	// that the sender has seen the first FIN, or the end of the connection.
 	opFIN    = 'F'
 	opClosed = 'X'
-	// opBind is the session affinity of a client, whose port is 0.
+	// opBind carries a session affinity entry, which ties a client IP to a backend. The client port is 0.
 	opBind = 'B'
-	// A snapshot is an opCover for each address, the flows of these addresses, and opEnd.
+	// A snapshot consists of one opCover for each service address that it covers, an opPut for each flow of these addresses, and opEnd.
 	opCover = 'C'
 	opEnd   = 'E'
-	// The receiver answers opEnd and opPing with that one byte.
+	// opPing is a keepalive. The receiver acknowledges opPing and opEnd by sending the operation's byte back.
 	opPing = '.'
 )
 
@@ -51,7 +54,8 @@ func parseRecord(b *[recordBytes]byte) (op byte, f conntrack.Flow) {
 
 var errKey = errors.New("the other host has another gossip key")
 
-// secure configures both ends of TLS. The key pair is derived from the shared key, so only hosts that know it can sign a handshake.
+// newTLSConfig returns the TLS configuration for both client and server. The key pair is derived from the group's shared key keys[0],
+// so only hosts that know this key can complete a handshake. The other side may use any of the keys.
 func secure(keys [][]byte) (*tls.Config, error) {
 	certificate, err := pinnedkey.Certificate(keys[0], pkix.Name{})
 	if err != nil {
@@ -60,7 +64,7 @@ func secure(keys [][]byte) (*tls.Config, error) {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{"headgate-flows/1"}, SessionTicketsDisabled: true,
 		Certificates: []tls.Certificate{certificate},
-		// Names, dates and issuers mean nothing here: the public key is pinned.
+		// The usual checks of name, expiry and issuer are skipped, because VerifyConnection checks the public key itself.
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error { return verify(s, keys) },
 	}, nil
